@@ -92,19 +92,23 @@ impl GroupCoordinator {
             census.classic[group.map_or(GroupState::Empty, ClassicGroup::state) as usize] += 1;
             census.classic_members += group.map_or(0, |group| group.members.len());
         }
+
         for group in self.consumers.values() {
             census.consumer[group.state() as usize] += 1;
             census.consumer_members += group.len();
         }
+
         for group in self.streams.values() {
             census.streams[group.state() as usize] += 1;
             census.streams_members += group.len();
         }
+
         for group in self.shares.values() {
             census.share += 1;
             census.empty_share += usize::from(group.members.is_empty());
             census.share_members += group.members.len();
         }
+
         census
     }
 }

@@ -155,6 +155,7 @@ impl Ledger for GroupCoordinator {
                 context.answer(ticket, Answer::Done(ErrorCode::None));
             }
         }
+
         context.soft.tally.note(&context.out.records, false);
         context.out
     }
@@ -162,6 +163,7 @@ impl Ledger for GroupCoordinator {
     fn apply(&mut self, record: &GroupRecord) {
         self.applied += 1;
         let groups_before = self.group_count();
+
         match record {
             GroupRecord::GroupMetadata { key, value: Some(value) } => {
                 self.remove_consumer(&key.group);
@@ -197,6 +199,7 @@ impl Ledger for GroupCoordinator {
             }
             GroupRecord::Unknown { .. } => {}
         }
+
         self.count_name(record, groups_before);
     }
 

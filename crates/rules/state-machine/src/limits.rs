@@ -127,7 +127,7 @@ impl Rejections {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let of_limit = all.entry(limit).or_default();
 
-        if let Some(earlier) = of_limit.iter_mut().find(|it| it.subject == subject) {
+        if let Some(earlier) = of_limit.iter_mut().find(|rejection| rejection.subject == subject) {
             earlier.count += 1;
             earlier.needed = earlier.needed.max(needed);
         } else if of_limit.len() < MAX_SUBJECTS {

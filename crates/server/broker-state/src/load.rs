@@ -86,7 +86,7 @@ impl Node {
                 file_system_id: directory.file_system_id().ok(),
                 total_bytes: space.total,
                 free_bytes: space.available,
-                evictable_bytes: surveyed.map_or(0, |it| it.evictable_bytes()),
+                evictable_bytes: surveyed.map_or(0, |disk| disk.evictable_bytes()),
                 is_cordoned: self.directories.is_cordoned(directory.id()),
             })
         });
@@ -98,7 +98,8 @@ impl Node {
         // A controller that does not know the tag rejects the broker id.
         let mut request = AllocateProducerIdsRequest { broker_id: -1, ..Default::default() };
         request.set_balancer_call(serde_json::to_vec(&call).map_err(|_| ErrorCode::InvalidRequest)?);
-        let is_not_controller = |it: &AllocateProducerIdsResponse| it.error_code == ErrorCode::NotController.code();
+        let is_not_controller =
+            |response: &AllocateProducerIdsResponse| response.error_code == ErrorCode::NotController.code();
 
         match self.controller.send(&request, is_not_controller).await? {
             Routed::Here => Ok(self.balancer.respond(call)),

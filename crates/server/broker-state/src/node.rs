@@ -213,8 +213,16 @@ impl Node {
             ("members", members, "vltava.group.memory.bytes"),
             ("offsets", offsets, "vltava.offset.memory.bytes"),
             ("transactions", transactions, "vltava.transaction.memory.bytes"),
-            ("shares", self.broker.as_ref().map_or(0, |it| it.share_partitions.bytes()), "vltava.share.memory.bytes"),
-            ("telemetry", self.broker.as_ref().map_or(0, |it| it.telemetry.bytes()), "vltava.telemetry.memory.bytes"),
+            (
+                "shares",
+                self.broker.as_ref().map_or(0, |broker| broker.share_partitions.bytes()),
+                "vltava.share.memory.bytes",
+            ),
+            (
+                "telemetry",
+                self.broker.as_ref().map_or(0, |broker| broker.telemetry.bytes()),
+                "vltava.telemetry.memory.bytes",
+            ),
         ]
     }
 
@@ -261,7 +269,7 @@ impl Node {
     /// has failed, or its log is corrupt) only if the images before and after another lookup both place it here.
     pub fn why_missing(&self, topic: &str, partition: i32) -> ErrorCode {
         let is_here = |image: &metadata::ClusterImage| {
-            image.partition(topic, partition).is_some_and(|it| it.replicas.contains(&self.id))
+            image.partition(topic, partition).is_some_and(|state| state.replicas.contains(&self.id))
         };
         let published = self.cluster.image();
         let local = self.broker().partitions.topic(topic).and_then(|topic| topic.partition(partition));

@@ -37,7 +37,8 @@ impl KeyTable {
     /// Rejects a change of the mechanisms. An operator would otherwise believe that a mechanism is disabled while
     /// clients can still use it.
     fn check_mechanisms(&self, changed: &Settings) -> Result<(), Refusal> {
-        let mut with_sasl = self.settings.listeners().all.iter().filter(|it| it.security_protocol.has_sasl());
+        let mut with_sasl =
+            self.settings.listeners().all.iter().filter(|listener| listener.security_protocol.has_sasl());
         let differs = |name: &str| {
             changed.listener_value(name, None, MECHANISMS) != self.settings.listener_value(name, None, MECHANISMS)
         };
@@ -85,7 +86,9 @@ fn plain(configs: &Configs) -> BTreeMap<String, String> {
 /// none. With other modules, a principal that could alter configs made Kafka's nodes download and run code
 /// (CVE-2025-27819). The error omits the options, because they include passwords.
 fn check_login(name: &str, value: &str) -> Result<(), Refusal> {
-    let Some(before) = name.strip_suffix("sasl.jaas.config").filter(|it| it.is_empty() || it.ends_with('.')) else {
+    let Some(before) =
+        name.strip_suffix("sasl.jaas.config").filter(|prefix| prefix.is_empty() || prefix.ends_with('.'))
+    else {
         return Ok(());
     };
     let of_key = before.split('.').rev().nth(1).and_then(|name| Mechanism::parse(&name.to_uppercase()));
@@ -98,8 +101,8 @@ fn check_login(name: &str, value: &str) -> Result<(), Refusal> {
     }
     let modules = LoginModule::parse(value).map_err(|error| rejected(error.to_string()))?;
     let is_served = |module: &LoginModule| {
-        let mut meant = Mechanism::ALL.iter().filter(|it| of_key.is_none_or(|mechanism| mechanism == **it));
-        meant.any(|it| it.login_module() == module.class)
+        let mut meant = Mechanism::ALL.iter().filter(|known| of_key.is_none_or(|mechanism| mechanism == **known));
+        meant.any(|mechanism| mechanism.login_module() == module.class)
     };
     match modules.iter().find(|module| !is_served(module)) {
         Some(module) => Err(rejected(format!("the login module {} is not supported for this key", module.class))),

@@ -223,7 +223,7 @@ fn is_serving(node: &Node) -> bool {
             node.cluster
                 .image()
                 .broker(node.id)
-                .is_some_and(|it| it.is_active() && it.incarnation_id == node.incarnation_id)
+                .is_some_and(|broker| broker.is_active() && broker.incarnation_id == node.incarnation_id)
                 && node.directories.iter().any(|directory| !directory.is_offline())
         }
         None => node.kraft.reaches_controller(),
@@ -241,5 +241,5 @@ fn replicas_out_of_sync(node: &Node) -> usize {
     let partitions = image.topics().flat_map(|topic| topic.partitions.values());
     let own = partitions
         .filter(|partition| partition.replicas.contains(&node.id) && !partition.adding_replicas.contains(&node.id));
-    own.filter(|it| !it.isr.contains(&node.id)).count()
+    own.filter(|partition| !partition.isr.contains(&node.id)).count()
 }

@@ -60,6 +60,7 @@ impl MetadataSnapshot {
         let header = ControlRecord::SnapshotHeader { last_contained_log_timestamp: self.last_contained_ms };
         let first: Vec<&ControlRecord> = std::iter::once(&header).chain(&self.quorum).collect();
         offset = push_control(&mut file, offset, epoch, &first, now_ms)?;
+
         let mut builder = BatchBuilder::new(offset).leader_epoch(epoch);
         for record in records {
             let version = record.highest_version(metadata_version);
@@ -71,10 +72,12 @@ impl MetadataSnapshot {
             }
             builder.append(now_ms, None, Some(&value), &[]);
         }
+
         if !builder.is_empty() {
             offset += i64::from(builder.count());
             file.extend_from_slice(&builder.build().map_err(|error| error.to_string())?);
         }
+
         push_control(&mut file, offset, epoch, &[&ControlRecord::SnapshotFooter], now_ms)?;
         Ok(file.into())
     }

@@ -94,6 +94,7 @@ impl Format {
                  --standalone or --initial-controllers",
             ));
         }
+
         let chosen = self.standalone || self.initial_controllers.is_some() || self.no_initial_controllers;
         if settings.quorum_voters().is_empty() && settings.is_controller() && !chosen {
             return Err(argument(
@@ -101,6 +102,7 @@ impl Format {
                  a single node, --initial-controllers, or --no-initial-controllers",
             ));
         }
+
         let paths: Vec<PathBuf> = directories(settings);
         let (formatted, fresh): (Vec<_>, Vec<_>) =
             paths.into_iter().partition(|path| disk.exists(&path.join("meta.properties")));
@@ -111,9 +113,11 @@ impl Format {
         for path in &formatted {
             LogDirectory::check_owner(disk, path, &self.cluster_id, settings.node_id())?;
         }
+
         let metadata_dir = PathBuf::from(settings.metadata_log_dir());
         let own_id = Uuid::from_random(runtime::random_bytes());
         let voters = self.voters(settings, own_id)?;
+
         let mut directories = Vec::new();
         for path in fresh {
             let purpose = match (path == metadata_dir, &voters) {
@@ -138,6 +142,7 @@ impl Format {
             }
             directories.push((path, purpose));
         }
+
         Ok(Formatted { directories, bootstrap })
     }
 
@@ -149,6 +154,7 @@ impl Format {
                 argument(format!("{name} is not a metadata version; the latest is {}", MetadataVersion::LATEST.name()))
             })?,
         };
+
         let mut asked = Vec::new();
         for text in &self.features {
             let (name, level) =
@@ -178,6 +184,7 @@ impl Format {
                 }
             }
         }
+
         let mut bootstrap = Bootstrap::of_version(version);
         for (name, level) in asked {
             bootstrap.features.retain(|(other, _)| *other != name);
@@ -185,6 +192,7 @@ impl Format {
                 bootstrap.features.push((Str::from(name), level));
             }
         }
+
         bootstrap.records.extend(self.scram.iter().cloned());
         if !self.scram.is_empty() && !bootstrap.metadata_version.has_scram() {
             return Err(argument(format!(
@@ -241,7 +249,8 @@ pub fn names_other_controllers(settings: &Settings) -> bool {
         let is_own_host = ["localhost", "127.0.0.1", "::1"].contains(&host)
             || runtime::host_name().as_deref() == Some(host)
             || own().any(|listener| listener.host == host);
-        is_own_host && own().any(|it| listeners.is_controller(&it.name) && it.port.to_string() == port)
+        is_own_host
+            && own().any(|listener| listeners.is_controller(&listener.name) && listener.port.to_string() == port)
     };
     !settings.get_list("controller.quorum.bootstrap.servers").iter().all(is_own)
 }
@@ -307,6 +316,7 @@ fn write_bootstrap(
     records.extend(bootstrap.features.iter().map(|(name, level)| feature_record(name, *level)));
     records.extend(bootstrap.records.iter().cloned());
     let checkpoint = MetadataSnapshot { quorum: Vec::new(), records, last_contained_ms: now_ms };
+
     let failed = |operation, path: &Path, error| {
         FormatError::from(DirectoryError::Io { operation, path: path.to_owned(), source: Arc::new(error) })
     };
@@ -315,6 +325,7 @@ fn write_bootstrap(
         disk.write_durably(path, &content).map_err(|error| failed("write", path, error))
     };
     let create = |path: &Path| disk.create_dir_all_durably(path).map_err(|error| failed("create", path, error));
+
     create(directory)?;
     write(&directory.join(BOOTSTRAP), &checkpoint)?;
     if let Some(voters) = voters {

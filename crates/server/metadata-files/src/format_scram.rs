@@ -24,6 +24,7 @@ pub fn scram_user(argument: &str, lookup: &Lookup<'_>) -> Result<MetadataRecord,
     let Some(Mechanism::Scram(hash)) = Mechanism::parse(name) else {
         return Err(format!("{name} is neither SCRAM-SHA-256 nor SCRAM-SHA-512"));
     };
+
     let inner = rest
         .strip_prefix('[')
         .and_then(|rest| rest.strip_suffix(']'))
@@ -36,6 +37,7 @@ pub fn scram_user(argument: &str, lookup: &Lookup<'_>) -> Result<MetadataRecord,
         let value = resolve_argument(unquoted, lookup).map_err(|reason| format!("cannot resolve {key}: {reason}"))?;
         parts.insert(key, value);
     }
+
     let user = parts.remove("name").filter(|name| !name.is_empty()).ok_or("name is required")?;
     let decode = |key: &str, text: &str| STANDARD.decode(text).map_err(|_| format!("{key} is not valid base64"));
     let salt = parts.remove("salt").map(|salt| decode("salt", &salt)).transpose()?;
@@ -46,6 +48,7 @@ pub fn scram_user(argument: &str, lookup: &Lookup<'_>) -> Result<MetadataRecord,
     if !(MIN_ITERATIONS..=MAX_ITERATIONS).contains(&iterations) {
         return Err(format!("iterations must be {MIN_ITERATIONS} to {MAX_ITERATIONS}"));
     }
+
     let password = match (parts.remove("password"), parts.remove("password-file")) {
         (Some(_), Some(_)) => return Err("exactly one of password and password-file is required".to_owned()),
         (None, Some(path)) => Some(first_line(Path::new(&path), lookup)?),
@@ -67,6 +70,7 @@ pub fn scram_user(argument: &str, lookup: &Lookup<'_>) -> Result<MetadataRecord,
     if let Some(unknown) = parts.keys().next() {
         return Err(format!("unknown key {unknown}"));
     }
+
     let key = ScramKey { user: Str::from(user), mechanism: hash.code() };
     Ok(scram_record(&key, &credential))
 }

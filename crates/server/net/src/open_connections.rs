@@ -195,7 +195,9 @@ impl OpenConnections {
         let candidates = entries.iter().filter(|(_, entry)| !entry.is_authenticated.load(Ordering::Relaxed));
         let mut unauthenticated: Vec<(u64, IpAddr)> = candidates.map(|(&id, entry)| (id, entry.from)).collect();
         let mut per_address: HashMap<IpAddr, usize> = HashMap::new();
-        unauthenticated.iter().for_each(|(_, from)| *per_address.entry(*from).or_default() += 1);
+        for (_, from) in unauthenticated.iter() {
+            *per_address.entry(*from).or_default() += 1;
+        }
         // Sort by address first: during a flood, a high-latency client becomes the oldest before it can finish
         // authenticating.
         unauthenticated.sort_by_cached_key(|(id, from)| (Reverse(per_address[from]), *id));
@@ -225,38 +227,42 @@ struct Candidate {
 fn choose_evictions(mut all: Vec<Candidate>, limit: usize) -> Vec<u64> {
     // At equal size, keep the older authenticated connection, but the newer unauthenticated one, which may be about to
     // authenticate.
-    all.sort_unstable_by_key(|it| Reverse((it.bytes, if it.is_authenticated { it.id } else { !it.id })));
+    all.sort_unstable_by_key(|connection| {
+        Reverse((connection.bytes, if connection.is_authenticated { connection.id } else { !connection.id }))
+    });
 
-    let mut total_bytes: usize = all.iter().map(|it| it.bytes).sum();
-    let mut unauthenticated_bytes: usize = all.iter().filter(|it| !it.is_authenticated).map(|it| it.bytes).sum();
+    let mut total_bytes: usize = all.iter().map(|connection| connection.bytes).sum();
+    let mut unauthenticated_bytes: usize =
+        all.iter().filter(|connection| !connection.is_authenticated).map(|connection| connection.bytes).sum();
     let target = limit - limit / 8;
     let mut evicting = Vec::new();
 
-    all.retain(|it| {
-        let should_evict = !it.is_authenticated && total_bytes > target && unauthenticated_bytes > limit / 4;
+    all.retain(|connection| {
+        let should_evict = !connection.is_authenticated && total_bytes > target && unauthenticated_bytes > limit / 4;
         if should_evict {
-            total_bytes -= it.bytes;
-            unauthenticated_bytes -= it.bytes;
-            evicting.push(it.id);
+            total_bytes -= connection.bytes;
+            unauthenticated_bytes -= connection.bytes;
+            evicting.push(connection.id);
         }
         !should_evict
     });
 
     // If unauthenticated connections were evicted, evict others only down to the limit, and not to free the last 1/8.
     let target = if evicting.is_empty() { target } else { limit };
-    let mut peer_bytes: usize = all.iter().filter(|it| it.is_peer).map(|it| it.bytes).sum();
-    for it in all {
+    let mut peer_bytes: usize =
+        all.iter().filter(|connection| connection.is_peer).map(|connection| connection.bytes).sum();
+    for connection in all {
         if total_bytes <= target {
             break;
         }
-        if it.is_peer {
+        if connection.is_peer {
             if peer_bytes <= limit / 4 {
                 continue;
             }
-            peer_bytes -= it.bytes;
+            peer_bytes -= connection.bytes;
         }
-        total_bytes -= it.bytes;
-        evicting.push(it.id);
+        total_bytes -= connection.bytes;
+        evicting.push(connection.id);
     }
     evicting
 }

@@ -56,7 +56,7 @@ impl Transport {
     /// Wraps a stream that has completed its TLS handshake.
     pub(crate) fn encrypted(stream: Tls) -> Transport {
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
-        let memory = TlsMemory { certificates: chain.iter().map(|it| it.len()).sum(), recent: 0 };
+        let memory = TlsMemory { certificates: chain.iter().map(|certificate| certificate.len()).sum(), recent: 0 };
         Transport::Tls(Box::new(stream), memory)
     }
 

@@ -28,7 +28,7 @@ const RETENTION_KEYS: [[&str; 2]; 2] =
 type Overrides = BTreeMap<String, String>;
 
 fn is_true(set: &Overrides, key: &str) -> bool {
-    set.get(key).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
+    set.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
 /// The values to store with a change of a topic's configuration.
@@ -41,7 +41,7 @@ pub fn implied(before: &Overrides, after: &Overrides, default: impl Fn(&str) -> 
         // The disks were sized for the tail, so the local retention of a diskless topic stays.
         let mut diskless = after.clone();
         diskless.insert(DISKLESS.to_owned(), "true".to_owned());
-        let [kept, options] = [&diskless, after].map(|it| TopicOptions::resolve(it, &default));
+        let [kept, options] = [&diskless, after].map(|configs| TopicOptions::resolve(configs, &default));
         if kept.local_retention_ms != options.local_retention_ms && !options.remote_log_copy_disable {
             implied.push((LOCAL_RETENTION.into(), kept.local_retention_ms.to_string().into()));
         }
@@ -52,7 +52,7 @@ pub fn implied(before: &Overrides, after: &Overrides, default: impl Fn(&str) -> 
 /// Makes an implied value look like a default, so that a tool which reconciles configurations does not keep removing
 /// it.
 pub fn without_implied(mut set: Overrides) -> Overrides {
-    if is_true(&set, DISKLESS) && set.get(REMOTE).is_some_and(|it| it == IMPLIED) {
+    if is_true(&set, DISKLESS) && set.get(REMOTE).is_some_and(|value| value == IMPLIED) {
         set.remove(REMOTE);
     }
     set
@@ -165,7 +165,7 @@ impl Remote {
             described.configs.iter().find(|config| config.name.as_str() == key)?.value.as_ref()?.trim().parse().ok()
         };
         Ok(RETENTION_KEYS.into_iter().all(|[local, total]| {
-            value(local).filter(|it| *it != -2).or_else(|| value(total)).is_some_and(|limit| limit < 0)
+            value(local).filter(|limit| *limit != -2).or_else(|| value(total)).is_some_and(|limit| limit < 0)
         }))
     }
 
@@ -190,7 +190,7 @@ impl Remote {
 
     async fn has_remote_only_records(&self, topic: &Str, number: i32, broker: NodeId) -> Result<bool, ErrorCode> {
         if broker == self.logs.node {
-            let partition = self.logs.partitions.topic(topic).and_then(|it| it.partition(number));
+            let partition = self.logs.partitions.topic(topic).and_then(|local| local.partition(number));
             return Ok(partition.ok_or(ErrorCode::NotLeaderOrFollower)?.log().has_remote_only_records());
         }
         let local_start = self.offset_at(broker, topic, number, EARLIEST_LOCAL).await?;

@@ -119,7 +119,7 @@ impl MetadataCache {
         let image = self.image();
         let mut departures = self.0.departures.lock();
         let left = image.brokers().values().filter(|broker| broker.is_active() && !next.is_active(broker.id));
-        departures.extend(left.map(|it| (it.id, tasks::now())));
+        departures.extend(left.map(|broker| (broker.id, tasks::now())));
         departures.retain(|&id, _| next.broker(id).is_some());
     }
 

@@ -178,8 +178,8 @@ impl Directories {
         let incomplete = all
             .all()
             .iter()
-            .filter(|it| it.failure().is_none())
-            .flat_map(|it| it.missing_segments())
+            .filter(|directory| directory.failure().is_none())
+            .flat_map(|directory| directory.missing_segments())
             .flatten()
             .collect();
         Directories {
@@ -226,7 +226,7 @@ impl Directories {
     pub fn with_metadata(&self) -> impl Iterator<Item = &Arc<LogDirectory>> {
         let all = self.all.all();
         let metadata = &self.metadata.0;
-        all.iter().chain(Some(metadata).filter(|it| !all.iter().any(|other| Arc::ptr_eq(other, it))))
+        all.iter().chain(Some(metadata).filter(|directory| !all.iter().any(|other| Arc::ptr_eq(other, directory))))
     }
 
     /// The directory of the metadata log.
@@ -257,6 +257,7 @@ impl Directories {
         self.clear_name(name, topic_id)?;
         self.check_segments(name, place)?;
         self.accept_incomplete(name, topic_id, place)?;
+
         if place.is_new {
             self.incomplete_ends.lock().remove(name);
             self.replaced.remove(name);
@@ -269,10 +270,12 @@ impl Directories {
             }
             self.make_way_for(name, place)?;
         }
+
         if let Some((log, index)) = self.loaded.lock().remove(name) {
             log.update_options(options);
             return Ok((log, index));
         }
+
         let directory = self.directory_for(place).map_err(|reason| StorageError::Offline { reason })?;
         if let Some(spellings) = &self.spellings {
             spellings.claim(name)?;
@@ -318,12 +321,16 @@ impl Directories {
             self.replaced.remove(partition.log().partition());
             gone.entry(partition.directory()).or_default().push(partition.log().partition().clone());
         }
-        gone.iter().for_each(|(&index, names)| self.forget(index, names));
+        for (&index, names) in gone.iter() {
+            self.forget(index, names);
+        }
     }
 
     fn forget(&self, index: usize, names: &[TopicPartition]) {
         if let Some(spellings) = &self.spellings {
-            names.iter().for_each(|name| spellings.release(name));
+            for name in names.iter() {
+                spellings.release(name);
+            }
         }
         if let Some(directory) = self.all.all().get(index)
             && let Err(error) = directory.remove_checkpoints(names)
@@ -340,6 +347,7 @@ impl Directories {
         let strays: BTreeMap<_, _> = std::mem::take(&mut *self.loaded.lock()).into_iter().collect();
         let namesakes = std::mem::take(&mut *self.namesakes.lock());
         let namesakes = namesakes.into_values().flatten().map(|found| (found.0.partition().clone(), found));
+
         for (name, (log, index)) in strays.into_iter().chain(namesakes) {
             if self.is_damaged(&name.topic, name.partition) {
                 let other = log.path();
@@ -361,7 +369,9 @@ impl Directories {
                 gone.entry(index).or_default().push(name);
             }
         }
-        gone.iter().for_each(|(&index, names)| self.forget(index, names));
+        for (&index, names) in gone.iter() {
+            self.forget(index, names);
+        }
     }
 
     /// Disposes of an unclaimed log. It is removed only if it is empty or its topic was deleted. Any other may be the
@@ -414,8 +424,12 @@ impl Directories {
             }
         }
         if !self.are_claimed() {
-            self.loaded.lock().values().for_each(|(log, index)| grouped[*index].1.push(log.clone()));
-            self.unclaimed_namesakes().into_iter().for_each(|(log, index)| grouped[index].1.push(log));
+            for (log, index) in self.loaded.lock().values() {
+                grouped[*index].1.push(log.clone());
+            }
+            for (log, index) in self.unclaimed_namesakes() {
+                grouped[index].1.push(log);
+            }
         }
         let (directory, log) = &self.metadata;
         match grouped.iter_mut().find(|(other, _)| Arc::ptr_eq(other, directory)) {

@@ -170,12 +170,16 @@ impl Network {
 
     /// Resets about half of the connections between a node and its peers.
     pub fn reset_some(&self, node: NodeId) {
-        self.some_wires(node).iter().for_each(|wire| wire.reset.cancel());
+        for wire in self.some_wires(node).iter() {
+            wire.reset.cancel();
+        }
     }
 
     /// Blocks about half of the connections between a node and its peers for this time. New connections work.
     pub fn silence_some(&self, node: NodeId, time: Duration) {
-        self.some_wires(node).iter().for_each(|wire| *wire.silent_until.lock() = self.0.clock.monotonic() + time);
+        for wire in self.some_wires(node).iter() {
+            *wire.silent_until.lock() = self.0.clock.monotonic() + time;
+        }
     }
 
     /// Blocks all connections between a node and its peers until the network heals. New connections work.
@@ -183,7 +187,9 @@ impl Network {
         let state = self.0.state.lock();
         let until = self.0.clock.monotonic() + Duration::from_secs(3_600);
         let wires = state.wires.iter().filter_map(Weak::upgrade);
-        wires.filter(|wire| wire.hosts.contains(&node)).for_each(|wire| *wire.silent_until.lock() = until);
+        for wire in wires.filter(|wire| wire.hosts.contains(&node)) {
+            *wire.silent_until.lock() = until;
+        }
     }
 
     fn some_wires(&self, node: NodeId) -> Vec<Arc<Wire>> {
@@ -196,7 +202,9 @@ impl Network {
     pub fn heal(&self) {
         let mut state = self.0.state.lock();
         state.cuts.clear();
-        state.wires.iter().filter_map(Weak::upgrade).for_each(|wire| *wire.silent_until.lock() = Duration::ZERO);
+        for wire in state.wires.iter().filter_map(Weak::upgrade) {
+            *wire.silent_until.lock() = Duration::ZERO;
+        }
         drop(state);
         self.0.healed.notify_waiters();
     }
@@ -285,6 +293,7 @@ impl Network {
         let (arrived, inbound) = mpsc::unbounded_channel();
         let network = self.clone();
         let wire = wire.clone();
+
         let _network = self.0.executor.enter(CLIENTS);
         tasks::spawn(async move {
             let blocked_until = || network.cut_until(from, to).max(*wire.silent_until.lock());

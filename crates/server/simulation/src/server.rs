@@ -66,9 +66,14 @@ impl Ports {
     /// Binds the ports. As with TCP, a peer that connects now waits until the listener serves.
     pub fn bind(network: &Network, host: NodeId, owner: Owner, node: &Arc<Node>) -> Ports {
         let listeners = node.settings.listeners();
-        let numbers: Vec<u16> =
-            listeners.all.iter().map(|it| if it.port == 0 { network.free_port() } else { it.port }).collect();
-        numbers.iter().for_each(|port| network.bind((host, *port)));
+        let numbers: Vec<u16> = listeners
+            .all
+            .iter()
+            .map(|listener| if listener.port == 0 { network.free_port() } else { listener.port })
+            .collect();
+        for port in numbers.iter() {
+            network.bind((host, *port));
+        }
         let network = network.clone();
         let node = node.clone();
         Ports { network, host, owner, node, numbers, is_strict: false, by_role: Default::default() }
@@ -82,7 +87,7 @@ impl Ports {
     /// The name and the port of each listener.
     pub(crate) fn numbers(&self) -> Vec<(String, u16)> {
         let listeners = self.node.settings.listeners();
-        listeners.all.iter().map(|it| it.name.to_string()).zip(self.numbers.iter().copied()).collect()
+        listeners.all.iter().map(|listener| listener.name.to_string()).zip(self.numbers.iter().copied()).collect()
     }
 
     /// The indexes of the listeners of a role.
@@ -112,7 +117,7 @@ impl Listeners for Ports {
     }
 
     fn close(&mut self, role: Role) -> BoxFuture<'_, ()> {
-        let ports: Vec<u16> = self.of_role(role).iter().map(|&it| self.numbers[it]).collect();
+        let ports: Vec<u16> = self.of_role(role).iter().map(|&index| self.numbers[index]).collect();
         self.network.unbind(|(host, port)| host == self.host && ports.contains(&port));
         let Connections { tracker, stop, cut } = &self.by_role[role as usize];
         Box::pin(async move {
@@ -157,11 +162,13 @@ async fn serve(router: &Router, info: ConnectionInfo, mut end: End, stop: &Cance
     let mut stopped = pin!(stop.cancelled());
     // A throttled connection is not read until this ends.
     let mut pause: Option<BoxFuture<'static, ()>> = None;
+
     poll_fn(|context| {
         if is_open && stopped.as_mut().poll(context).is_ready() {
             is_open = false;
             router.stopping(&session);
         }
+
         loop {
             may_close |= router.node.fitness.misleads_clients();
             poll_replies(&mut in_flight, context);
@@ -176,6 +183,7 @@ async fn serve(router: &Router, info: ConnectionInfo, mut end: End, stop: &Cance
                     return Poll::Ready(());
                 }
             }
+
             pause.take_if(|pause| pause.as_mut().poll(context).is_ready());
             let mut started = 0;
             let mut has_closed = false;
@@ -194,6 +202,7 @@ async fn serve(router: &Router, info: ConnectionInfo, mut end: End, stop: &Cance
                     Poll::Pending => break,
                 }
             }
+
             if started > 0 {
                 router.flush_appends(&session);
             }

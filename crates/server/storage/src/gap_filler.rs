@@ -42,19 +42,20 @@ impl GapFiller {
         timestamp: TimestampMs,
     ) -> Option<GapFiller> {
         let mut history = epoch_file::decode(epochs).ok()?;
-        history.retain(|it| it.1 < gap.end);
+        history.retain(|(_, start)| *start < gap.end);
 
         // By producer: the first offset of its earliest transaction that the later segment aborts or leaves open.
         let after = Producers::from_snapshot(producers_after, after_end, usize::MAX).ok()?;
         let mut later: BTreeMap<i64, Offset> = after.open_transactions().map(|(first, id)| (id, first)).collect();
         let aborted_after = txn_index::decode_remote(aborted_after, gap.end).ok()?;
-        later.extend(aborted_after.iter().rev().map(|it| (it.producer_id, it.first_offset)));
+        later.extend(aborted_after.iter().rev().map(|entry| (entry.producer_id, entry.first_offset)));
         let next_start = |id: i64| later.get(&id).copied().unwrap_or(gap.end).min(gap.end);
 
         let mut open = Producers::from_snapshot(producers_before, gap.start, usize::MAX).ok()?.active();
-        let last_stable_offset = open.iter().filter_map(|it| it.transaction_start).min().unwrap_or(gap.start);
-        open.retain(|it| it.transaction_start.is_some() && next_start(it.producer_id) >= gap.start);
-        open.shared_sort_by_key(|it| next_start(it.producer_id));
+        let last_stable_offset =
+            open.iter().filter_map(|producer| producer.transaction_start).min().unwrap_or(gap.start);
+        open.retain(|producer| producer.transaction_start.is_some() && next_start(producer.producer_id) >= gap.start);
+        open.shared_sort_by_key(|producer| next_start(producer.producer_id));
 
         let mut batches = Vec::new();
         let mut aborted = AbortedList::default();
@@ -70,9 +71,10 @@ impl GapFiller {
                 unmarked.push((producer_id, first_offset..gap.start));
                 continue;
             }
+
             let marker =
                 EndTransactionMarker { committed: false, coordinator_epoch: producer.coordinator_epoch.max(0) };
-            let epoch = history.iter().rfind(|it| it.1 <= last_offset).map_or(0, |it| it.0);
+            let epoch = history.iter().rfind(|(_, start)| *start <= last_offset).map_or(0, |(epoch, _)| *epoch);
             let builder = BatchBuilder::end_transaction(producer_id, producer.epoch, timestamp, marker);
             let mut marker = builder.leader_epoch(epoch).build().ok()?.to_vec();
             batch::set_base_offset(&mut marker, last_offset);

@@ -114,7 +114,9 @@ impl AbortedList {
             if self.is_complete || entry.last_offset >= markers.end {
                 break;
             }
-            self.entries.extend((entry.first_offset < self.offsets.end).then_some(*entry));
+            if entry.first_offset < self.offsets.end {
+                self.entries.push(*entry);
+            }
             self.is_complete = entry.last_stable_offset >= self.offsets.end;
         }
     }

@@ -37,6 +37,6 @@ impl Alarm {
 
 impl fmt::Debug for Alarm {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Alarm").field(&self.0.lock().as_ref().map(|it| it.0)).finish()
+        f.debug_tuple("Alarm").field(&self.0.lock().as_ref().map(|(due, ..)| *due)).finish()
     }
 }

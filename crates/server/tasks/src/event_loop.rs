@@ -67,12 +67,14 @@ pub fn spawn_loop(name: &str, wakeup: Arc<Wakeup>, mut step: Step) -> io::Result
         });
         return Ok(ended);
     }
+
     let (watched, thread_ended) = oneshot::channel::<()>();
     let guard = EndsWithRuntime(wakeup.clone());
     super::spawn(async move {
         let _guard = guard;
         let _ = thread_ended.await;
     });
+
     let runtime = tokio::runtime::Handle::current();
     runtime::spawn_thread(name, move || {
         let _inside = runtime.enter();

@@ -231,6 +231,7 @@ impl Executor {
             if count == 0 {
                 return false;
             }
+
             let index = (state.random.next_u64() % count) as usize;
             let id = state.ready.remove(index);
             let state = &mut *state;
@@ -239,6 +240,7 @@ impl Executor {
                 held.tasks.push(id);
                 return true;
             }
+
             let is_isolated = state.isolated.contains(&id);
             if let Some((true, held)) = state.hung.get_mut(owner).filter(|_| !is_isolated) {
                 held.tasks.push(id);
@@ -248,9 +250,11 @@ impl Executor {
             let Some(task) = task.take() else { return true };
             (id, *owner, is_isolated, task)
         };
+
         let _inside = self.enter_thread(owner, is_isolated);
         let waker = Waker::from(Arc::new(WakeTask { task: id, shared: self.0.clone() }));
         let done = task.as_mut().poll(&mut Context::from_waker(&waker)).is_ready();
+
         let mut state = self.0.state.lock();
         match state.tasks.get_mut(&id) {
             Some((_, place)) if !done => *place = Some(task),
@@ -282,12 +286,14 @@ impl Executor {
             drop(state);
             waker.wake();
         }
+
         let due = {
             let mut state = self.0.state.lock();
             let first = state.blocking.first_entry().filter(|work| work.key().0 <= now);
             first.map(|work| work.remove())
         };
         let Some((owner, work)) = due else { return };
+
         let mut state = self.0.state.lock();
         if let Some(held) = state.paused.get_mut(&owner) {
             return held.work.push(work);

@@ -62,10 +62,12 @@ fn cut_power<W: Crashing>(seed: u64, cut: u64, inside: u64) -> Run {
         world.work();
         assert!(!disk.is_powered(), "the same work takes as many operations");
         disk.restore_power();
+
         disk.fail_after(inside, Fault::PowerCut);
         world.recover();
         let was_cut_twice = !disk.is_powered();
         disk.clear_faults();
+
         let found = if was_cut_twice { lose_power(&mut world) } else { world.look() };
         assert_eq!(lose_power(&mut world), found, "another recovery comes to something else");
         // The recovered state must accept further work.
@@ -89,7 +91,9 @@ fn traced<T>(disk: &SimulatedDisk, what: &str, run: impl FnOnce() -> T) -> T {
 /// failure, including data written after the error.
 pub fn fail_everywhere<W: Crashing>(seeds: Range<u64>) {
     for seed in seeds {
-        for (operation, fault) in (0..operations::<W>(seed)).flat_map(|it| [(it, Fault::Io), (it, Fault::Full)]) {
+        for (operation, fault) in
+            (0..operations::<W>(seed)).flat_map(|operation| [(operation, Fault::Io), (operation, Fault::Full)])
+        {
             let mut world = W::new(seed);
             let disk = world.disk().clone();
             traced(&disk, &format!("seed {seed}: {fault:?} at operation {operation}"), || {

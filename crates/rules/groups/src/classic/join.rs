@@ -122,6 +122,7 @@ impl DecisionContext<'_> {
         let replaces_consumers = !joins_consumers && self.consumer_group(&command.group_id).is_some();
         let replaces_streams = self.streams_group(&command.group_id).is_some();
         let is_new_group = replaces_consumers || replaces_streams || !self.has_group(&command.group_id);
+
         if let Err(code) = self.check_join(&command, is_new_group) {
             self.answer(ticket, Answer::Join(JoinAnswer::refused(code, command.member_id)));
             return;

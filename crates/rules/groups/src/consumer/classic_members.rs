@@ -51,6 +51,7 @@ impl DecisionContext<'_> {
             self.soft.rejections.note_for(&state_machine::limits::CONSUMER_MEMBERS, &draft.id, 0);
             return Err(ErrorCode::GroupMaxSizeReached.into());
         }
+
         let names = command.protocols.iter().map(|(name, _)| name);
         if command.protocol_type.as_str() != CONSUMER || !draft.group().supports_protocols(names) {
             return Err(ErrorCode::InconsistentGroupProtocol.into());
@@ -62,10 +63,12 @@ impl DecisionContext<'_> {
         let (_, metadata) = command.protocols.first().ok_or(ErrorCode::InconsistentGroupProtocol)?;
         let subscription =
             consumer_protocol::subscription(metadata).map_err(|_| ErrorCode::InconsistentGroupProtocol)?;
+
         let mut change = find_classic_member(&mut draft, command, given, is_unknown)?;
         apply_join(&mut change.after, command, &subscription);
         // The replaced static member may have been the last one that used the consumer protocol.
         let may_downgrade = change.replaced.is_some() && self.may_downgrade_with(draft.group(), &change.id);
+
         let has_changed = self.note_subscription(&mut draft, &change, &Viewer::of_everything(), &options)?;
         let topics = self.soft.topics.clone();
         if has_changed {
@@ -76,6 +79,7 @@ impl DecisionContext<'_> {
         if may_downgrade {
             return self.downgrade_with(draft, &change, has_changed, &owned, command);
         }
+
         let target = self.retarget(&mut draft)?;
         let after = self.reconcile(&mut draft, &change, has_changed, Some(&owned))?;
 

@@ -519,22 +519,26 @@ fn apply_heartbeat(member: &mut ConsumerMember, command: &ConsumerHeartbeat) {
             *field = Some(text.detached());
         }
     };
+
     update(&mut member.instance_id, &command.instance_id);
     update(&mut member.rack_id, &command.rack_id);
     update(&mut member.assignor, &command.assignor);
     update(&mut member.regex, &command.regex);
     member.rebalance_timeout_ms = command.rebalance_timeout_ms.unwrap_or(member.rebalance_timeout_ms);
+
     if let Some(topics) = &command.topics {
         let names: BTreeSet<&str> = topics.iter().map(Str::as_str).collect();
         if !names.iter().copied().eq(member.topics.iter().map(Str::as_str)) {
             member.topics = names.into_iter().map(Str::from).collect();
         }
     }
+
     if member.client_id != command.client_id {
         member.client_id = command.client_id.detached();
     }
     if member.client_host != command.client_host {
         member.client_host = command.client_host.detached();
     }
+
     member.classic = None;
 }

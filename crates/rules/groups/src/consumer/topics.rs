@@ -83,8 +83,10 @@ impl Topics {
         // The id is hashed as two numbers, each with its lowest byte first.
         bytes.extend(id[..8].iter().rev());
         bytes.extend(id[8..].iter().rev());
+
         put_text(&mut bytes, &topic.name);
         bytes.extend(topic.partitions.to_le_bytes());
+
         for partition in 0..topic.partitions {
             bytes.extend(partition.to_le_bytes());
             let mut racks = self.0.racks(topic.id, partition);
@@ -94,6 +96,7 @@ impl Topics {
                 put_text(&mut bytes, &rack);
             }
         }
+
         XxHash3_64::oneshot(&bytes)
     }
 }

@@ -19,25 +19,32 @@ pub(super) fn each(partitions: &Partitions) -> impl Iterator<Item = TopicPartiti
 /// The initialized partitions of a topic.
 pub(super) fn assignable(group: &ShareGroup, topics: &Topics, name: &str) -> Vec<TopicPartition> {
     let Some(topic) = topics.topic(name) else { return Vec::new() };
-    let numbers = group.initialized().get(&topic.id).into_iter().flat_map(|it| it.range(0..topic.partitions));
+    let numbers =
+        group.initialized().get(&topic.id).into_iter().flat_map(|initialized| initialized.range(0..topic.partitions));
     numbers.map(|&number| (topic.id, number)).collect()
 }
 
-/// The targets of all members, in the order of their ids.
+/// The targets of all members, in the order of their ids. Topics with the same subscribers are balanced together.
 pub(super) fn assign(group: &ShareGroup, topics: &Topics) -> Vec<Partitions> {
     let mut subscribers = BTreeMap::<&Str, Vec<usize>>::new();
     for (index, member) in group.members.values().enumerate() {
-        member.topics.iter().for_each(|name| subscribers.entry(name).or_default().push(index));
+        for name in member.topics.iter() {
+            subscribers.entry(name).or_default().push(index);
+        }
     }
+
     let mut classes = BTreeMap::<Vec<usize>, Vec<TopicPartition>>::new();
     for (name, members) in subscribers {
         classes.entry(members).or_default().extend(assignable(group, topics, name));
     }
+
     let mut previous = BTreeMap::<TopicPartition, Vec<usize>>::new();
     for (index, id) in group.members.keys().enumerate() {
-        let target = group.targets.get(id).into_iter().flat_map(|target| each(target));
-        target.for_each(|partition| previous.entry(partition).or_default().push(index));
+        for partition in group.targets.get(id).into_iter().flat_map(|target| each(target)) {
+            previous.entry(partition).or_default().push(index);
+        }
     }
+
     let mut targets = vec![Partitions::new(); group.members.len()];
     let mut totals = vec![0; group.members.len()];
     for (members, partitions) in classes.iter().filter(|(_, partitions)| !partitions.is_empty()) {
@@ -48,6 +55,7 @@ pub(super) fn assign(group: &ShareGroup, topics: &Topics) -> Vec<Partitions> {
             }
         }
     }
+
     targets
 }
 
@@ -58,10 +66,13 @@ fn balance(
     previous: &BTreeMap<TopicPartition, Vec<usize>>,
     totals: &[usize],
 ) -> Vec<BTreeSet<usize>> {
+    // Each partition gets `sharing` members. Each member gets `quota` partitions, and `extras` members get one more.
     let sharing = members.len().div_ceil(partitions.len());
     let pairs = sharing * partitions.len();
     let quota = pairs / members.len();
     let mut extras = pairs % members.len();
+
+    // Members keep their previous partitions as far as their quota allows.
     let mut loads: BTreeMap<usize, usize> = members.iter().map(|&member| (member, 0)).collect();
     let mut all_owners = vec![BTreeSet::new(); partitions.len()];
     for (partition, owners) in partitions.iter().zip(&mut all_owners) {
@@ -74,6 +85,8 @@ fn balance(
             }
         }
     }
+
+    // The members with the lowest load fill the remaining places.
     let mut by_load: BTreeSet<_> = loads.into_iter().map(|(member, load)| (load, totals[member], member)).collect();
     for owners in &mut all_owners {
         let candidates = by_load.iter().filter(|(.., member)| !owners.contains(member));
@@ -84,5 +97,6 @@ fn balance(
             owners.insert(member);
         }
     }
+
     all_owners
 }

@@ -88,7 +88,7 @@ impl ShareGroup {
 
     /// Has an operator set the start offset since it was carried here?
     pub fn was_reset(&self, id: Uuid, partition: i32, generation: i64) -> bool {
-        self.stored_offset(id, partition, generation).is_some_and(|it| it <= RESET)
+        self.stored_offset(id, partition, generation).is_some_and(|offset| offset <= RESET)
     }
 
     fn stored_offset(&self, id: Uuid, partition: i32, generation: i64) -> Option<Offset> {
@@ -125,7 +125,8 @@ impl ShareRecord {
         let Entry::Topics(Some(old)) = &mut self.entry else { return };
         let mut carried = old.carried.clone();
         for (&id, topic) in &mut carried {
-            let limited = topic.offsets.iter().filter_map(|(&number, &it)| Some((number, it.min(end_of(id, number)?))));
+            let limited =
+                topic.offsets.iter().filter_map(|(&number, &offset)| Some((number, offset.min(end_of(id, number)?))));
             topic.offsets = limited.collect();
         }
         let mut new = StateTopics::default();

@@ -99,16 +99,19 @@ impl DecisionContext<'_> {
         if draft.records.is_empty() {
             return Ok(());
         }
+
         let growth = draft.group.bytes().saturating_sub(self.share_group(&draft.id).map_or(0, ShareGroup::bytes));
         self.check_limits(&draft.id, &draft.records, growth, is_join)?;
+
         if let Some((reason, member_id)) = &draft.rebalance {
             let event = EventKind::ShareRebalance { epoch: draft.group.epoch, reason: *reason };
             self.soft.events.push(&draft.id, Some(member_id), event);
             let before = self.share_group(&draft.id).and_then(|group| group.members.get(member_id));
             let member = draft.group.members.get(member_id).or(before);
-            let client = member.map(|it| crate::MemberClient::new(&it.client_id, &it.client_host, None));
+            let client = member.map(|member| crate::MemberClient::new(&member.client_id, &member.client_host, None));
             self.soft.events.identify(member_id, client);
         }
+
         self.out.records.append(&mut draft.records);
         self.share_drafts.insert(draft.id, Some(draft.group));
         Ok(())
@@ -116,7 +119,9 @@ impl DecisionContext<'_> {
 
     /// Starts the timers of a group that was loaded from the log.
     pub(crate) fn resume_share(&mut self, group_id: &Str, group: &ShareGroup) {
-        group.members.keys().for_each(|member_id| self.restart_share_session(group_id, member_id));
+        for member_id in group.members.keys() {
+            self.restart_share_session(group_id, member_id);
+        }
         if !group.members.is_empty() || !group.topics.deleting.is_empty() || group.topics.arriving().next().is_some() {
             self.recheck_share(group_id);
         }

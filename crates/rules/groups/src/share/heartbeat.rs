@@ -23,19 +23,23 @@ const LEAVES: i32 = -1;
 impl DecisionContext<'_> {
     pub(super) fn share_heartbeat(&mut self, group_id: &Str, request: &ShareHeartbeat) -> Result<ShareAnswer, Refusal> {
         validate(group_id, request)?;
+
         let joins = request.member_epoch == JOINS;
         let mut draft = if joins { self.open_share(group_id) } else { self.share_draft(group_id) }?;
-        let (group_id, options) = (draft.id.clone(), *self.soft.options.of_share_group(group_id));
+        let options = *self.soft.options.of_share_group(group_id);
+        let group_id = draft.id.clone();
         let member_id = find_member(&draft, request, &options, &self.soft.rejections)?;
         if request.member_epoch == LEAVES {
             self.remove_share_member(draft, &member_id, RebalanceReason::Left)?;
             return Ok(ShareAnswer::Heartbeat { member_epoch: LEAVES, interval_ms: 0, assignment: None });
         }
+
         let live = self.soft.shares.get(&group_id);
         let topics = &self.soft.topics;
         if live.is_some_and(|live| live.waiting().is_some()) {
             return Err(Refusal::new(ErrorCode::CoordinatorLoadInProgress, "The group's offsets are being changed."));
         }
+
         let is_stale = !live.is_some_and(|live| live.is_current) && has_other_topics(&draft.group, topics);
         let reason = draft.update_member(&member_id, request).or(is_stale.then_some(RebalanceReason::TopicsChanged));
         if let Some(reason) = reason {
@@ -44,6 +48,7 @@ impl DecisionContext<'_> {
         }
         draft.update_targets(topics, &options, self.now.wall_ms);
         let (assignment, is_new) = draft.reconcile(&member_id, topics, reason.is_some());
+
         let members = draft.group.members.len();
         let has_changed = !draft.records.is_empty();
         let is_assigning = draft.group.epoch > draft.group.target_epoch;
@@ -52,12 +57,14 @@ impl DecisionContext<'_> {
         if reason.is_some() {
             self.recheck_share(&group_id);
         }
+
         let holding = self.soft.options.holding(&group_id, request.is_own_client);
         let live = self.soft.shares.entry(group_id).or_default();
         live.is_current = true;
         if has_changed || is_assigning {
             live.recent_change.note(self.now);
         }
+
         // A member with the previous epoch has missed a response.
         let is_unknown = is_new || request.topics.is_some() || request.member_epoch != assignment.epoch;
         Ok(ShareAnswer::Heartbeat {
@@ -135,11 +142,13 @@ impl Draft {
         if old.epoch == epoch && !has_rebalanced {
             return (old, false);
         }
+
         let subscribed = topics.ids(self.group.members.get(id).into_iter().flat_map(|member| member.topics.iter()));
         let mut partitions = self.group.targets.get(id).cloned().unwrap_or_default();
         if !partitions.keys().all(|id| subscribed.contains(id)) {
             Arc::make_mut(&mut partitions).retain(|id, _| subscribed.contains(id));
         }
+
         let previous_epoch = if old.epoch == epoch { old.previous_epoch } else { old.epoch };
         let new = ShareAssignment { epoch, previous_epoch, partitions };
         let is_new = new != old;
@@ -196,7 +205,8 @@ fn find_member(
             Ok(request.member_id.detached())
         };
     };
-    let (epoch, previous) = group.assignments.get(id).map_or((JOINS, JOINS), |it| (it.epoch, it.previous_epoch));
+    let (epoch, previous) =
+        group.assignments.get(id).map_or((JOINS, JOINS), |assignment| (assignment.epoch, assignment.previous_epoch));
     if ![JOINS, LEAVES, epoch, previous].contains(&received) {
         let message = format!("The member epoch is {epoch}, not {received}. The member must rejoin.");
         return Err(Refusal::new(ErrorCode::FencedMemberEpoch, message));

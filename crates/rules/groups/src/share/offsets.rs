@@ -28,7 +28,11 @@ impl DecisionContext<'_> {
         }
         // The new state epoch fences leaders that still have the old state.
         draft.bump_epoch(&self.soft.topics);
-        draft.change_topics(|state| offsets.keys().for_each(|&(id, number)| state.mark_reset(id, number)));
+        draft.change_topics(|state| {
+            for &(id, number) in offsets.keys() {
+                state.mark_reset(id, number);
+            }
+        });
         self.order_initialization(draft, offsets, Some(ticket))
     }
 
@@ -52,7 +56,9 @@ impl DecisionContext<'_> {
             Err(refusal) => return Some(refusal.code),
         };
         // Kafka's replay requires this order.
-        [Entry::TargetEpoch(None), Entry::Topics(None), Entry::Group(None)].into_iter().for_each(|it| draft.write(it));
+        for entry in [Entry::TargetEpoch(None), Entry::Topics(None), Entry::Group(None)] {
+            draft.write(entry);
+        }
         if draft.records.iter().take_while(|record| budget.admits(record)).count() == 0 {
             return None;
         }

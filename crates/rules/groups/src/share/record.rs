@@ -63,7 +63,7 @@ macro_rules! listed {
 /// The reverse.
 macro_rules! partitions {
     ($list:expr) => {
-        crate::consumer::collect($list.into_iter().map(|it| (it.topic_id, it.partitions)))
+        crate::consumer::collect($list.into_iter().map(|topic| (topic.topic_id, topic.partitions)))
     };
 }
 
@@ -128,17 +128,17 @@ impl ShareRecord {
     pub(crate) fn from_parts(key: Key, value: Option<Bytes>) -> Result<Option<ShareRecord>, RecordError> {
         let (group, entry) = match key {
             Key::ShareGroupMetadata(key) => {
-                (key.group_id, Entry::Group(read(value, |it: GroupValue| (it.epoch, it.metadata_hash))?))
+                (key.group_id, Entry::Group(read(value, |group: GroupValue| (group.epoch, group.metadata_hash))?))
             }
             Key::ShareGroupTargetAssignmentMetadata(key) => {
-                let epoch = |it: TargetEpochValue| (it.assignment_epoch, it.assignment_timestamp);
+                let epoch = |target: TargetEpochValue| (target.assignment_epoch, target.assignment_timestamp);
                 (key.group_id, Entry::TargetEpoch(read(value, epoch)?))
             }
             Key::ShareGroupMemberMetadata(key) => {
                 (key.group_id, Entry::Member(key.member_id.detached(), read(value, member)?))
             }
             Key::ShareGroupTargetAssignmentMember(key) => {
-                let target = |it: TargetValue| Arc::new(partitions!(it.topic_partitions));
+                let target = |target: TargetValue| Arc::new(partitions!(target.topic_partitions));
                 (key.group_id, Entry::Target(key.member_id.detached(), read(value, target)?))
             }
             Key::ShareGroupCurrentMemberAssignment(key) => {
@@ -169,8 +169,10 @@ impl ShareRecord {
             }
             Entry::Member(member_id, it) => (MemberKey { group_id, member_id }.into(), it.as_deref().map(member_value)),
             Entry::Target(member_id, it) => {
-                let value =
-                    it.map(|it| TargetValue { topic_partitions: listed!(it, TopicPartition), ..Default::default() });
+                let value = it.map(|partitions| TargetValue {
+                    topic_partitions: listed!(partitions, TopicPartition),
+                    ..Default::default()
+                });
                 (TargetKey { group_id, member_id }.into(), value.map(Value::ShareGroupTargetAssignmentMember))
             }
             Entry::Assignment(member_id, it) => {

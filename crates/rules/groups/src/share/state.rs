@@ -63,7 +63,7 @@ impl LiveShareGroup {
 impl Soft {
     /// Whether this very order is still the current one of its group.
     pub fn awaits(&self, order: &Arc<StateOrder>) -> bool {
-        self.pending_order(&order.group_id).is_some_and(|it| Arc::ptr_eq(&it.order, order))
+        self.pending_order(&order.group_id).is_some_and(|pending| Arc::ptr_eq(&pending.order, order))
     }
 
     pub(super) fn pending_order(&self, group_id: &str) -> Option<&PendingOrder> {
@@ -78,6 +78,7 @@ impl DecisionContext<'_> {
         if self.soft.pending_order(group_id).is_some() {
             return;
         }
+
         let state = draft.group.topics.clone();
         let subscribed = draft.group.subscribed_topics().into_iter().filter_map(|name| self.soft.topics.topic(name));
         let mut missing = BTreeMap::new();
@@ -87,6 +88,7 @@ impl DecisionContext<'_> {
         }
         missing.extend(state.added_partitions(&self.soft.topics).map(|partition| (partition, 0)));
         missing.extend(state.arriving().map(|(id, number)| ((id, number), state.first_offset(id, number))));
+
         let result = if !state.deleting.is_empty() {
             self.order_deletion(draft, &state.deleting, None)
         } else if !missing.is_empty() {
@@ -97,6 +99,7 @@ impl DecisionContext<'_> {
             }
             Ok(())
         };
+
         self.soft.note_assignment(group_id, result.is_ok());
         if result.is_err() {
             self.retry_share_state(group_id);
@@ -168,21 +171,24 @@ impl DecisionContext<'_> {
     pub(super) fn finish_order(&mut self, order: &Arc<StateOrder>, mut failures: StateFailures) {
         let group_id = &order.group_id;
         let Some(live) = self.soft.shares.get_mut(group_id) else { return };
-        let Some(pending) = live.pending.take_if(|it| Arc::ptr_eq(&it.order, order)) else { return };
+        let Some(pending) = live.pending.take_if(|pending| Arc::ptr_eq(&pending.order, order)) else { return };
         if pending.request.is_none() {
             // Such a partition has state already, left by an earlier group of this name.
             failures.retain(|_, code| *code != ErrorCode::FencedStateEpoch);
         }
+
         let result = self.share_draft(group_id).and_then(|mut draft| {
             draft.change_topics(|state| state.record_result(order, &failures));
             self.commit_share(draft, false)
         });
+
         self.recheck_share(group_id);
         if result.is_ok() && failures.is_empty() {
             self.soft.shares.entry(group_id.clone()).or_default().failures = 0;
         } else {
             self.retry_share_state(group_id);
         }
+
         if let Some((ticket, known)) = pending.request {
             failures.extend(known);
             self.answer(ticket, Answer::Share(result.map_or_else(Into::into, |()| ShareAnswer::Changed(failures))));
@@ -236,21 +242,22 @@ impl StateTopics {
         let read = read.filter_map(|&id| topics.topic(&topics.name(id)?));
         let all = read.flat_map(|topic| (0..topic.partitions).map(move |number| (topic.id, number)));
         all.filter(|&(id, number)| {
-            !self.is_initialized(id, number) && !self.initializing.get(&id).is_some_and(|it| it.contains(&number))
+            !self.is_initialized(id, number)
+                && !self.initializing.get(&id).is_some_and(|numbers| numbers.contains(&number))
         })
     }
 
     fn note_deleted(&mut self, id: &Uuid) {
         let was_read = !self.deleting.contains(id);
         let Some(name) = self.remove(id).filter(|name| was_read && !name.is_empty()) else { return };
-        self.deleted.retain(|it| *it != name);
+        self.deleted.retain(|deleted| *deleted != name);
         self.deleted.push(name);
         self.deleted.drain(..self.deleted.len().saturating_sub(MAX_DELETED_TOPICS));
     }
 
     fn record_result(&mut self, order: &StateOrder, failures: &StateFailures) {
         let failed_topics: BTreeSet<Uuid> = failures.keys().map(|(id, _)| *id).collect();
-        for (&(id, number), change) in order.changes.iter().filter(|(it, _)| !failures.contains_key(*it)) {
+        for (&(id, number), change) in order.changes.iter().filter(|(partition, _)| !failures.contains_key(*partition)) {
             if *change == StateChange::Delete {
                 if !failed_topics.contains(&id) {
                     self.remove(&id);

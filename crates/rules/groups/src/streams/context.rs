@@ -87,17 +87,21 @@ impl DecisionContext<'_> {
         if draft.records.is_empty() {
             return Ok(());
         }
+
         let growth = draft.group.bytes().saturating_sub(self.streams_group(&draft.id).map_or(0, StreamsGroup::bytes));
         self.check_limits(&draft.id, &draft.records, growth, is_join)?;
+
         if let Some((reason, member_id)) = &draft.rebalance {
             let event = EventKind::StreamsRebalance { epoch: draft.group.epoch, reason: *reason };
             self.soft.events.push(&draft.id, Some(member_id), event);
             let before = self.streams_group(&draft.id).and_then(|group| group.members.get(member_id));
             let member = draft.group.members.get(member_id).or(before).map(|member| &member.metadata);
-            let client = member
-                .map(|it| crate::MemberClient::new(&it.client_id, &it.client_host, Some(it.rebalance_timeout_ms)));
+            let client = member.map(|member| {
+                crate::MemberClient::new(&member.client_id, &member.client_host, Some(member.rebalance_timeout_ms))
+            });
             self.soft.events.identify(member_id, client);
         }
+
         self.out.records.append(&mut draft.records);
         self.streams_drafts.insert(draft.id, Some(draft.group));
         Ok(())

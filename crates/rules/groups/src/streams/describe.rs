@@ -55,8 +55,9 @@ impl DecisionContext<'_> {
         let mut subtopologies = group.topology.subtopologies.clone();
         if let Ok(plan) = group.topology.plan(&self.soft.topics).result {
             let internal = subtopologies.iter_mut();
-            for topic in internal.flat_map(|it| it.repartition_source_topics.iter_mut().chain(&mut it.changelog_topics))
-            {
+            for topic in internal.flat_map(|subtopology| {
+                subtopology.repartition_source_topics.iter_mut().chain(&mut subtopology.changelog_topics)
+            }) {
                 topic.partitions = plan.partitions.get(&topic.name).copied().unwrap_or(topic.partitions);
             }
         }

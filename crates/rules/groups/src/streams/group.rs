@@ -182,11 +182,13 @@ impl StreamsGroup {
                     value.as_ref().map_or((0, 0), |value| (value.assignment_epoch, value.assignment_timestamp));
             }
             Entry::Target(id, value) => self.set_target(id, value.as_ref().map(TaskSets::from_target)),
-            Entry::Member(id, Some(value)) => self.update(id, |it| it.metadata = member::detached(value)),
+            Entry::Member(id, Some(value)) => self.update(id, |member| member.metadata = member::detached(value)),
             Entry::Member(id, None) => drop(self.take_member(id)),
-            Entry::Assignment(id, Some(value)) => self.update(id, |it| it.assignment = Assignment::from_value(value)),
+            Entry::Assignment(id, Some(value)) => {
+                self.update(id, |member| member.assignment = Assignment::from_value(value))
+            }
             Entry::Assignment(id, None) if self.members.contains_key(id) => {
-                self.update(id, |it| it.assignment = Assignment::default());
+                self.update(id, |member| member.assignment = Assignment::default());
             }
             Entry::Assignment(_, None) => {}
         }

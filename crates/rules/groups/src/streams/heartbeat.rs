@@ -53,11 +53,13 @@ impl DecisionContext<'_> {
         let mut draft = self.open_streams(&request.group_id, joins)?;
         let options = *self.soft.options.of_streams_group(&draft.id);
         let member_id = request.member_id.detached();
+
         let predecessor = static_member::check_instance(&draft.group, request)?;
         if let Some(old) = &predecessor {
             draft.replace_member(old, &member_id);
         }
         let replaced = accept_topology(&mut draft, request)?;
+
         let mut live = self.live_streams_group(&draft, &options);
         if !draft.records.is_empty() {
             // The topology may have changed.
@@ -87,12 +89,16 @@ impl DecisionContext<'_> {
         if request.shutdown_application {
             live.shutdown_by.get_or_insert_with(|| member_id.clone());
         }
+
         self.commit_streams(draft, joins)?;
         // An empty classic group of this id is converted.
         self.drop_soft_state(&group_id);
-        replaced.iter().chain(&predecessor).for_each(|id| self.cancel_streams_timers(&group_id, id));
+        for gone in replaced.iter().chain(&predecessor) {
+            self.cancel_streams_timers(&group_id, gone);
+        }
         let member = group.members.get(&member_id).cloned().unwrap_or_default();
         self.restart_streams_timers(&group_id, &member_id, &before.assignment, &member);
+
         let outcome = Outcome {
             request,
             group: &group,
@@ -104,6 +110,7 @@ impl DecisionContext<'_> {
             holding: self.soft.options.holding(&group_id, request.is_own_client),
         };
         let response = outcome.response(&before.assignment, &options, self.now);
+
         for gone in replaced.iter().chain(&predecessor) {
             live.delivered_with.remove(gone);
         }
@@ -168,10 +175,12 @@ fn accept_topology(draft: &mut Draft, request: &StreamsHeartbeat) -> Result<Vec<
     if is_stale || (group.epoch > 0 && topology == *group.topology) {
         return Ok(Vec::new());
     }
+
     if topology.has_same_tasks(&group.topology) {
         draft.write(Entry::Topology(Some(value.clone())));
         return Ok(Vec::new());
     }
+
     let is_restart = group.members.contains_key(&request.member_id)
         && group.members.values().all(|member| Some(&member.metadata.process_id) == request.process_id.as_ref());
     if !group.is_empty() && !is_restart {
@@ -179,8 +188,11 @@ fn accept_topology(draft: &mut Draft, request: &StreamsHeartbeat) -> Result<Vec<
                        before you start it with a changed topology.";
         return Err(Refusal::new(ErrorCode::InvalidRequest, message));
     }
+
     let replaced: Vec<Str> = group.members.keys().cloned().collect();
-    replaced.iter().flat_map(Entry::member_tombstones).for_each(|entry| draft.write(entry));
+    for entry in replaced.iter().flat_map(Entry::member_tombstones) {
+        draft.write(entry);
+    }
     draft.write(Entry::Topology(Some(value.clone())));
     Ok(replaced)
 }
@@ -206,6 +218,7 @@ fn update_member(
         }
         None => {}
     }
+
     let is_new = known.is_none();
     let before = known.unwrap_or_default();
     let metadata = request.metadata(&before.metadata);
@@ -213,6 +226,7 @@ fn update_member(
     if is_new || metadata != before.metadata {
         draft.write(Entry::Member(member_id.clone(), Some(metadata)));
     }
+
     let basis = Basis {
         metadata_hash: planned.metadata_hash,
         validated_epoch: planned.ready().map(|_| draft.group.topology.epoch),
@@ -225,6 +239,7 @@ fn update_member(
     } else if basis != draft.group.basis {
         draft.bump_epoch(basis, RebalanceReason::TopicsChanged, member_id);
     }
+
     Ok(before)
 }
 

@@ -52,7 +52,9 @@ impl DecisionContext<'_> {
         member_id: &Str,
         reason: RebalanceReason,
     ) -> Result<(), Refusal> {
-        Entry::member_tombstones(member_id).into_iter().for_each(|entry| draft.write(entry));
+        for entry in Entry::member_tombstones(member_id) {
+            draft.write(entry);
+        }
         draft.bump_epoch(draft.group.basis, reason, member_id);
         let group_id = draft.id.clone();
         let is_empty = draft.group.is_empty();

@@ -34,7 +34,7 @@ pub struct TaskSets {
 /// Reads the task list of a record value. The generated element types differ only in name.
 macro_rules! read_tasks {
     ($list:expr) => {
-        $list.iter().flat_map(|it| tasks_of(&it.subtopology_id, &it.partitions)).collect()
+        $list.iter().flat_map(|tasks| tasks_of(&tasks.subtopology_id, &tasks.partitions)).collect()
     };
 }
 
@@ -136,7 +136,7 @@ impl Assignment {
         let assigned =
             value.active_tasks.iter().map(|task| (&task.subtopology_id, &task.partitions, &task.assignment_epochs));
         let revoking = value.active_tasks_pending_revocation.iter();
-        let revoking = revoking.map(|it| (&it.subtopology_id, &it.partitions, &it.assignment_epochs));
+        let revoking = revoking.map(|tasks| (&tasks.subtopology_id, &tasks.partitions, &tasks.assignment_epochs));
         // Kafka 4.1 wrote no assignment epochs.
         let assigned_at = assigned.chain(revoking).flat_map(|(id, partitions, epochs)| {
             tasks_of(id, partitions).zip(epochs.iter().flatten().copied().chain(std::iter::repeat(value.member_epoch)))
@@ -145,7 +145,7 @@ impl Assignment {
         Assignment {
             epoch: value.member_epoch,
             previous_epoch: value.previous_member_epoch,
-            progress: known.into_iter().find(|it| *it as i8 == value.state).unwrap_or(Progress::Unknown),
+            progress: known.into_iter().find(|progress| *progress as i8 == value.state).unwrap_or(Progress::Unknown),
             tasks: TaskSets { active: read_tasks!(value.active_tasks), standby: read_tasks!(value.standby_tasks) },
             revoking: TaskSets {
                 active: read_tasks!(value.active_tasks_pending_revocation),
@@ -219,7 +219,9 @@ pub(super) fn metadata_bytes(value: &StreamsGroupMemberMetadataValue) -> usize {
 pub(super) fn detached(value: &StreamsGroupMemberMetadataValue) -> StreamsGroupMemberMetadataValue {
     let mut value = StreamsGroupMemberMetadataValue { unknown_tags: Default::default(), ..value.clone() };
     let texts = [&mut value.client_id, &mut value.client_host, &mut value.process_id];
-    texts.into_iter().chain(&mut value.instance_id).chain(&mut value.rack_id).for_each(|text| *text = text.detached());
+    for text in texts.into_iter().chain(&mut value.instance_id).chain(&mut value.rack_id) {
+        *text = text.detached();
+    }
     if let Some(endpoint) = &mut value.user_endpoint {
         endpoint.host = endpoint.host.detached();
         endpoint.unknown_tags = Default::default();

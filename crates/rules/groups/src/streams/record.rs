@@ -86,12 +86,12 @@ impl StreamsRecord {
             Entry::Topology(value) => value.as_ref().map_or(0, topology::value_bytes),
             Entry::Member(id, value) => id.len() + value.as_ref().map_or(0, member::metadata_bytes),
             Entry::Target(id, value) => {
-                id.len() + value.as_ref().map_or(0, |it| list_bytes!(1; it.active_tasks, it.standby_tasks))
+                id.len() + value.as_ref().map_or(0, |target| list_bytes!(1; target.active_tasks, target.standby_tasks))
             }
             Entry::Assignment(id, value) => {
-                let lists = |it: &StreamsGroupCurrentMemberAssignmentValue| {
-                    list_bytes!(2; it.active_tasks, it.active_tasks_pending_revocation)
-                        + list_bytes!(1; it.standby_tasks, it.standby_tasks_pending_revocation)
+                let lists = |assignment: &StreamsGroupCurrentMemberAssignmentValue| {
+                    list_bytes!(2; assignment.active_tasks, assignment.active_tasks_pending_revocation)
+                        + list_bytes!(1; assignment.standby_tasks, assignment.standby_tasks_pending_revocation)
                 };
                 id.len() + value.as_ref().map_or(0, lists)
             }

@@ -134,6 +134,7 @@ impl Outcome<'_> {
             let detail = format!("The member's topology epoch {own} is behind the group's topology epoch {current}.");
             statuses.push((StreamsStatus::StaleTopology, detail));
         }
+
         match &self.planned.result {
             Ok(plan) if plan.missing_topics.is_empty() => {}
             Ok(plan) => {
@@ -149,15 +150,18 @@ impl Outcome<'_> {
                 statuses.push((StreamsStatus::IncorrectlyPartitionedTopics, detail));
             }
         }
+
         if let Some(member_id) = &self.live.shutdown_by {
             let member_id: String = member_id.chars().take(types::MAX_TOPIC_NAME_LENGTH).collect();
             let detail = format!("Member {member_id} had a fatal error and requested the shutdown of the application.");
             statuses.push((StreamsStatus::ShutdownApplication, detail));
         }
+
         if self.group.epoch > self.group.target_epoch {
             let key = if self.is_delayed { "initial.rebalance.delay.ms" } else { "assignment.interval.ms" };
             statuses.push((StreamsStatus::AssignmentDelayed, format!("The assignment waits for streams.{key}.")));
         }
+
         statuses
     }
 

@@ -21,7 +21,8 @@ pub(super) fn check_instance(group: &StreamsGroup, request: &StreamsHeartbeat) -
         return Ok(None);
     }
     let joins = request.member_epoch == JOINS;
-    let Some((id, owner)) = group.members.iter().find(|(_, it)| it.metadata.instance_id == request.instance_id) else {
+    let Some((id, owner)) = group.members.iter().find(|(_, member)| member.metadata.instance_id == request.instance_id)
+    else {
         return if joins { Ok(None) } else { Err(unknown_member(request)) };
     };
     if joins && sender.is_none() && owner.assignment.epoch == LEAVES_TEMPORARILY {
@@ -47,7 +48,9 @@ impl Draft {
     pub(super) fn replace_member(&mut self, old: &Str, new: &Str) {
         let member = self.group.members.get(old).cloned().unwrap_or_default();
         let target = self.group.targets.get(old).cloned().unwrap_or_default();
-        Entry::member_tombstones(old).into_iter().for_each(|entry| self.write(entry));
+        for entry in Entry::member_tombstones(old) {
+            self.write(entry);
+        }
         let assignment = Assignment { epoch: JOINS, previous_epoch: JOINS, ..member.assignment.clone() };
         self.write(Entry::Member(new.clone(), Some(member.metadata.clone())));
         self.write(Entry::Target(new.clone(), Some(target.to_target())));

@@ -78,7 +78,7 @@ impl Topology {
             let changelogs = subtopology.changelog_topics.iter().map(|topic| &topic.name);
             topology.topics.extend(inputs(&subtopology).chain(changelogs).map(Str::from));
             topology.bytes +=
-                subtopology.copartition_groups.iter().flatten().map(|it| ITEM_BYTES + it.len()).sum::<usize>();
+                subtopology.copartition_groups.iter().flatten().map(|topic| ITEM_BYTES + topic.len()).sum::<usize>();
             topology.subtopologies.push(subtopology);
         }
         // A name is in the subtopology, in the two indexes and in the plan.
@@ -154,13 +154,20 @@ pub(super) fn value_bytes(value: &StreamsGroupTopologyValue) -> usize {
 }
 
 fn size(value: &StreamsGroupTopologyValue, item_bytes: usize) -> usize {
-    let of_subtopology = |it: &stored::Subtopology| {
-        let repartition = it.repartition_source_topics.iter().flat_map(|topic| &topic.topic_configs);
-        let changelog = it.state_changelog_topics.iter().flat_map(|topic| &topic.topic_configs);
-        let configs =
-            repartition.flat_map(|it| [&it.key, &it.value]).chain(changelog.flat_map(|it| [&it.key, &it.value]));
-        let texts = topic_names(it).chain(configs).chain([&it.subtopology_id]).map(|text| item_bytes + text.len());
-        let groups = it.copartition_groups.iter().map(|group| item_bytes + 2 * copartitioned(it, group).count());
+    let of_subtopology = |subtopology: &stored::Subtopology| {
+        let repartition = subtopology.repartition_source_topics.iter().flat_map(|topic| &topic.topic_configs);
+        let changelog = subtopology.state_changelog_topics.iter().flat_map(|topic| &topic.topic_configs);
+        let configs = repartition
+            .flat_map(|config| [&config.key, &config.value])
+            .chain(changelog.flat_map(|config| [&config.key, &config.value]));
+        let texts = topic_names(subtopology)
+            .chain(configs)
+            .chain([&subtopology.subtopology_id])
+            .map(|text| item_bytes + text.len());
+        let groups = subtopology
+            .copartition_groups
+            .iter()
+            .map(|group| item_bytes + 2 * copartitioned(subtopology, group).count());
         texts.chain(groups).sum::<usize>()
     };
     value.subtopologies.iter().map(of_subtopology).sum()
@@ -173,6 +180,7 @@ pub(super) fn validate(value: &StreamsGroupTopologyValue, max_bytes: usize) -> R
             "The topology is larger than {max_bytes} bytes (max.message.bytes of __consumer_offsets)."
         ));
     }
+
     let mut ids = BTreeSet::new();
     let mut copartitioned_count = 0;
     for subtopology in &value.subtopologies {
@@ -183,6 +191,7 @@ pub(super) fn validate(value: &StreamsGroupTopologyValue, max_bytes: usize) -> R
         if !ids.insert(id) {
             return Err(format!("Subtopology id {id} is used twice."));
         }
+
         validate_topics(subtopology)?;
         for topic in subtopology.copartition_groups.iter().flat_map(|group| copartitioned(subtopology, group)) {
             topic
@@ -190,6 +199,7 @@ pub(super) fn validate(value: &StreamsGroupTopologyValue, max_bytes: usize) -> R
             copartitioned_count += 1;
         }
     }
+
     if copartitioned_count > MAX_COPARTITIONED_TOPICS {
         return Err(format!("The copartition groups have more than {MAX_COPARTITIONED_TOPICS} entries."));
     }

@@ -34,7 +34,7 @@ fn completes_reassignment(before: &PartitionRegistration, record: &PartitionChan
 
 /// Returns `clean_since` and `has_doubtful_election`. Without the field, nothing is known about the earlier elections.
 pub(super) fn read(record: &PartitionRecord) -> (LeaderEpoch, bool) {
-    record.clean_since().map_or((record.leader_epoch, false), |it| (it.epoch, it.is_doubtful == Some(1)))
+    record.clean_since().map_or((record.leader_epoch, false), |since| (since.epoch, since.is_doubtful == Some(1)))
 }
 
 pub(super) fn write(partition: &PartitionRegistration, mut record: PartitionRecord) -> PartitionRecord {

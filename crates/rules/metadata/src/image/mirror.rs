@@ -165,7 +165,11 @@ impl MirroredTopic {
 /// The keys and values that store one number for each partition.
 pub fn encode_offsets(key: &str, offsets: &[Offset]) -> Vec<(String, String)> {
     let joined = |offsets: &[Offset]| offsets.iter().map(Offset::to_string).collect::<Vec<_>>().join(",");
-    offsets.chunks(OFFSETS_PER_VALUE).enumerate().map(|(index, it)| (format!("{key}.{index}"), joined(it))).collect()
+    offsets
+        .chunks(OFFSETS_PER_VALUE)
+        .enumerate()
+        .map(|(index, chunk)| (format!("{key}.{index}"), joined(chunk)))
+        .collect()
 }
 
 /// The resource with a mirror's settings.
@@ -208,7 +212,7 @@ impl ClusterImage {
 
     /// A mirror's version; 0 if it does not exist.
     pub fn mirror_version(&self, mirror: &str) -> i64 {
-        self.config(&settings_resource(mirror), key::VERSION).and_then(|it| it.parse().ok()).unwrap_or(0)
+        self.config(&settings_resource(mirror), key::VERSION).and_then(|version| version.parse().ok()).unwrap_or(0)
     }
 
     /// The state of a topic that is or was mirrored.
@@ -217,19 +221,20 @@ impl ClusterImage {
         let stored = self.configs.get(&topic_resource(name))?;
         let id = self.topic_id(name)?;
         // An Apache Kafka controller leaves the state of a deleted topic behind.
-        let is_same = stored.get(key::TOPIC_ID).is_none_or(|it| it.parse::<Uuid>().ok() == Some(id));
+        let is_same = stored.get(key::TOPIC_ID).is_none_or(|stored_id| stored_id.parse::<Uuid>().ok() == Some(id));
         is_same.then(|| MirroredTopic(stored.clone()))
     }
 
     /// The same, unless the topic is stopped.
     #[inline]
     pub fn read_only_topic(&self, name: &str) -> Option<MirroredTopic> {
-        self.mirrored_topic(name).filter(|it| it.state() != TopicState::Stopped)
+        self.mirrored_topic(name).filter(|topic| topic.state() != TopicState::Stopped)
     }
 
     /// All topics that are or were mirrored, in the order of their names.
     pub fn mirrored_topics(&self) -> impl Iterator<Item = (&Arc<super::Topic>, MirroredTopic)> {
-        let resources = self.configs.iter_from(&topic_resource("")).take_while(|(it, _)| it.kind == RESOURCE_TYPE);
-        resources.filter_map(|(it, _)| Some((self.topic(&it.name)?, self.mirrored_topic(&it.name)?)))
+        let resources =
+            self.configs.iter_from(&topic_resource("")).take_while(|(resource, _)| resource.kind == RESOURCE_TYPE);
+        resources.filter_map(|(resource, _)| Some((self.topic(&resource.name)?, self.mirrored_topic(&resource.name)?)))
     }
 }

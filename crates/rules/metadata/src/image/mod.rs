@@ -172,7 +172,7 @@ impl ClusterImage {
 
     /// The same, from this name on.
     pub(crate) fn topic_names_from(&self, first: &Str) -> impl Iterator<Item = &Str> {
-        self.topic_ids.iter_from(first).map(|it| it.0)
+        self.topic_ids.iter_from(first).map(|(name, _)| name)
     }
 
     /// How many topics there are.

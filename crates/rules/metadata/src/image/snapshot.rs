@@ -29,8 +29,12 @@ impl ClusterImage {
             .chain(self.quota_records())
             .chain(self.next_producer_id.map(producer_ids_record))
             .chain(self.acls().values().map(|entry| MetadataRecord::AccessControlEntry((**entry).clone())))
-            .chain(self.scram_credentials.values().map(|it| MetadataRecord::UserScramCredential(it.0.clone())))
-            .chain(self.delegation_tokens.values().map(|it| MetadataRecord::DelegationToken(it.0.clone())))
+            .chain(
+                self.scram_credentials
+                    .values()
+                    .map(|credential| MetadataRecord::UserScramCredential(credential.0.clone())),
+            )
+            .chain(self.delegation_tokens.values().map(|token| MetadataRecord::DelegationToken(token.0.clone())))
     }
 
     fn feature_records(&self) -> impl Iterator<Item = MetadataRecord> {

@@ -193,7 +193,8 @@ impl Backlogs {
             entry.is_provisional = found.offset >= log.bounds.stable;
             entry.unread = Unread {
                 offset: found.offset.min(log.bounds.end).max(*from),
-                timestamp: timestamp.map(|it| earlier_ms.unwrap_or_else(|| log.waiting_since(found.offset, it))),
+                timestamp: timestamp
+                    .map(|written_ms| earlier_ms.unwrap_or_else(|| log.waiting_since(found.offset, written_ms))),
             };
         }
         log.entries = entries;

@@ -102,7 +102,10 @@ impl Budgets {
     }
 
     fn is_service_exhausted(&mut self, change: &Change, now_ms: TimestampMs) -> bool {
-        change.reported_by.as_ref().is_some_and(|it| self.spent(it, now_ms).reported_bytes >= SERVICE_BYTES_PER_DAY)
+        change
+            .reported_by
+            .as_ref()
+            .is_some_and(|reporter| self.spent(reporter, now_ms).reported_bytes >= SERVICE_BYTES_PER_DAY)
     }
 
     /// The user whose budget and sum an entry counts towards.

@@ -44,7 +44,9 @@ fn count(image: &ClusterImage, broker: NodeId) -> Census {
             census.leaders += i32::from(partition.leader == broker);
             is_unhealthy |= !partition.has_leader() || is_under_replicated(partition) || partition.is_reassigning();
         }
-        census.unhealthy_topics.extend(is_unhealthy.then(|| topic.name.clone()));
+        if is_unhealthy {
+            census.unhealthy_topics.push(topic.name.clone());
+        }
     }
     census
 }

@@ -184,7 +184,7 @@ impl Changes {
             return None;
         }
 
-        let has_timed_out = |_: &String, it: &mut Instance| now_ms - it.heard_ms >= Heartbeat::TIMEOUT_MS;
+        let has_timed_out = |_: &String, instance: &mut Instance| now_ms - instance.heard_ms >= Heartbeat::TIMEOUT_MS;
         for (id, instance) in Vec::from_iter(state.instances.extract_if(.., has_timed_out)) {
             // Each broker writes this gap, and readers skip the repeated id.
             let id = format!("{id}-timeout-{}", instance.sequence);
@@ -228,8 +228,11 @@ impl Changes {
     /// lowest of another active broker.
     pub fn heard_only_here(&self, oldest_epoch: Option<i64>) -> Vec<(String, String, u64)> {
         let state = self.state.lock();
-        let own = state.instances.iter().filter(|(_, it)| oldest_epoch.is_none_or(|oldest| oldest > it.heard_epoch));
-        own.map(|(id, it)| (id.clone(), it.service.clone(), it.sequence)).collect()
+        let own = state
+            .instances
+            .iter()
+            .filter(|(_, instance)| oldest_epoch.is_none_or(|oldest| oldest > instance.heard_epoch));
+        own.map(|(id, instance)| (id.clone(), instance.service.clone(), instance.sequence)).collect()
     }
 
     /// The oldest changes, up to the one that reaches this size. They stay in the queue.

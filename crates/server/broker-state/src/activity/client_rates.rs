@@ -142,7 +142,9 @@ impl ClientRates {
             return false;
         }
         used.counts += 1;
-        used.meters.extend((topics == 0).then(|| meter.clone()));
+        if topics == 0 {
+            used.meters.push(meter.clone());
+        }
         true
     }
 
@@ -210,7 +212,9 @@ impl ClientRates {
     /// Visits the last sample. Returns whether the list is at its limit.
     pub fn for_each(&self, mut visit: impl FnMut(&Identity, Uuid, &Pair)) -> bool {
         let pairs = &self.sample.lock().pairs;
-        pairs.iter().for_each(|((identity, topic), pair)| visit(identity, *topic, pair));
+        for ((identity, topic), pair) in pairs.iter() {
+            visit(identity, *topic, pair);
+        }
         pairs.len() >= MAX_PAIRS
     }
 

@@ -153,7 +153,9 @@ impl ClientUsage {
         let mut versions = BTreeMap::new();
         for (key, oldest) in (0..).zip(&self.versions) {
             let version = oldest.load(Ordering::Relaxed);
-            versions.extend((version != UNUSED).then_some((key, i16::from(version))));
+            if version != UNUSED {
+                versions.push((key, i16::from(version)));
+            }
         }
         versions
     }

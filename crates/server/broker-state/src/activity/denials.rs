@@ -37,8 +37,8 @@ impl Denials {
             ..Denial::default()
         };
         let mut recent = self.0.lock();
-        let earlier = recent.iter().position(|it| identity(it) == identity(&denial));
-        denial.count += earlier.and_then(|index| recent.remove(index)).map_or(0, |it| it.count);
+        let earlier = recent.iter().position(|known| identity(known) == identity(&denial));
+        denial.count += earlier.and_then(|index| recent.remove(index)).map_or(0, |known| known.count);
         recent.truncate(MAX_DENIALS - 1);
         recent.push_front(denial);
     }

@@ -84,14 +84,14 @@ impl Row {
     /// backlog. `None` if nothing is known, because 0 would end an alert.
     pub fn age_ms(&self) -> Option<i64> {
         match self.progress.lacks_an_age {
-            true => Some(self.progress.age_ms.max(self.waited_ms)).filter(|it| *it > 0),
+            true => Some(self.progress.age_ms.max(self.waited_ms)).filter(|age_ms| *age_ms > 0),
             false => Some(self.progress.age_ms),
         }
     }
 
     /// The larger, the more the metrics need the row. A short wait does not count, so that the order is steadier.
     fn urgency(&self) -> (i64, i64) {
-        (self.age_ms().filter(|it| *it >= GroupLag::BEHIND_MS).unwrap_or(0), self.progress.lag)
+        (self.age_ms().filter(|age_ms| *age_ms >= GroupLag::BEHIND_MS).unwrap_or(0), self.progress.lag)
     }
 }
 

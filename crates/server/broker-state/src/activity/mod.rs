@@ -117,7 +117,9 @@ impl RecentActivity {
         self.client_rates.for_each(|client, topic, pair| {
             if let Some(name) = activity_reports::source_connector(&client.client_id).filter(|_| pair.rates[0] > 0.0) {
                 let sums = connectors.entry((name.into(), topic)).or_default();
-                sums.iter_mut().zip(pair.rates).for_each(|(sum, rate)| *sum += rate);
+                for (sum, rate) in sums.iter_mut().zip(pair.rates) {
+                    *sum += rate;
+                }
             }
         });
         self.connector_history.lock().record(interval.start_ms, connectors);

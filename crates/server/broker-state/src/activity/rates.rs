@@ -41,16 +41,18 @@ struct State {
 
 impl State {
     fn add_to_means(&mut self, sample: Sample) {
-        let is_same = |it: &&mut (Sample, i64)| it.0.at_ms / MEAN_INTERVAL_MS == sample.at_ms / MEAN_INTERVAL_MS;
+        let is_same = |(mean, _): &&mut (Sample, i64)| mean.at_ms / MEAN_INTERVAL_MS == sample.at_ms / MEAN_INTERVAL_MS;
         let Some((mean, count)) = self.means.back_mut().filter(is_same) else {
             self.means.drain(..self.means.len().saturating_sub(MAX_MEANS - 1));
             self.means.push_back((sample, 1));
             return;
         };
+
         *count += 1;
         mean.bytes_in_per_sec += (sample.bytes_in_per_sec - mean.bytes_in_per_sec) / *count as f64;
         mean.bytes_out_per_sec += (sample.bytes_out_per_sec - mean.bytes_out_per_sec) / *count as f64;
         mean.records_in_per_sec += (sample.records_in_per_sec - mean.records_in_per_sec) / *count as f64;
+
         // Quantiles have no mean. The worst interval shows when a problem began.
         mean.produce_p50_micros = mean.produce_p50_micros.max(sample.produce_p50_micros);
         mean.produce_p99_micros = mean.produce_p99_micros.max(sample.produce_p99_micros);

@@ -133,7 +133,7 @@ impl TopicUsers {
     pub(super) fn note_placements(&self, tracker: &mut UsageTracker, cluster: &MetadataCache) {
         let image = cluster.image();
         // An older image may lack a replica that the previous process had.
-        if image.broker(self.node).is_none_or(|it| it.epoch != cluster.broker_epoch()) {
+        if image.broker(self.node).is_none_or(|broker| broker.epoch != cluster.broker_epoch()) {
             return;
         }
 

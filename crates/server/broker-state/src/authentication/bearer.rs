@@ -66,12 +66,14 @@ impl Bearer {
             );
             return Ok(Bearer::Unsecured(rules));
         }
+
         if handler == strimzi::VALIDATOR {
             let invalid = |error: String| format!("OAUTHBEARER on listener {listener}, in sasl.jaas.config: {error}");
             let rules = StrimziRules::of(strimzi::Options(options)).map_err(invalid)?;
             let keys = oauth::strimzi::keys(strimzi::Options(options), disk).map_err(invalid)?;
             return Ok(Bearer::Strimzi(rules, Arc::new(keys)));
         }
+
         let source = ListenerSettings { settings, listener };
         let validator = source.text("sasl.oauthbearer.jwt.validator.class")?;
         if !VALIDATORS.contains(&validator.as_str()) {
@@ -80,6 +82,7 @@ impl Bearer {
                  Java classes; remove the setting"
             ));
         }
+
         let issuer = match source.text("sasl.oauthbearer.expected.issuer") {
             Err(_) if source.value(ANY_ISSUER) == Value::Bool(true) => {
                 tracing::warn!(
@@ -90,6 +93,7 @@ impl Bearer {
             }
             issuer => issuer?,
         };
+
         let mut rules = SignedRules {
             issuer,
             audiences: source.value("sasl.oauthbearer.expected.audience").items().to_vec(),
@@ -108,6 +112,7 @@ impl Bearer {
                 "{ANY_AUDIENCE} is true: tokens that the provider issued for other services are accepted"
             );
         }
+
         let url = source.text(JWKS)?;
         let location = Location::parse(&url)
             .map_err(|error| format!("{JWKS} is {} for listener {listener}: {error}", shown(&url)))?;
@@ -118,6 +123,7 @@ impl Bearer {
         if location.is_open() {
             tracing::warn!(listener, from = %location, "the JWKS keys are fetched without TLS, so an attacker on the network path can replace them; use https");
         }
+
         let times = KeyTimes {
             refresh: Duration::from_millis(source.number("sasl.oauthbearer.jwks.endpoint.refresh.ms")),
             backoff: Duration::from_millis(source.number("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms")),

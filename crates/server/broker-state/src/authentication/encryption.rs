@@ -159,6 +159,7 @@ impl Encryption {
             let is_same = files == loaded.files && present.values() == wanted.values();
             if is_same { Ok(None) } else { wanted.config(&files).map(|config| Some((files, config))) }
         });
+
         let is_renewed = matches!(changed, Ok(Some(_)));
         match changed {
             Ok(None) => loaded.failure = None,
@@ -175,6 +176,7 @@ impl Encryption {
                 loaded.failure = Some(error);
             }
         }
+
         is_renewed
     }
 }

@@ -96,12 +96,14 @@ impl ListenerSecurity {
         if names.items().is_empty() {
             return Err(format!("sasl.enabled.mechanisms is empty for listener {listener}"));
         }
+
         for name in names.items() {
             let mechanism = Mechanism::parse(name).ok_or_else(|| unserved(name, listener))?;
             let lifetime = settings.listener_value(listener, Some(name), "connections.max.reauth.ms").int();
             let lifetime = u64::try_from(lifetime).ok().filter(|&ms| ms > 0).map(Duration::from_millis);
             let module = login_module(settings, listener, mechanism)?;
             let handler = callback_handler(settings, listener, mechanism)?;
+
             if mechanism == Mechanism::OAuthBearer {
                 self.bearer = Some(Bearer::of(settings, listener, handler, module.as_ref(), disk)?);
             }
@@ -111,6 +113,7 @@ impl ListenerSecurity {
             if mechanism == Mechanism::Gssapi {
                 self.gssapi = Some(Gssapi::of(settings, listener, module.as_ref())?);
             }
+
             self.mechanisms.push(Enabled { mechanism, lifetime });
         }
         Ok(())
@@ -125,6 +128,7 @@ impl ListenerSecurity {
         if let Some(encryption) = &self.encryption {
             encryption.take_up(settings.clone());
         }
+
         let listener = self.listener.as_str();
         if let Some(gssapi) = &self.gssapi {
             let module = login_module(settings, listener, Mechanism::Gssapi);
@@ -136,6 +140,7 @@ impl ListenerSecurity {
                 }
             }
         }
+
         if !self.mechanisms.iter().any(|enabled| enabled.mechanism == Mechanism::Plain) {
             return;
         }

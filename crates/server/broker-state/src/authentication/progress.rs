@@ -286,6 +286,7 @@ impl Authentication {
                 return Heard::OutOfPlace;
             }
         };
+
         let mechanism = exchange.mechanism;
         let step = match (exchange.other_mechanism, &mut exchange.server) {
             (None, Server::Sasl(SaslServer::Scram(server))) => server.respond_with_passwords(token, passwords),
@@ -301,6 +302,7 @@ impl Authentication {
                 return self.reject(&mut phase, told.clone(), told);
             }
         };
+
         match step {
             Ok(Step::Challenge(challenge)) => Heard::Challenge(challenge),
             Ok(Step::Refuse { answer, reason }) => {

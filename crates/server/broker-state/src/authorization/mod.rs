@@ -121,6 +121,7 @@ impl Authorization {
         if !changes.acls.is_empty() {
             tracing::info!(entries = acls.len(), "ACLs changed");
         }
+
         let epoch = standard.epoch + 1;
         let allow_without_acl = self.allow_without_acl;
         let updated = StandardAuthorizer { acls: Arc::new(acls), epoch, allow_without_acl, ..standard.clone() };

@@ -72,7 +72,7 @@ impl Instance {
     }
 
     fn bytes(&self) -> usize {
-        INSTANCE_BYTES + self.report.as_ref().map_or(0, |it| it.bytes)
+        INSTANCE_BYTES + self.report.as_ref().map_or(0, |report| report.bytes)
     }
 }
 
@@ -100,7 +100,9 @@ impl Instances {
         let key = (sender.instance_id, label_value(&sender.principal));
         let known = self.all.remove(&key);
         self.bytes -= known.as_ref().map_or(0, Instance::bytes);
-        let known = known.filter(|it| now < it.expires && (it.is_terminated || it.subscription_id == requested.id));
+        let known = known.filter(|instance| {
+            now < instance.expires && (instance.is_terminated || instance.subscription_id == requested.id)
+        });
         let mut instance = known.unwrap_or(Instance { subscription_id: requested.id, ..Instance::default() });
         if !instance.is_terminated {
             instance.expires = now + MIN_RETENTION.max(requested.interval * 3);
@@ -116,7 +118,7 @@ impl Instances {
     }
 
     pub(super) fn expire(&mut self, now: Duration) {
-        self.all.retain(|_, it| now < it.expires);
+        self.all.retain(|_, instance| now < instance.expires);
         self.bytes = self.all.values().map(Instance::bytes).sum();
     }
 
@@ -126,6 +128,6 @@ impl Instances {
     }
 
     pub(super) fn reports(&self) -> Vec<Arc<Report>> {
-        self.all.values().filter_map(|it| it.report.clone()).collect()
+        self.all.values().filter_map(|instance| instance.report.clone()).collect()
     }
 }

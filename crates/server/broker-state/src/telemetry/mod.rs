@@ -76,7 +76,7 @@ impl Telemetry {
         let requested = self.subscriptions(image).requested_from(sender);
         self.instances
             .lock()
-            .update(sender, &requested, now, |it, _| it.admit_subscription(requested.interval, now))?;
+            .update(sender, &requested, now, |instance, _| instance.admit_subscription(requested.interval, now))?;
         Ok(GetTelemetrySubscriptionsResponse {
             client_instance_id: sender.instance_id,
             subscription_id: requested.id,
@@ -118,7 +118,10 @@ impl Telemetry {
         if [Uuid::ZERO, Uuid::METADATA_TOPIC].contains(&sender.instance_id) {
             return Err(ErrorCode::InvalidRequest);
         }
-        let codec = self.instances.lock().update(sender, requested, now, |it, _| admit(it, requested, request, now))?;
+        let codec = self
+            .instances
+            .lock()
+            .update(sender, requested, now, |instance, _| admit(instance, requested, request, now))?;
         if request.metrics.len() as u64 > self.max_push_bytes {
             return Err(ErrorCode::TelemetryTooLarge);
         }
@@ -131,8 +134,10 @@ impl Telemetry {
             })?;
         }
         self.dropped_points.fetch_add(report.dropped, Ordering::Relaxed);
-        let stored =
-            self.instances.lock().update(sender, requested, now, |it, free_bytes| it.store(report, free_bytes));
+        let stored = self
+            .instances
+            .lock()
+            .update(sender, requested, now, |instance, free_bytes| instance.store(report, free_bytes));
         stored.inspect_err(|_| self.rejections.note(&limits::TELEMETRY_MEMORY))
     }
 
@@ -157,7 +162,9 @@ impl Telemetry {
         if !Subscription::exists_in(image) {
             return;
         }
-        self.reports(image, now).iter().for_each(|report| report.print(page));
+        for report in self.reports(image, now).iter() {
+            report.print(page);
+        }
         let (instances, _) = self.instances.lock().usage();
         page.gauge("vltava_telemetry_instances", &[], instances as f64);
         page.counter("vltava_telemetry_rejected_pushes_total", &[], self.rejected_pushes.load(Ordering::Relaxed));

@@ -66,10 +66,13 @@ fn read_metric<'a>(
 ) -> Result<(), ErrorCode> {
     let name = metric.text(NAME)?.unwrap_or("");
     let of_resource = attributes.len();
+    // The numbers are those of the fields in OpenTelemetry's metrics.proto. Each kind of data point keeps its
+    // attributes in another field.
     for (kind, attributes_field) in [(GAUGE, 7), (SUM, 7), (HISTOGRAM, 9), (EXPONENTIAL_HISTOGRAM, 1), (SUMMARY, 7)] {
         let Some(data) = metric.children(kind).last().transpose()? else { continue };
         let is_delta = data.number(2) == Some(1);
         let is_monotonic = data.number(3) == Some(1);
+
         for point in data.children(1) {
             let point = point?;
             read_attributes(point, attributes_field, attributes)?;
@@ -78,14 +81,16 @@ fn read_metric<'a>(
                     visit(Point { name, suffix, attributes: attributes.as_slice(), value, is_delta });
                 }
             };
+
             if matches!(kind, GAUGE | SUM) {
                 let double = point.number(4).map(f64::from_bits);
-                let int = point.number(6).map(|it| it as i64 as f64);
+                let int = point.number(6).map(|bits| bits as i64 as f64);
                 emit(if is_monotonic { "_total" } else { "" }, double.or(int));
             } else {
                 emit("_count", Some(point.number(4).unwrap_or(0) as f64));
                 emit("_sum", point.number(5).map(f64::from_bits));
             }
+
             attributes.truncate(of_resource);
         }
     }
@@ -129,7 +134,9 @@ impl<'a> Message<'a> {
 
     fn values(self, field: u64) -> impl Iterator<Item = Value<'a>> {
         let mut rest = self.0;
-        std::iter::from_fn(move || take_field(&mut rest)).filter(move |it| it.0 == field).map(|it| it.1)
+        std::iter::from_fn(move || take_field(&mut rest))
+            .filter(move |(number, _)| *number == field)
+            .map(|(_, value)| value)
     }
 
     fn children(self, field: u64) -> impl Iterator<Item = Result<Message<'a>, ErrorCode>> {

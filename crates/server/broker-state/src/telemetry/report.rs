@@ -74,7 +74,8 @@ impl Report {
     }
 
     fn insert(&mut self, series: Series, sample: Sample) {
-        let labels: usize = series.labels.iter().map(|it| ENTRY_BYTES + 3 * (it.0.len() + it.1.len())).sum();
+        let labels: usize =
+            series.labels.iter().map(|(name, value)| ENTRY_BYTES + 3 * (name.len() + value.len())).sum();
         let identity: usize = self.identity.iter().map(String::len).sum();
         // A repeated series counts too, which limits the work on a push.
         self.bytes += 2 * (ENTRY_BYTES + identity) + 3 * series.name.len() + labels;
@@ -106,7 +107,7 @@ impl Report {
         for (series, value) in self.values() {
             let mut labels: Vec<(&str, &str)> =
                 IDENTITY.into_iter().zip(self.identity.iter().map(String::as_str)).collect();
-            labels.extend(series.labels.iter().map(|it| (it.0.as_str(), it.1.as_str())));
+            labels.extend(series.labels.iter().map(|(name, value)| (name.as_str(), value.as_str())));
             if series.name.ends_with("_total") {
                 page.total(&series.name, &labels, value);
             } else {
@@ -117,17 +118,20 @@ impl Report {
 }
 
 fn series_of(point: &Point<'_>) -> Option<Series> {
-    let longest = point.attributes.iter().map(|it| it.0.len().max(it.1.len())).fold(point.name.len(), usize::max);
+    let longest =
+        point.attributes.iter().map(|(key, value)| key.len().max(value.len())).fold(point.name.len(), usize::max);
     if point.name.is_empty() || longest > MAX_TEXT_BYTES || point.attributes.len() > MAX_ATTRIBUTES {
         return None;
     }
+
     let mut name = format!("{PREFIX}{}", identifier(point.name.trim_start_matches("org.apache.kafka.")));
     if !name.ends_with(point.suffix) {
         name.push_str(point.suffix);
     }
+
     let mut labels = BTreeMap::new();
     // Prometheus does not distinguish an empty label from a missing one.
-    for (key, value) in point.attributes.iter().filter(|it| !it.1.is_empty()) {
+    for (key, value) in point.attributes.iter().filter(|(_, value)| !value.is_empty()) {
         let mut key = identifier(key);
         let is_taken = IDENTITY.contains(&key.as_str()) || RESERVED.contains(&key.as_str());
         if is_taken || !key.starts_with(char::is_alphabetic) {
@@ -135,15 +139,16 @@ fn series_of(point: &Point<'_>) -> Option<Series> {
         }
         labels.insert(key, label_value(value));
     }
+
     Some(Series { name, labels: labels.into_iter().collect() })
 }
 
 fn identifier(text: &str) -> String {
-    text.chars().map(|it| if it.is_ascii_alphanumeric() { it } else { '_' }).collect()
+    text.chars().map(|character| if character.is_ascii_alphanumeric() { character } else { '_' }).collect()
 }
 
 /// Escapes control characters before series are compared, so that two different series never print alike.
 pub(super) fn label_value(text: &str) -> String {
-    let end = text.char_indices().map(|it| it.0).find(|index| *index >= MAX_TEXT_BYTES).unwrap_or(text.len());
+    let end = text.char_indices().map(|(index, _)| index).find(|index| *index >= MAX_TEXT_BYTES).unwrap_or(text.len());
     escape::escaped(&text[..end], escape::is_unsafe).into_owned()
 }

@@ -63,7 +63,7 @@ impl Subscription {
         if name.is_empty() {
             return Err(invalid("a client metrics subscription needs a name".to_owned()));
         }
-        if let Some(key) = configs.keys().find(|key| KEYS.iter().all(|it| it.0 != key.as_str())) {
+        if let Some(key) = configs.keys().find(|key| KEYS.iter().all(|(name, ..)| *name != key.as_str())) {
             return Err(invalid(format!("unknown client metrics key {key}: use metrics, interval.ms or match")));
         }
         let expected = || format!("interval.ms must be from {} to {}", INTERVALS_MS.start(), INTERVALS_MS.end());
@@ -85,7 +85,7 @@ impl Subscription {
 
     /// Can values be appended to this key and subtracted from it?
     pub fn is_list(key: &str) -> bool {
-        KEYS.iter().any(|it| it.0 == key && it.1 == Kind::List)
+        KEYS.iter().any(|(name, kind, ..)| *name == key && *kind == Kind::List)
     }
 
     /// Every key with its value, for DescribeConfigs.
@@ -94,7 +94,7 @@ impl Subscription {
             let own = set.get(name);
             let source = if own.is_some() { Source::ClientMetrics } else { Source::Default };
             let default = if kind == Kind::Int { DEFAULT_INTERVAL_MS.to_string() } else { String::new() };
-            let synonym = own.map(|it| SourcedValue { name: name.to_owned(), value: Some(it.clone()), source });
+            let synonym = own.map(|value| SourcedValue { name: name.to_owned(), value: Some(value.clone()), source });
             let value = Some(own.cloned().unwrap_or(default));
             let synonyms = synonym.into_iter().collect();
             Resolved { name: name.to_owned(), value, source, synonyms, read_only: false, sensitive: false, kind, words }
@@ -109,14 +109,14 @@ impl Subscription {
 }
 
 fn items<'a>(configs: &'a Configs, key: &str) -> Vec<&'a str> {
-    configs.get(key).map_or("", Str::as_str).split(',').map(str::trim).filter(|it| !it.is_empty()).collect()
+    configs.get(key).map_or("", Str::as_str).split(',').map(str::trim).filter(|item| !item.is_empty()).collect()
 }
 
 fn parse_match(pair: &str) -> Result<(usize, Regex), String> {
     // Kafka rejects a second `=`, and its brokers must be able to read what this controller stores.
     let parts = pair.split_once('=').filter(|(_, pattern)| !pattern.is_empty() && !pattern.contains('='));
     let (selector, pattern) = parts.ok_or("write selector=pattern")?;
-    let index = SELECTORS.iter().position(|it| *it == selector.trim());
+    let index = SELECTORS.iter().position(|known| *known == selector.trim());
     let index = index.ok_or_else(|| format!("the selectors are {}", SELECTORS.join(", ")))?;
     let compile = |text: &str| {
         let mut builder = RegexBuilder::new(text);
@@ -188,6 +188,7 @@ impl Subscriptions {
         let id = sender.instance_id.to_string();
         let port = sender.port.to_string();
         let values = [&id, &sender.client_id, &sender.software_name, &sender.software_version, &sender.address, &port];
+
         let mut prefixes = BTreeSet::<Str>::new();
         let mut interval_ms = DEFAULT_INTERVAL_MS;
         for subscription in &self.parsed {
@@ -199,6 +200,7 @@ impl Subscriptions {
         if prefixes.contains(ALL_METRICS) {
             prefixes.retain(|prefix| prefix.as_str() == ALL_METRICS);
         }
+
         let mut hasher = DefaultHasher::new();
         (&prefixes, interval_ms, sender.instance_id).hash(&mut hasher);
         Requested { id: hasher.finish() as i32, prefixes, interval: Duration::from_millis(interval_ms as u64) }

@@ -34,7 +34,9 @@ pub(super) fn answer_bytes(node: &Node, api: Api, request: &dyn Any, named: usiz
         DescribeShareGroupOffsets => (16 * groups().member_bytes())
             .min(named.saturating_mul(node.cluster.image().partition_count() * ELEMENT_BYTES)),
         DescribeTransactions | ListTransactions => 2 * node.broker().markers.remembered().get(),
-        DescribeActivity => request.downcast_ref().map_or(0, |it| describe_activity::response_bytes(node, it)),
+        DescribeActivity => {
+            request.downcast_ref().map_or(0, |request| describe_activity::response_bytes(node, request))
+        }
         DescribeProducers => node.memory.logs.producer_bytes(),
         DescribeAcls
         | DeleteAcls

@@ -7,7 +7,7 @@ use std::hash::Hash;
 /// Yields the first occurrence of each item, in order. Items are equal if `name` returns the same key.
 pub(crate) fn once<'a, T, K: Eq + Hash>(named: &'a [T], name: impl Fn(&'a T) -> K) -> Vec<&'a T> {
     let mut seen = HashSet::new();
-    named.iter().filter(|&it| seen.insert(name(it))).collect()
+    named.iter().filter(|&item| seen.insert(name(item))).collect()
 }
 
 /// The partitions that a request has named so far. They are grouped by topic, because a name can have 32 KB and must

@@ -51,7 +51,7 @@ fn sender(context: &Context, instance_id: Uuid) -> Sender {
         address: match context.host().to_canonical() {
             IpAddr::V4(address) => address.to_string(),
             // Java's form, which patterns are written for, has all eight groups.
-            IpAddr::V6(address) => address.segments().map(|it| format!("{it:x}")).join(":"),
+            IpAddr::V6(address) => address.segments().map(|segment| format!("{segment:x}")).join(":"),
         },
         port: context.session.port(),
     }

@@ -26,8 +26,8 @@ pub(crate) async fn together<F: Future>(each: Vec<F>) -> Vec<F::Output> {
         });
     }
     let mut outputs = Vec::with_capacity(begun.len());
-    for it in begun {
-        outputs.push(match it {
+    for work in begun {
+        outputs.push(match work {
             Begun::Over(output) => output,
             Begun::Waiting(future) => future.await,
         });

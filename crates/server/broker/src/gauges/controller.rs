@@ -23,33 +23,39 @@ pub(super) struct ControllerRates {
 pub(super) fn cluster(node: &Node, page: &mut Page) {
     let image = node.cluster.image();
     let active = image.brokers().values().filter(|broker| broker.is_active()).count();
-    let leaving = image.brokers().values().filter(|broker| !broker.fenced && broker.in_controlled_shutdown).count();
+    let shutting_down =
+        image.brokers().values().filter(|broker| !broker.fenced && broker.in_controlled_shutdown).count();
+
     let mut leaderless = 0;
-    let mut elsewhere = 0;
+    let mut not_preferred = 0;
     for partition in image.topics().flat_map(|topic| topic.partitions.values()) {
         leaderless += usize::from(!partition.has_leader());
-        elsewhere += usize::from(partition.preferred_leader().is_some_and(|preferred| preferred != partition.leader));
+        not_preferred +=
+            usize::from(partition.preferred_leader().is_some_and(|preferred| preferred != partition.leader));
     }
+
     let mut gauge = |name: &str, value: usize| {
         page.gauge(&format!("kafka_controller_kafkacontroller_{name}"), &[], value as f64);
     };
     gauge("activecontrollercount", node.kraft.is_active_here().into());
     gauge("activebrokercount", active);
-    gauge("fencedbrokercount", image.brokers().len() - active - leaving);
-    gauge("controlledshutdownbrokercount", leaving);
+    gauge("fencedbrokercount", image.brokers().len() - active - shutting_down);
+    gauge("controlledshutdownbrokercount", shutting_down);
     gauge("globaltopiccount", image.topic_count());
     gauge("globalpartitioncount", image.partition_count());
     // Kafka's dashboards add these two up over all nodes, and its brokers do not report them. A broker omits them only
     // if its operator has chosen such dashboards, because other alerts may scrape only the brokers.
     if node.settings.is_controller() || node.settings.explicit("vltava.metrics.naming").is_none() {
         gauge("offlinepartitionscount", leaderless);
-        gauge("preferredreplicaimbalancecount", elsewhere);
+        gauge("preferredreplicaimbalancecount", not_preferred);
     }
+
     for broker in image.brokers().values() {
         let id = broker.id.to_string();
         let state = registration_state(broker.fenced, broker.in_controlled_shutdown);
         page.gauge("kafka_controller_kafkacontroller_brokerregistrationstate", &[("broker", id.as_str())], state);
     }
+
     let version = f64::from(image.metadata_version().level());
     page.gauge("kafka_server_metadataloader_currentmetadataversion", &[], version);
     page.gauge(
@@ -57,6 +63,7 @@ pub(super) fn cluster(node: &Node, page: &mut Page) {
         &[],
         f64::from(node.kraft.status().report().leader_id.unwrap_or(types::NO_NODE)),
     );
+
     for (name, level) in image.features().iter() {
         page.gauge("kafka_server_metadataloader_finalizedlevel", &[("featureName", name)], f64::from(*level));
     }
@@ -66,6 +73,7 @@ pub(super) fn cluster(node: &Node, page: &mut Page) {
             page.gauge(&format!("kafka_server_node_metrics_{end}_supported_level"), &labels, f64::from(level));
         }
     }
+
     let state = if image.is_active(node.id) { RUNNING } else { RECOVERY };
     page.gauge("kafka_server_kafkaserver_brokerstate", &[], state);
 }
@@ -85,15 +93,18 @@ impl ControllerRates {
         let status = node.kraft.status();
         let now = node.clock.monotonic();
         let idle = self.idle.ratio(now, status.idle().as_secs_f64(), now.as_secs_f64()).clamp(0.0, 1.0);
+
         for bean in ["controller_controllereventmanager", "server_metadataloader"] {
             page.gauge(&format!("kafka_{bean}_avgidleratio"), &[], idle);
         }
         page.times("kafka_controller_controllereventmanager_eventqueueprocessingtimems", &[], &status.turns);
         page.times("kafka_controller_controllereventmanager_eventqueuetimems", &[], &status.waits);
+
         self.quorum(node, idle, now, page);
         controller(node, page);
         heartbeats(node, now, page);
         loader(node, page);
+
         let snapshot = status.report();
         let age = now.saturating_sub(snapshot.snapshot_at);
         page.gauge("kafka_server_snapshotemitter_latestsnapshotgeneratedbytes", &[], snapshot.snapshot_bytes as f64);
@@ -103,10 +114,12 @@ impl ControllerRates {
     fn quorum(&self, node: &Node, idle: f64, now: Duration, page: &mut Page) {
         let status = node.kraft.status();
         let report = node.kraft.status().report();
+
         let is_observer = report.role == Some(RoleName::Follower) && !report.is_voter;
         let state =
             [("current_state", if is_observer { "observer" } else { report.role.map_or("unattached", role_name) })];
         page.gauge("kafka_server_raftmetrics_current_state", &state, 1.0);
+
         let mut gauge = |name: &str, value: f64| page.gauge(&format!("kafka_server_raftmetrics_{name}"), &[], value);
         gauge("current_leader", f64::from(report.leader_id.unwrap_or(types::NO_NODE)));
         gauge("current_vote", f64::from(report.voted_id.unwrap_or(types::NO_NODE)));
@@ -116,21 +129,23 @@ impl ControllerRates {
         gauge("log_end_epoch", f64::from(report.log_end_epoch));
         gauge("number_of_voters", report.voters as f64);
         gauge("number_of_observers", report.observers as f64);
+
         let contacts = node.kraft.contacts();
         gauge(
             "number_unknown_voter_connections",
             contacts.iter().filter(|contact| contact.id >= 0 && contact.is_misconfigured()).count() as f64,
         );
         gauge("uncommitted_voter_change", 0.0);
-        let elections = (status.elections.sum() as f64 / 1_000.0, status.elections.count().max(1) as f64);
-        gauge("election_latency_avg", elections.0 / elections.1);
+        let election_ms = status.elections.sum() as f64 / 1_000.0;
+        gauge("election_latency_avg", election_ms / status.elections.count().max(1) as f64);
         gauge("election_latency_max", status.elections.largest() as f64 / 1_000.0);
         gauge("fetch_records_rate", self.fetched.ratio(now, status.fetched_records.value() as f64, now.as_secs_f64()));
         gauge("append_records_rate", self.records.ratio(now, status.records.value() as f64, now.as_secs_f64()));
-        let commits = (status.commits.sum() as f64 / 1_000.0, status.commits.count() as f64);
-        gauge("commit_latency_avg", self.commits.ratio(now, commits.0, commits.1));
+        let commit_ms = status.commits.sum() as f64 / 1_000.0;
+        gauge("commit_latency_avg", self.commits.ratio(now, commit_ms, status.commits.count() as f64));
         gauge("commit_latency_max", status.commits.largest() as f64 / 1_000.0);
         gauge("poll_idle_ratio_avg", idle);
+
         for (name, counter) in [
             ("incoming_byte", &status.bytes_received),
             ("outgoing_byte", &status.bytes_sent),
@@ -177,6 +192,7 @@ fn controller(node: &Node, page: &mut Page) {
     let status = node.kraft.status();
     let report = node.kraft.status().report();
     let published = node.cluster.published_offset() as f64;
+
     let mut gauge = |name: &str, value: f64| {
         page.gauge(&format!("kafka_controller_kafkacontroller_{name}"), &[], value);
     };
@@ -186,6 +202,7 @@ fn controller(node: &Node, page: &mut Page) {
     gauge("newactivecontrollerscount", report.activations as f64);
     gauge("eventqueueoperationsstartedcount", status.commands.value() as f64);
     gauge("eventqueueoperationstimedoutcount", status.refused.value() as f64);
+
     let mut metadata = |name: &str, value: f64| {
         page.gauge(&format!("kafka_server_brokermetadatametrics_{name}"), &[], value);
     };
@@ -197,6 +214,7 @@ fn controller(node: &Node, page: &mut Page) {
     metadata("metadata_apply_error_count", 0.0);
     page.gauge("kafka_controller_kafkacontroller_lastappliedrecordlagms", &[], 0.0);
     page.gauge("kafka_controller_kafkacontroller_metadataerrorcount", &[], 0.0);
+
     let mut elections = |name: &str, count: u64| {
         page.counter(&format!("kafka_controller_controllerstats_{name}_total"), &[], count);
     };

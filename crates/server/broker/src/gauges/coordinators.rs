@@ -26,6 +26,7 @@ const OF_GROUPS: [Api; 9] = [
 pub(super) fn groups(node: &Node, rates: &Rates, now: Duration, page: &mut Page) {
     const GROUP: &str = "kafka_server_group_coordinator_metrics";
     let census = node.broker().groups.census();
+
     // Kafka's older metric names cover only classic groups.
     let mut classic = |name: &str, count: usize| {
         page.gauge(&format!("kafka_coordinator_group_groupmetadatamanager_num{name}"), &[], count as f64);
@@ -35,6 +36,7 @@ pub(super) fn groups(node: &Node, rates: &Rates, now: Duration, page: &mut Page)
         classic(&format!("groups{}", state.name().to_ascii_lowercase()), census.classic_in(state));
     }
     classic("offsets", census.offsets);
+
     for state in GroupState::ALL {
         let labels = [("state", state.name())];
         page.gauge(&format!("{GROUP}_classic_group_count"), &labels, census.classic_in(state) as f64);
@@ -50,6 +52,7 @@ pub(super) fn groups(node: &Node, rates: &Rates, now: Duration, page: &mut Page)
     for (state, count) in [("Empty", census.empty_share), ("Stable", census.share - census.empty_share), ("Dead", 0)] {
         page.gauge(&format!("{GROUP}_share_group_count"), &[("state", state)], count as f64);
     }
+
     for (protocol, count) in [
         ("classic", census.classic()),
         ("consumer", census.consumer()),
@@ -70,6 +73,7 @@ pub(super) fn groups(node: &Node, rates: &Rates, now: Duration, page: &mut Page)
     for (phase, count) in node.broker().groups.phases() {
         page.gauge(&format!("{GROUP}_num_partitions"), &[("state", phase)], count as f64);
     }
+
     let counted = node.broker().groups.counted();
     for (name, count) in counted.decisions.named() {
         page.counter(&format!("{GROUP}_{name}_count"), &[], count);
@@ -108,18 +112,21 @@ pub(super) fn transactions(node: &Node, page: &mut Page) {
     for (state, count) in TransactionState::ALL.into_iter().zip(counts) {
         page.gauge("vltava_transactions_in_state", &[("state", state.name())], count as f64);
     }
+
     let mut transactions = |name: &str, value: usize| {
         page.gauge(&format!("vltava_transactions_{name}"), &[], value as f64);
     };
     transactions("ids", counts.iter().sum());
     transactions("open", counts[TransactionState::Ongoing as usize]);
     transactions("ending", node.broker().markers.in_work());
+
     let mut markers = |name: &str, value: usize| {
         let name = format!("kafka_coordinator_transaction_transactionmarkerchannelmanager_{name}");
         page.gauge(&name, &[], value as f64);
     };
     markers("unknowndestinationqueuesize", node.broker().markers.unplaced());
     markers("logappendretryqueuesize", node.broker().markers.unreported());
+
     load_times("kafka_server_transaction_coordinator_metrics", &node.broker().transactions.counted().loads, page);
     node.metrics.verifications.print(page);
 }

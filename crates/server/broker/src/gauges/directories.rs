@@ -14,6 +14,7 @@ pub(super) fn print(node: &Node, partitions: &[Arc<Partition>], page: &mut Page)
     let mut cordoned = 0;
     let is_cordoned = |id| image.broker(node.id).is_some_and(|broker| broker.cordoned_log_dirs.contains(&id));
     let full_in = node.surveyed.full_in.lock().clone();
+
     for (index, directory) in node.directories.iter().enumerate() {
         let path = directory.path().display().to_string();
         offline += usize::from(directory.is_offline());
@@ -22,22 +23,25 @@ pub(super) fn print(node: &Node, partitions: &[Arc<Partition>], page: &mut Page)
         let closed = u8::from(is_cordoned(directory.id()));
         cordoned += usize::from(closed);
         page.gauge("kafka_log_logmanager_logdirectorycordoned", &labels, f64::from(closed));
+
         if let Ok(space) = directory.space() {
             page.gauge("vltava_log_directory_available_bytes", &labels, space.available as f64);
             page.gauge("vltava_log_directory_size_bytes", &labels, space.total as f64);
         }
         let remote = node.broker().remote.as_ref();
-        let evictable = remote.map_or(0, |it| Cached::of(it, partitions, index).evictable_bytes());
+        let evictable = remote.map_or(0, |remote| Cached::of(remote, partitions, index).evictable_bytes());
         page.gauge("vltava_log_directory_evictable_bytes", &labels, evictable as f64);
         if let Some(time) = full_in.get(index).copied().flatten() {
             page.gauge("vltava_log_directory_full_seconds", &labels, time.as_secs() as f64);
         }
+
         page.gauge("vltava_log_directory_marks_passed", &labels, f64::from(directory.marks_passed()));
         page.gauge("vltava_log_directory_reserve", &labels, f64::from(u8::from(directory.has_reserve())));
         let (journal_bytes, journal_fsyncs) = directory.journal_usage();
         page.gauge("vltava_log_directory_journal_bytes", &labels, journal_bytes as f64);
         page.counter("vltava_log_directory_journal_fsyncs_total", &labels, journal_fsyncs);
     }
+
     page.gauge("kafka_log_logmanager_offlinelogdirectorycount", &[], offline as f64);
     page.gauge("kafka_log_logmanager_cordonedlogdirectorycount", &[], cordoned as f64);
     moving(node, partitions, page);

@@ -23,6 +23,7 @@ pub(super) fn print(node: &Node, page: &mut Page) {
             omitted += sample.for_metrics.len() - rank;
             break;
         }
+
         let row = &sample.rows[*index];
         let id = &row.key.0;
         // Since the sample, the topic or the group may have been deleted, or the group's coordinator may have moved.
@@ -34,12 +35,14 @@ pub(super) fn print(node: &Node, page: &mut Page) {
         }
 
         // Two ids can give the same label, and Prometheus accepts each series only once.
-        let group = escape::escaped(escape::shortened(id), |it| it != '\n' && escape::is_unsafe(it));
+        let group =
+            escape::escaped(escape::shortened(id), |character| character != '\n' && escape::is_unsafe(character));
         let kind = if row.progress.is_share { "share" } else { "consumer" };
         if !printed.insert((group.clone(), row.key.1, kind)) {
             omitted += 1;
             continue;
         }
+
         let labels = [("group", &*group), ("topic", topic.name.as_str()), ("type", kind)];
         page.gauge("vltava_group_lag_records", &labels, row.progress.lag as f64);
         if let Some(age_ms) = row.age_ms() {
@@ -49,5 +52,6 @@ pub(super) fn print(node: &Node, page: &mut Page) {
             page.gauge("vltava_group_lag_predates_assignment", &labels, 1.0);
         }
     }
+
     page.gauge("vltava_group_lag_omitted_series", &[], omitted as f64);
 }

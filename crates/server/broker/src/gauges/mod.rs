@@ -60,14 +60,18 @@ impl Printer {
         let now = node.clock.monotonic();
         let all = node.all_partitions();
         node.conditions.print_with(problems::findings(node, &all), page);
+
         let problems = node.fitness.problems();
         for cause in wire::fitness::Cause::ALL {
             let is_unfit = problems.iter().any(|problem| problem.cause == cause);
             page.gauge("vltava_node_unfit", &[("cause", cause.name())], f64::from(u8::from(is_unfit)));
         }
+
         if let Some(broker) = &node.broker {
             partitions::replica_manager(node, &all, page);
-            all.iter().for_each(|partition| partitions::one(node, partition, page));
+            for partition in all.iter() {
+                partitions::one(node, partition, page);
+            }
             partitions::topics(node, page);
             coordinators::groups(node, &self.rates, now, page);
             lag::print(node, page);
@@ -77,16 +81,22 @@ impl Printer {
             directories::print(node, &all, page);
             integrity::print(node, &all, page);
             broker.compaction.stats.print(&broker.compaction, page);
+
             let acks = &node.detector.lease.acks;
             page.counter("vltava_lease_delayed_responses_total", &[], acks.delayed_responses.value());
             page.counter("vltava_lost_acks_1_records_total", &[], acks.lost_records.value());
             page.counter("vltava_balancer_copied_bytes_total", &[], broker.throttles.balancer_follower.total());
             broker.fetch_sessions.print(page);
-            broker.wal.iter().for_each(|wal| wal.print(&all, page));
-            broker.remote.iter().for_each(|remote| remote.print(&all, page));
+            for wal in broker.wal.iter() {
+                wal.print(&all, page);
+            }
+            for remote in broker.remote.iter() {
+                remote.print(&all, page);
+            }
             broker.mirrors.print(page);
             broker.share_partitions.print(page);
             broker.telemetry.print(&node.cluster.image(), now, page);
+
             self.rates.print(
                 "kafka_server_leaderreplication_byte_rate",
                 &[],
@@ -110,6 +120,7 @@ impl Printer {
                 page,
             );
         }
+
         controller::cluster(node, page);
         self.controller_rates.print(node, page);
         if node.settings.is_controller() {
@@ -121,7 +132,9 @@ impl Printer {
         sockets::print(node, &self.rates, now, page);
         let remote = node.broker.as_ref().and_then(|broker| broker.remote.as_ref());
         let has_problem = remote.is_some_and(|remote| remote.problem().is_some());
-        node.store.iter().for_each(|store| object_store::print(store, has_problem, page));
+        for store in node.store.iter() {
+            object_store::print(store, has_problem, page);
+        }
         budgets::print(node, page);
         node.quotas.print(now, page);
         self.threads.print(now, page);

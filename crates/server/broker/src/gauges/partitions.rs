@@ -15,12 +15,13 @@ use types::{NodeId, TimestampMs};
 pub(super) fn replica_manager(node: &Node, partitions: &[Arc<Partition>], page: &mut Page) {
     let offline: Vec<bool> = node.directories.iter().map(|directory| directory.is_offline()).collect();
     let is_offline = |partition: &Partition| offline.get(partition.directory()).copied().unwrap_or(false);
-    let late = late_before(node);
+    let late_before_ms = late_before(node);
     let image = node.cluster.image();
     let is_reassigning = |partition: &Partition| {
-        let now = image.topic_by_id(partition.topic_id()).and_then(|topic| topic.partitions.get(&partition.number()));
-        partition.is_leader() && now.is_some_and(|now| now.is_reassigning())
+        let state = image.topic_by_id(partition.topic_id()).and_then(|topic| topic.partitions.get(&partition.number()));
+        partition.is_leader() && state.is_some_and(|state| state.is_reassigning())
     };
+
     let mut gauge = |name: &str, test: &dyn Fn(&Partition) -> bool| {
         let count = partitions.iter().filter(|partition| test(partition)).count();
         page.gauge(&format!("kafka_server_replicamanager_{name}"), &[], count as f64);
@@ -31,13 +32,15 @@ pub(super) fn replica_manager(node: &Node, partitions: &[Arc<Partition>], page: 
     gauge("underreplicatedpartitions", &|partition| lacks_replica(&image, partition));
     gauge("underminisrpartitioncount", &led(|replicas| replicas.in_sync < replicas.required));
     gauge("atminisrpartitioncount", &led(|replicas| replicas.in_sync == replicas.required));
-    gauge("partitionswithlatetransactionscount", &|partition| partition.has_transaction_before(late));
+    gauge("partitionswithlatetransactionscount", &|partition| partition.has_transaction_before(late_before_ms));
     gauge("reassigningpartitions", &is_reassigning);
     out_of_sync_replicas(&image, partitions, page);
+
     let offline = partitions.iter().filter(|partition| is_offline(partition)).count() + missing(node);
     page.gauge("kafka_server_replicamanager_offlinereplicacount", &[], offline as f64);
     let producers: usize = partitions.iter().map(|partition| partition.log().producer_count()).sum();
     page.gauge("kafka_server_replicamanager_produceridcount", &[], producers as f64);
+
     let counts = &node.metrics.replication;
     let fetchers = &node.broker().fetchers;
     for (name, count) in [
@@ -47,18 +50,20 @@ pub(super) fn replica_manager(node: &Node, partitions: &[Arc<Partition>], page: 
     ] {
         page.counter(&format!("kafka_server_replicamanager_{name}_total"), &[], count.value());
     }
+
     let max_lag = fetchers.max_lag() as f64;
     let failed = fetchers.failed_partitions() as f64;
     for (name, value) in [("maxlag", max_lag), ("failedpartitionscount", failed), ("deadthreadcount", 0.0)] {
         page.gauge(&format!("kafka_server_replicafetchermanager_{name}"), &[("clientId", "Replica")], value);
     }
+
     let damaged = partitions.iter().filter(|partition| partition.is_damaged()).count();
     page.gauge("vltava_log_damaged", &[], (damaged + node.directories.damaged_count()) as f64);
 }
 
 /// Whether this node leads the partition, and a replica is out of sync that no reassignment is adding.
 pub(super) fn lacks_replica(image: &ClusterImage, partition: &Partition) -> bool {
-    if partition.replicas().is_none_or(|it| it.in_sync >= it.all) {
+    if partition.replicas().is_none_or(|replicas| replicas.in_sync >= replicas.all) {
         return false;
     }
     let registered = image.partition(partition.topic_name(), partition.number());
@@ -98,6 +103,7 @@ pub(super) fn one(node: &Node, partition: &Partition, page: &mut Page) {
     let labels = [("topic", partition.topic_name()), ("partition", number.as_str())];
     let size = partition.size_on_disk() as f64;
     let limit = partition.log().options().retention_bytes as f64;
+
     page.gauge("kafka_log_log_size", &labels, size);
     page.gauge("kafka_log_log_logendoffset", &labels, partition.log_end() as f64);
     page.gauge("kafka_log_log_logstartoffset", &labels, partition.log_start() as f64);
@@ -106,6 +112,7 @@ pub(super) fn one(node: &Node, partition: &Partition, page: &mut Page) {
     if limit > 0.0 {
         page.gauge("kafka_log_log_retentionsizein_percent", &labels, (100.0 * size / limit).trunc());
     }
+
     let Some(replicas) = partition.replicas() else { return };
     let lag = partition.high_watermark() - partition.log().last_stable_offset();
     let mut gauge = |name: &str, value: f64| page.gauge(&format!("kafka_cluster_partition_{name}"), &labels, value);

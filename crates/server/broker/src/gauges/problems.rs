@@ -20,7 +20,8 @@ pub(super) fn findings(node: &Node, partitions: &[Arc<Partition>]) -> Vec<Findin
     let mut found = stopped_nodes(node, &image);
     if node.kraft.status().report().leader_id.is_none() {
         // Without a quorum, no fenced broker can return, whatever has stopped it.
-        let down: Vec<NodeId> = found.iter().filter(|it| it.check == BROKER_DOWN.name).map(|it| it.nodes[0]).collect();
+        let down: Vec<NodeId> =
+            found.iter().filter(|finding| finding.check == BROKER_DOWN.name).map(|finding| finding.nodes[0]).collect();
         found.push(finding(&NO_QUORUM).nodes(down));
     }
     found.extend(disks(node));
@@ -37,9 +38,10 @@ fn stopped_nodes(node: &Node, image: &ClusterImage) -> Vec<Finding> {
     let mut found = Vec::new();
     let mut unfit = BTreeSet::new();
     for (id, report) in node.fitness.describe().reports() {
-        for problem in report.established().filter(|it| it.cause != Cause::DeniedStore) {
+        for problem in report.established().filter(|problem| problem.cause != Cause::DeniedStore) {
             unfit.insert(id);
-            let leads = || image.topics().flat_map(|topic| topic.partitions.values()).any(|it| it.leader == id);
+            let leads =
+                || image.topics().flat_map(|topic| topic.partitions.values()).any(|partition| partition.leader == id);
             let clients = if problem.stage == Stage::Confirmed && leads() {
                 ClientImpact::Affected
             } else if problem.stage == Stage::Confirmed && problem.cause.stops_node() && image.broker(id).is_some() {
@@ -100,12 +102,13 @@ fn missing_replicas(image: &ClusterImage, partitions: &[Arc<Partition>], full: &
         for id in origin.filter(|id| !partition.has_leader() || !partition.isr.contains(id) || full.contains(id)) {
             damaged.absent.insert(*id);
             let directory = image.broker(*id).zip(partition.directory_of(*id));
-            failed_disks.extend(directory.filter(|(broker, it)| !broker.has_online_directory(*it)).map(|_| *id));
+            failed_disks
+                .extend(directory.filter(|(broker, directory)| !broker.has_online_directory(*directory)).map(|_| *id));
         }
     };
 
     for topic in image.topics() {
-        for (number, _) in topic.partitions.iter().filter(|(_, it)| !it.has_leader()) {
+        for (number, _) in topic.partitions.iter().filter(|(_, partition)| !partition.has_leader()) {
             add(&mut offline, &topic.name, *number);
         }
     }

@@ -34,20 +34,21 @@ impl Threads {
     /// Prints the idle fraction of the threads. The same threads read and handle requests, including those to
     /// coordinators.
     pub(super) fn print(&self, now: Duration, page: &mut Page) {
-        let mut all = 0.0;
+        let mut mean_idle = 0.0;
         for (number, worker) in self.workers.iter().enumerate() {
             let busy = worker.runtime.worker_total_busy_duration(worker.index).as_secs_f64();
             let idle = 1.0 - worker.busy.ratio(now, busy, now.as_secs_f64()).clamp(0.0, 1.0);
             let number = number.to_string();
             page.gauge("kafka_network_processor_idle_percent", &[("networkProcessor", number.as_str())], idle);
             page.gauge("kafka_network_requestchannel_responsequeuesize", &[("processor", number.as_str())], 0.0);
-            all += idle / self.workers.len() as f64;
+            mean_idle += idle / self.workers.len() as f64;
         }
-        page.gauge("kafka_network_socketserver_networkprocessoravgidle_percent", &[], all);
-        page.gauge("kafka_server_group_coordinator_metrics_thread_idle_ratio_avg", &[], all);
+
+        page.gauge("kafka_network_socketserver_networkprocessoravgidle_percent", &[], mean_idle);
+        page.gauge("kafka_server_group_coordinator_metrics_thread_idle_ratio_avg", &[], mean_idle);
         for handlers in ["", "broker", "controller"] {
             let name = format!("kafka_server_kafkarequesthandlerpool_{handlers}requesthandleravgidle_percent");
-            page.gauge(&name, &[], all);
+            page.gauge(&name, &[], mean_idle);
         }
     }
 }
@@ -57,12 +58,14 @@ pub(super) fn print(node: &Node, started_ms: TimestampMs, page: &mut Page) {
     let cluster = [("clusterId", node.cluster_id.as_str())];
     page.gauge("kafka_server_kafkaserver_clusterid", &cluster, 1.0);
     page.gauge("kafka_server_controllerserver_clusterid", &cluster, 1.0);
+
     let id = node.id.to_string();
     let labels = [("id", id.as_str()), ("version", env!("CARGO_PKG_VERSION"))];
     page.gauge("kafka_server_app_info", &labels, 1.0);
     page.gauge("kafka_server_app_info_starttimems", &labels[..1], started_ms as f64);
     page.gauge("process_start_time_seconds", &[], started_ms as f64 / 1_000.0);
     page.gauge("process_max_fds", &[], runtime::open_file_limit() as f64);
+
     let usage = runtime::Usage::now();
     for (name, value) in [
         ("process_resident_memory_bytes", runtime::resident_bytes().map(|bytes| bytes as f64)),
@@ -72,6 +75,7 @@ pub(super) fn print(node: &Node, started_ms: TimestampMs, page: &mut Page) {
             page.gauge(name, &[], value);
         }
     }
+
     for (name, value) in [("read", usage.read_bytes), ("write", usage.written_bytes)] {
         // Broker and controller are one process.
         for server in ["kafkaserver", "controllerserver"] {

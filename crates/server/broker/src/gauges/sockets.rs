@@ -16,6 +16,7 @@ pub(super) fn print(node: &Node, rates: &Rates, now: Duration, page: &mut Page) 
     for (name, count) in metrics.logins.named() {
         rates.print(&format!("{GROUP}_{name}_rate"), &[], now, count, page);
     }
+
     node.connections.print(now, page);
     for listener in &node.settings.listeners().all {
         let traffic = metrics.traffic(&listener.name);
@@ -26,9 +27,11 @@ pub(super) fn print(node: &Node, rates: &Rates, now: Duration, page: &mut Page) 
         // The acceptor hands no connections to processor threads, so it never blocks.
         page.gauge("kafka_network_acceptor_acceptorblocked_percent", &labels, 0.0);
     }
+
     let expired = metrics.expired_sessions.value() as f64;
     page.gauge(&format!("{GROUP}_expired_connections_killed_count"), &[], expired);
     page.gauge("kafka_network_socketserver_expiredconnectionskilledcount", &[], expired);
+
     let used = node.memory.requests.used();
     let limit = node.memory.requests.limit();
     page.gauge("kafka_network_socketserver_memorypoolused", &[], used as f64);

@@ -9,7 +9,7 @@ pub(super) fn print(node: &Node, page: &mut Page) {
     // Two names can give the same label, and Prometheus accepts each series only once.
     let mut by_label: BTreeMap<String, [u64; 2]> = BTreeMap::new();
     for (user, [produced, fetched]) in node.activity.user_bytes.lock().all() {
-        let label = escape::escaped(user, |it| it != '\n' && escape::is_unsafe(it));
+        let label = escape::escaped(user, |character| character != '\n' && escape::is_unsafe(character));
         let sums = by_label.entry(label.to_string()).or_default();
         *sums = [sums[0] + produced, sums[1] + fetched];
     }

@@ -24,7 +24,8 @@ pub(super) async fn check(node: &Node) -> Result<(), &'static str> {
     }
     View::of_image(&node.cluster.image()).judge(node.id)?;
     // Without the controller, or without space for the metadata log, a broker does not learn that it left an ISR.
-    let is_full = node.directories.with_metadata().any(|it| it.space_level() >= storage::SpaceLevel::Scarce);
+    let is_full =
+        node.directories.with_metadata().any(|directory| directory.space_level() >= storage::SpaceLevel::Scarce);
     if is_full || !node.kraft.reaches_controller() { check_with_peers(node).await } else { Ok(()) }
 }
 
@@ -63,9 +64,13 @@ struct View {
 
 impl View {
     fn of_image(image: &ClusterImage) -> View {
-        let led = image.topics().flat_map(|topic| topic.partitions.values()).filter(|it| it.leader >= 0);
-        let lagging =
-            led.flat_map(|it| it.replicas.iter().filter(|id| !it.isr.contains(id) && !it.adding_replicas.contains(id)));
+        let led = image.topics().flat_map(|topic| topic.partitions.values()).filter(|partition| partition.leader >= 0);
+        let lagging = led.flat_map(|partition| {
+            partition
+                .replicas
+                .iter()
+                .filter(|id| !partition.isr.contains(id) && !partition.adding_replicas.contains(id))
+        });
         View { active: active_brokers(image), lagging: lagging.copied().collect() }
     }
 
@@ -73,11 +78,11 @@ impl View {
     fn of_response(response: &MetadataResponse, image: &ClusterImage) -> View {
         let mut lagging = BTreeSet::new();
         for topic in &response.topics {
-            for it in topic.partitions.iter().filter(|partition| partition.leader_id >= 0) {
-                let known = topic.name.as_ref().and_then(|name| image.partition(name, it.partition_index));
+            for described in topic.partitions.iter().filter(|partition| partition.leader_id >= 0) {
+                let known = topic.name.as_ref().and_then(|name| image.partition(name, described.partition_index));
                 let adding = known.map(|known| known.adding_replicas.as_slice()).unwrap_or_default();
-                let replicas = it.replica_nodes.iter().copied();
-                lagging.extend(replicas.filter(|id| !it.isr_nodes.contains(id) && !adding.contains(id)));
+                let replicas = described.replica_nodes.iter().copied();
+                lagging.extend(replicas.filter(|id| !described.isr_nodes.contains(id) && !adding.contains(id)));
             }
         }
         View { active: response.brokers.iter().map(|broker| broker.node_id).collect(), lagging }

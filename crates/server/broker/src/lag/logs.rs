@@ -70,7 +70,9 @@ fn encode(node: &Node, wanted: &[(PartitionId, Vec<Offset>)]) -> Queries {
         };
         let bytes = queries.add(leader, item, *id);
         bytes.put_u32(offsets.len() as u32);
-        offsets.iter().for_each(|offset| bytes.put_i64(*offset));
+        for offset in offsets.iter() {
+            bytes.put_i64(*offset);
+        }
     }
     queries
 }
@@ -83,7 +85,10 @@ fn decode(id: PartitionId, offsets: &[Offset], results: &mut Bytes) -> Option<Me
     let bounds = Bounds { start: next()?.max(0), stable: next()?.max(0), end: next()?.max(0) };
     let mut unread = BTreeMap::new();
     for from in offsets {
-        unread.insert(*from, Unread { offset: next()?, timestamp: Some(next()?).filter(|it| *it != NO_TIMESTAMP) });
+        unread.insert(
+            *from,
+            Unread { offset: next()?, timestamp: Some(next()?).filter(|timestamp| *timestamp != NO_TIMESTAMP) },
+        );
     }
     Some(Measured { id, bounds, unread })
 }
@@ -113,7 +118,9 @@ pub(super) fn evaluate(node: &Node, mut query: Bytes) -> Option<Vec<u8>> {
             let (offset, timestamp) = search(node, partition, from, &mut max_skipped).unwrap_or((from, None));
             results.put_i64(offset);
             // A record without a timestamp counts from the sample that finds it, as one from the future does.
-            results.put_i64(timestamp.map_or(NO_TIMESTAMP, |it| if it < 0 { TimestampMs::MAX } else { it }));
+            results.put_i64(
+                timestamp.map_or(NO_TIMESTAMP, |written_ms| if written_ms < 0 { TimestampMs::MAX } else { written_ms }),
+            );
         }
     }
     Some(results)

@@ -84,6 +84,7 @@ pub fn assemble(
     options.disk = options.disk.watching(&identity.paths);
     let bootstrap = preflight::check(&options.disk, &settings, &identity)?;
     let opened = open::open(&options, &settings, &identity)?;
+
     let id = settings.node_id();
     let clock = options.clock.clone();
     let metadata = (opened.metadata_directory.clone(), opened.metadata_log.clone());
@@ -100,6 +101,7 @@ pub fn assemble(
     let conditions = Conditions::of_node(role, id, clock.clone(), options.random.clone());
     conditions.set_value("file", &options.config_argument);
     let incarnation_id = Uuid::from_random(options.random.next_16());
+
     let mut node = Node {
         id,
         cluster_id: identity.cluster_id.as_str().into(),
@@ -134,10 +136,12 @@ pub fn assemble(
         random: options.random,
         settings,
     };
+
     let background = TaskGroup::default();
     let (proposals, isr_changes) = mpsc::unbounded_channel();
     node.broker =
         node.settings.is_broker().then(|| broker(&node, &options.disk, &peers, &background, options.schema_registry));
+
     let mirror_guard = MirrorGuard::open(options.disk.clone(), node.settings.metadata_log_dir().as_ref());
     let failed = node.failed.clone();
     let driver = Driver::open(DriverParts {
@@ -165,6 +169,7 @@ pub fn assemble(
         log: opened.metadata_log,
     });
     let driver = driver.map_err(|error| StartError::Metadata(format!("the metadata log cannot be used: {error}")))?;
+
     let publisher = publisher(&node, peers, proposals, mirror_guard);
     Ok(Assembled {
         node: Arc::new(node),
@@ -191,14 +196,17 @@ fn broker(
     let clock = &node.clock;
     let cluster = &node.cluster;
     let partitions = Arc::new(Partitions::default());
+
     let commit_timeout = tasks::millis(settings.get_int(key!("offsets.commit.timeout.ms")));
     let topics = Arc::new(ClusterTopics::new());
     let of_groups = group_options(settings, &LiveConfig::default(), &ClusterImage::new());
     let groups = Arc::new(GroupCoordinators::new(of_groups, topics.clone(), clock.clone(), commit_timeout));
+
     let brokers = || BrokerClient::new(peers.clone(), cluster.clone(), settings);
     let write_timeout = tasks::millis(settings.get_int(key!("share.coordinator.write.timeout.ms")));
     let share_state = ShareCoordinators::new(share_coordinator_options(settings), topics, clock.clone(), write_timeout);
     let persister = Persister::new(share_state, node.id, cluster.clone(), brokers(), background.clone());
+
     let markers = Arc::new(MarkerWriter::new(
         partitions.clone(),
         groups.clone(),
@@ -207,9 +215,11 @@ fn broker(
         cluster.clone(),
         brokers,
     ));
+
     // The feature level is set later, when the metadata log is read.
     let transactions =
         TransactionCoordinators::new(transaction_options(settings, 0), markers.clone(), clock.clone(), commit_timeout);
+
     let logs = LogManager {
         node: node.id,
         settings: settings.clone(),
@@ -223,6 +233,7 @@ fn broker(
     };
     let moves = Arc::new(Moves::new(logs.clone(), node.controller.clone(), moves_at_a_time(settings)));
     let throttles = Arc::new(Throttles::new(settings));
+
     let client = || TopicClient {
         node: node.id,
         clock: clock.clone(),
@@ -240,6 +251,7 @@ fn broker(
     let shared_groups = Arc::new(super::shared_groups::SharedGroups(groups.clone(), persister.clone()));
     let new_wal = |remote| Wal::new(remote, shared_groups.clone(), disk, &node.memory.node, background.clone());
     let wal = remote.clone().map(new_wal).map(Arc::new);
+
     let fetcher_parts = FetcherParts {
         downloads: wal.as_ref().map(|wal| wal.downloads.clone()),
         options: FetcherOptions::of(settings, node.memory.replica_fetches.clone()),
@@ -254,6 +266,7 @@ fn broker(
         metrics: node.metrics.replication.clone(),
         throttles: throttles.clone(),
     };
+
     let mirrors = Mirrors::new(MirrorParts {
         logs: logs.clone(),
         cluster_id: node.cluster_id.clone(),
@@ -265,6 +278,7 @@ fn broker(
         share_state_topic: crate::api::topics::auto_create::topic(&node.settings, types::SHARE_GROUP_STATE),
         background: background.clone(),
     });
+
     let isr = IsrManager {
         node: node.id,
         clock: clock.clone(),
@@ -275,6 +289,7 @@ fn broker(
         metrics: node.metrics.replication.clone(),
         lines: observe::RateLimitedLog::new(),
     };
+
     let share_partitions = SharePartitions::new(ShareParts {
         settings: settings.clone(),
         clock: clock.clone(),
@@ -285,6 +300,7 @@ fn broker(
         work: node.memory.work.clone(),
         background: background.clone(),
     });
+
     Broker {
         partitions,
         share_partitions,
@@ -396,9 +412,11 @@ fn quorum_options(
     let listener = settings.listeners().controller_names.first().cloned().unwrap_or_default();
     let key = ReplicaKey::new(settings.node_id(), directory_id);
     let mut options = QuorumOptions::new(cluster_id, key, listener.as_str(), controller_endpoints(settings));
+
     let voters = settings.get_list(key!("controller.quorum.voters")).join(",");
     options.static_voters =
         VoterSet::parse(&voters, &listener).map_err(|error| StartError::Configuration(error.to_string()))?;
+
     options.election_timeout_ms = settings.get_int(key!("controller.quorum.election.timeout.ms")).into();
     options.fetch_timeout_ms = settings.get_int(key!("controller.quorum.fetch.timeout.ms")).into();
     options.election_backoff_max_ms = settings.get_int(key!("controller.quorum.election.backoff.max.ms")).into();
@@ -406,6 +424,7 @@ fn quorum_options(
     options.retry_backoff_ms = settings.get_int(key!("controller.quorum.retry.backoff.ms")).into();
     options.fetch_max_bytes = settings.get_int(key!("controller.quorum.fetch.max.bytes"));
     options.fetch_snapshot_max_bytes = settings.get_int(key!("controller.quorum.fetch.snapshot.max.bytes"));
+
     options.unanimous_bootstrap = settings.get_bool(key!("vltava.quorum.unanimous.bootstrap"));
     options.can_become_voter = settings.is_controller();
     options.auto_join = settings.is_controller() && settings.get_bool(key!("controller.quorum.auto.join.enable"));

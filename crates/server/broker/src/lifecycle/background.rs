@@ -42,10 +42,12 @@ pub(super) fn start_services(node: &Arc<Node>, group: &TaskGroup, isr_changes: U
     for keys in node.listener_security.iter().filter_map(|security| security.bearer().and_then(Bearer::keys)) {
         group.spawn(async move { keys.keep_current().await });
     }
+
     // A node may be waiting for its quorum because of a certificate that is about to be replaced.
     if node.listener_security.iter().any(|security| security.encryption().is_some()) {
         repeat_blocking(node, group, STORES_CHECK, reload_certificates);
     }
+
     let Some(broker) = &node.broker else { return };
     let groups = broker.groups.clone();
     let transactions = broker.transactions.clone();
@@ -53,6 +55,7 @@ pub(super) fn start_services(node: &Arc<Node>, group: &TaskGroup, isr_changes: U
     group.spawn(async move { transactions.keep_time().await });
     let share_state = broker.persister.coordinators.clone();
     group.spawn(async move { share_state.keep_time().await });
+
     group.spawn_to_end(broker.markers.clone().run(group.token().clone()));
     group.spawn(broker.isr.clone().send_changes(isr_changes));
     broker.remote.iter().for_each(remote_storage::tier::start);
@@ -64,17 +67,22 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &TaskGroup) {
     let every = |key: &str| Duration::from_millis(node.settings.get_long(key).clamp(1, 86_400_000) as u64);
     group.spawn(room::watch(node.clone(), group.clone()));
     repeat_blocking(node, group, every("log.retention.check.interval.ms"), retain);
+
     // One task for each directory, so that a slow disk does not delay the others.
     for directory in node.directories.with_metadata().cloned() {
         let interval = every("log.flush.offset.checkpoint.interval.ms");
         group.spawn(super::checkpoints::run(node.clone(), group.clone(), directory, interval));
     }
+
     let written = Arc::new(AtomicU64::new(0));
     repeat_blocking(node, group, every("replica.high.watermark.checkpoint.interval.ms"), move |node| {
         high_watermarks(node, &written);
     });
+
     repeat_blocking(node, group, every("producer.id.expiration.check.interval.ms"), |node| {
-        node.all_partitions().iter().for_each(|partition| partition.log().expire_producers());
+        for partition in node.all_partitions() {
+            partition.log().expire_producers();
+        }
     });
     repeat_blocking(node, group, FLUSH_CHECK, |node| {
         check_journals(node);
@@ -92,14 +100,18 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &TaskGroup) {
     });
     repeat_blocking(node, group, MEMORY_CHECK, |node| {
         log_memory::forget_producers(node);
-        node.broker.iter().for_each(|it| it.telemetry.expire(&node.cluster.image(), node.clock.monotonic()));
+        if let Some(broker) = &node.broker {
+            broker.telemetry.expire(&node.cluster.image(), node.clock.monotonic());
+        }
     });
+
     // Apart from the survey, which can wait for a disk.
     let raiser = node.conditions.raiser();
     repeat_blocking(node, group, FLUSH_CHECK, move |node| {
         raiser.set(slow_metadata_fsync(node));
         node.conditions.tick();
     });
+
     let survey = parking_lot::Mutex::new(Survey::new(node));
     repeat_blocking(node, group, FLUSH_CHECK, move |node| {
         survey.lock().run_if_due(node);
@@ -107,16 +119,21 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &TaskGroup) {
             node.activity.save_users(&broker.partitions, &node.cluster, node.clock.now_ms());
         }
     });
+
     group.spawn(history::write(node.clone(), group.clone()));
     super::balancer::start(node, group);
+
     let Some(broker) = &node.broker else { return };
     group.spawn(compaction::run(broker.compaction.clone(), group.clone()));
     group.spawn(survey_coordinators(node.clone()));
     broker.scrubber.start();
-    broker.wal.iter().for_each(|wal| wal.start());
+    for wal in broker.wal.iter() {
+        wal.start();
+    }
     group.spawn(moves::keep_reported(broker.moves.clone()));
     group.spawn(broker.mirrors.clone().run());
     group.spawn(super::lag_sampler::run(node.clone(), group.clone()));
+
     let directories = node.directories.clone();
     let all_moves = broker.moves.clone();
     drop(group.blocking(move || {
@@ -188,7 +205,11 @@ pub fn retain(node: &Node) {
         // Reading an old segment opens its file, and nothing else closes it.
         log.release_files();
     }
-    let moved: Vec<_> = starts.into_iter().filter(|(start, it)| it.log_start() != *start).map(|(_, it)| it).collect();
+    let moved: Vec<_> = starts
+        .into_iter()
+        .filter(|(start, partition)| partition.log_start() != *start)
+        .map(|(_, partition)| partition)
+        .collect();
     if moved.is_empty() {
         return;
     }
@@ -198,7 +219,9 @@ pub fn retain(node: &Node) {
             tracing::debug!(directory = %directory.path().display(), %error, "cannot checkpoint the log start offsets");
         }
     }
-    moved.iter().for_each(|partition| partition.announce_log_start());
+    for partition in moved.iter() {
+        partition.announce_log_start();
+    }
 }
 
 /// If logs cannot be opened for lack of file descriptors, closes unused files and some idle logs.
@@ -207,7 +230,9 @@ fn spare_descriptors(node: &Node) {
         return;
     }
     let logs: Vec<Arc<Log>> = usable(node).flat_map(|(_, logs)| logs).collect();
-    logs.iter().for_each(|log| log.release_files());
+    for log in logs.iter() {
+        log.release_files();
+    }
     let limit = runtime::open_file_limit();
     // A log that fails here has reported that. The metadata log is never idle for long.
     let closed =
@@ -223,7 +248,9 @@ fn high_watermarks(node: &Node, written: &AtomicU64) {
         return;
     }
     let mut digest = DefaultHasher::new();
-    node.all_partitions().iter().for_each(|partition| digest.write_i64(partition.log().high_watermark()));
+    for partition in node.all_partitions().iter() {
+        digest.write_i64(partition.log().high_watermark());
+    }
     if written.swap(digest.finish(), Ordering::Relaxed) == digest.finish() {
         return;
     }
@@ -236,7 +263,7 @@ fn high_watermarks(node: &Node, written: &AtomicU64) {
 }
 
 fn check_journals(node: &Node) {
-    for directory in node.directories.with_metadata().filter(|it| it.failure().is_none()) {
+    for directory in node.directories.with_metadata().filter(|directory| directory.failure().is_none()) {
         // A failure takes the directory offline, which reports it.
         let _ = directory.check_journal();
     }
@@ -244,7 +271,9 @@ fn check_journals(node: &Node) {
 
 fn flush(node: &Node) {
     let now_ms = node.clock.now_ms();
-    let Some(broker) = node.broker.as_ref().filter(|it| it.partitions.activity().flush_rules.take()) else { return };
+    let Some(broker) = node.broker.as_ref().filter(|broker| broker.partitions.activity().flush_rules.take()) else {
+        return;
+    };
     let mut topics = broker.partitions.topics();
     topics.retain(|topic| topic.has_flush_rule());
     if !topics.is_empty() {

@@ -25,7 +25,7 @@ pub(super) fn start(node: &Arc<Node>, group: &TaskGroup) {
         let node = node.clone();
         group.spawn(async move {
             let unfit = || node.fitness.describe().reports();
-            node.balancer.clone().run(&unfit, &|it, cancelled| record(&node, it, cancelled)).await;
+            node.balancer.clone().run(&unfit, &|moved, cancelled| record(&node, moved, cancelled)).await;
         });
     }
     if node.broker.is_some() {
@@ -85,10 +85,12 @@ async fn report(node: Arc<Node>, group: TaskGroup) {
     // The controller's file decides whether the balancer is on, and how soon a report is out of date.
     let mut is_accepted = false;
     let mut requested_interval = None;
+
     loop {
         if !node.balancer.may_be_enabled(&node.cluster.image()) {
             node.broker().moves.cancel_for_balancer();
         }
+
         node.cluster.wait_for(|image| node.balancer.may_be_enabled(image)).await;
         let settings = node.balancer.settings(&node.cluster.image());
         let controller = node.kraft.active().get();
@@ -108,6 +110,7 @@ async fn report(node: Arc<Node>, group: TaskGroup) {
             }
             worker.load(&mut |_, _| true)
         });
+
         let mut is_reported = false;
         if let Ok(load) = measured.await {
             // Until the files of a move are deleted, their directory looks as full as before.
@@ -130,8 +133,8 @@ async fn report(node: Arc<Node>, group: TaskGroup) {
         tokio::select! {
             biased;
             () = sleep_unless_copying(&node, pause, short_pause) => {}
-            () = node.cluster.wait_for(|it| node.balancer.settings(it) != settings || it.is_active(node.id) != was_active) => {}
-            _ = node.kraft.active().wait_for(|it| *it != controller) => {}
+            () = node.cluster.wait_for(|image| node.balancer.settings(image) != settings || image.is_active(node.id) != was_active) => {}
+            _ = node.kraft.active().wait_for(|active| *active != controller) => {}
         }
     }
 }
@@ -183,7 +186,9 @@ fn relieve_directories(node: &Node) {
     }
 
     tracing::info!(%partition, "the balancer moves a replica out of a log directory that is nearly full");
-    let path = |index: usize| node.directories.at(index).map(|it| it.path().display().to_string()).unwrap_or_default();
+    let path = |index: usize| {
+        node.directories.at(index).map(|directory| directory.path().display().to_string()).unwrap_or_default()
+    };
     let paths = [path(relocation.from), path(relocation.to)];
     add_to_history(node, relocation_entry(node.id, partition.log().partition(), paths));
 }

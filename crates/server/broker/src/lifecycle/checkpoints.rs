@@ -19,6 +19,8 @@ const MIN_STEP: Duration = Duration::from_millis(50);
 /// Until the file has a log's new recovery point, a recovery may have to read its whole active segment.
 const MAX_FILE_LAG: Duration = Duration::from_secs(1);
 
+/// Writes the checkpoints of one directory in each `interval`. With many busy logs, it spreads their fsyncs over the
+/// interval.
 pub(super) async fn run(node: Arc<Node>, group: TaskGroup, directory: Arc<LogDirectory>, interval: Duration) {
     // A step fails only if it panics; the next round tries again.
     let step = |logs: Vec<Arc<Log>>, writes_files: bool| {
@@ -26,6 +28,7 @@ pub(super) async fn run(node: Arc<Node>, group: TaskGroup, directory: Arc<LogDir
         let directory = directory.clone();
         group.blocking(move || checkpoint(&node, &directory, &logs, writes_files))
     };
+
     loop {
         // The first quarter shows which logs are busy.
         tasks::sleep(interval / 4).await;
@@ -34,11 +37,13 @@ pub(super) async fn run(node: Arc<Node>, group: TaskGroup, directory: Arc<LogDir
         let logs = logs_of(&node, &directory);
         let busy = logs.iter().filter(|log| log.recovery_point() < log.log_end_offset()).count();
         let logs: Vec<Weak<Log>> = logs.into_iter().map(|log| Arc::downgrade(&log)).collect();
+
         if busy <= MAX_BURST {
             tasks::sleep(span).await;
             let _ = step(logs_of(&node, &directory), true).await;
             continue;
         }
+
         let mut done = 0;
         let mut written = began;
         while done < logs.len() {
@@ -46,6 +51,7 @@ pub(super) async fn run(node: Arc<Node>, group: TaskGroup, directory: Arc<LogDir
             // After a slow step, more logs are due, and they get more threads.
             let now = tasks::now();
             let due = (((now - began).div_duration_f64(span) * logs.len() as f64) as usize).clamp(done + 1, logs.len());
+
             let writes_files = due == logs.len() || now - written >= MAX_FILE_LAG;
             let next = logs[done..due].iter().filter_map(Weak::upgrade).collect();
             let _ = step(next, writes_files).await;

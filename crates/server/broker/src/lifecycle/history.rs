@@ -159,7 +159,7 @@ async fn produce(brokers: &BrokerClient, leader: NodeId, topic_id: Uuid, batch: 
     let response =
         brokers.ask(leader, &request).await.map_err(|error| format!("cannot reach broker {leader}: {error}"))?;
     let result = response.responses.first().and_then(|topic| topic.partition_responses.first());
-    Ok(result.map_or(ErrorCode::UnknownServerError, |it| ErrorCode::from_code(it.error_code)))
+    Ok(result.map_or(ErrorCode::UnknownServerError, |result| ErrorCode::from_code(result.error_code)))
 }
 
 fn file(node: &Node) -> (&Disk, PathBuf) {

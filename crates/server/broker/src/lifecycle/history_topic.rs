@@ -36,7 +36,7 @@ pub(super) async fn upgrade(node: &Node) -> bool {
     let image = node.cluster.image();
     let resource = ConfigResource::topic(CHANGE_HISTORY);
     let has_earlier_limit =
-        image.config(&resource, "retention.bytes").is_some_and(|it| it.as_str() == EARLIER_RETENTION_BYTES);
+        image.config(&resource, "retention.bytes").is_some_and(|bytes| bytes.as_str() == EARLIER_RETENTION_BYTES);
     if !has_earlier_limit || image.config(&resource, PROTECTION).is_some() {
         return true;
     }
@@ -71,7 +71,7 @@ async fn set_configs(node: &Node, configs: &[(&str, &str)]) -> Result<(), ErrorC
         ..Resource::default()
     };
     let request = IncrementalAlterConfigsRequest { resources: vec![altered], ..Default::default() };
-    let is_not_controller = |it: &IncrementalAlterConfigsResponse| code_of(it) == ErrorCode::NotController;
+    let is_not_controller = |response: &IncrementalAlterConfigsResponse| code_of(response) == ErrorCode::NotController;
     if let Routed::Response(response) = node.controller.send(&request, is_not_controller).await? {
         return Some(code_of(&response)).filter(|code| !code.is_none()).map_or(Ok(()), Err);
     }
@@ -90,5 +90,5 @@ async fn set_configs(node: &Node, configs: &[(&str, &str)]) -> Result<(), ErrorC
 }
 
 fn code_of(response: &IncrementalAlterConfigsResponse) -> ErrorCode {
-    response.responses.first().map_or(ErrorCode::UnknownServerError, |it| ErrorCode::from_code(it.error_code))
+    response.responses.first().map_or(ErrorCode::UnknownServerError, |result| ErrorCode::from_code(result.error_code))
 }

@@ -68,6 +68,7 @@ pub(super) fn survey(
     let paths = directories(settings);
     let mut failures = Failures::none(settings);
     let mut survey = Survey { cluster_id: None, unformatted: None, has_lost_metadata: false, failed: Vec::new() };
+
     for path in &paths {
         let found = match look(path) {
             Ok(Some(found)) => found,
@@ -80,6 +81,7 @@ pub(super) fn survey(
                 continue;
             }
         };
+
         match &survey.cluster_id {
             Some(expected) if *expected != found => {
                 let path = path.clone();
@@ -89,6 +91,7 @@ pub(super) fn survey(
             _ => survey.cluster_id = Some(found),
         }
     }
+
     // A node that is only a broker can always fetch the metadata log again.
     if settings.is_controller()
         && let Err(error) = check_metadata(disk, Path::new(settings.metadata_log_dir()), &paths)
@@ -98,6 +101,7 @@ pub(super) fn survey(
         }
         survey.has_lost_metadata = true;
     }
+
     Ok(survey)
 }
 
@@ -133,8 +137,9 @@ fn can_fetch_metadata(disk: &Disk, settings: &Settings, paths: &[PathBuf]) -> bo
 fn check_metadata(disk: &Disk, metadata: &Path, paths: &[PathBuf]) -> Result<(), StartError> {
     let log = metadata.join(TopicPartition::new(CLUSTER_METADATA, 0).to_string());
     // While a voter replaces its log with the leader's snapshot, it has no segment for a moment.
-    let is_snapshot =
-        |name: &str| CheckpointName::parse(name).is_some_and(|it| it.stage == Stage::Complete && it.id.end_offset > 0);
+    let is_snapshot = |name: &str| {
+        CheckpointName::parse(name).is_some_and(|file| file.stage == Stage::Complete && file.id.end_offset > 0)
+    };
     if disk
         .list(&log)
         .is_ok_and(|files| files.iter().any(|file| file.name.ends_with(".log") || is_snapshot(&file.name)))

@@ -71,7 +71,11 @@ async fn sample(node: &Arc<Node>, group: &TaskGroup, kept: &Arc<Mutex<Assignment
     let plan = move || {
         let mut assigned = assigned.lock();
         *assigned = assignments(&all, &assigned, started_ms);
-        own.activity.lags.backlogs.lock().plan(measured.iter().map(|it| (it.id, it.bounds)), offsets(&all), started_ms)
+        own.activity.lags.backlogs.lock().plan(
+            measured.iter().map(|log| (log.id, log.bounds)),
+            offsets(&all),
+            started_ms,
+        )
     };
     let searches = group.blocking(plan).await.ok()?;
     let searched = logs::query(node, group, searches.into_iter().collect()).await;
@@ -80,7 +84,9 @@ async fn sample(node: &Arc<Node>, group: &TaskGroup, kept: &Arc<Mutex<Assignment
     let assigned = kept.clone();
     let record = move || {
         let mut backlogs = node.activity.lags.backlogs.lock();
-        searched.iter().for_each(|it| backlogs.learn(it.id, &it.unread));
+        for log in searched.iter() {
+            backlogs.learn(log.id, &log.unread);
+        }
         let sums = sums(&readers, &backlogs, &assigned.lock());
         drop(backlogs);
         node.activity.lags.record(sums, skipped_groups, node.clock.now_ms());
@@ -111,20 +117,24 @@ fn read_groups(node: &Node) -> (Vec<Reader>, usize) {
                 let position = Position { partition, offset, complete_count: 0, is_uncommitted };
                 topics.entry(topic).or_default().entry(partition).or_insert(position);
             };
+
             for (topic, partition, committed) in ledger.committed_offsets(soft, id) {
                 if let Some(topic) = image.topic(topic).filter(|_| committed.offset >= 0) {
                     add(topic.id, partition, Some(committed.offset), false);
                 }
             }
             for (topic, partition) in ledger.assigned_partitions(soft, id) {
-                if image.topic_by_id(topic).is_some_and(|it| it.partitions.contains_key(&partition)) {
+                if image.topic_by_id(topic).is_some_and(|known| known.partitions.contains_key(&partition)) {
                     add(topic, partition, Some(0), true);
                 }
             }
+
             let share_group = ledger.share_group(id);
-            for (topic, numbers) in share_group.iter().flat_map(|it| it.initialized().iter()) {
+            for (topic, numbers) in share_group.iter().flat_map(|group| group.initialized().iter()) {
                 if image.topic_by_id(*topic).is_some() {
-                    numbers.iter().for_each(|partition| add(*topic, *partition, None, false));
+                    for partition in numbers.iter() {
+                        add(*topic, *partition, None, false);
+                    }
                 }
             }
 
@@ -164,7 +174,7 @@ async fn add_share_offsets(node: &Arc<Node>, group: &TaskGroup, readers: &mut Ve
 
 fn offsets(readers: &[Reader]) -> impl Iterator<Item = (PartitionId, Offset)> {
     readers.iter().flat_map(|reader| {
-        reader.positions.iter().filter_map(move |it| Some(((reader.key.1, it.partition), it.offset?)))
+        reader.positions.iter().filter_map(move |position| Some(((reader.key.1, position.partition), position.offset?)))
     })
 }
 
@@ -192,19 +202,23 @@ fn sums(readers: &[Reader], backlogs: &Backlogs, assignments: &Assignments) -> B
     readers.iter().map(|reader| (reader.key.clone(), sum(reader, backlogs, assignments))).collect()
 }
 
+/// Adds up the lag of one group in the partitions of one topic.
 fn sum(reader: &Reader, backlogs: &Backlogs, assignments: &Assignments) -> Progress {
     // The age in the partitions where a consumer cannot have started after the last record.
     let mut certain_age_ms = 0;
     let mut sum = Progress { is_share: reader.is_share, members: reader.members, ..Progress::default() };
+
     for position in &reader.positions {
         let backlog = position.offset.and_then(|offset| backlogs.behind((reader.key.1, position.partition), offset));
         let Some((offset, backlog)) = position.offset.zip(backlog) else {
             sum.is_incomplete = true;
             continue;
         };
+
         let offset = if position.is_uncommitted { backlog.offsets.start } else { offset };
         let finished = offset.saturating_add(position.complete_count.into());
         let lag = backlog.offsets.end.saturating_sub(finished.max(backlog.offsets.start)).max(0);
+
         sum.partitions += 1;
         sum.finished = sum.finished.saturating_add(finished);
         sum.lag = sum.lag.saturating_add(lag);
@@ -220,6 +234,7 @@ fn sum(reader: &Reader, backlogs: &Backlogs, assignments: &Assignments) -> Progr
             }
         }
     }
+
     sum.predates_assignment = sum.age_ms >= GroupLag::BEHIND_MS && certain_age_ms < GroupLag::BEHIND_MS;
     sum
 }

@@ -25,7 +25,9 @@ pub fn forget_silent(memory: &LogAccounts, partitions: impl Fn() -> Vec<Arc<Part
     let expire = |mut partitions: Vec<Arc<Partition>>, from: ProducerPressure| {
         // Chosen first, so that all partitions of a topic expire and it does not stay just below its limit.
         partitions.retain(|partition| partition.log().options().memory.producer_pressure() >= from);
-        partitions.iter().for_each(|partition| partition.log().expire_producers_after(SILENT_MS));
+        for partition in partitions.iter() {
+            partition.log().expire_producers_after(SILENT_MS);
+        }
     };
     let (leaders, followers) = partitions().into_iter().partition(|partition| partition.is_leader());
     let is_short = memory.is_short_of_producer_memory();
@@ -43,7 +45,9 @@ pub(crate) fn shrink_indexes(node: &Node) {
         shrink_largest(node, limit.saturating_sub(memory.tail_bytes()) / 2, Log::evict_index);
     }
     if is_over() {
-        node.all_partitions().iter().for_each(|partition| partition.log().release_tail());
+        for partition in node.all_partitions().iter() {
+            partition.log().release_tail();
+        }
     }
     // Only a roll frees the list of aborted transactions.
     if memory.index_bytes() > limit {

@@ -14,6 +14,7 @@ pub(crate) fn report(node: &Node) -> Option<LogReport> {
     let image = node.cluster.image();
     let mut report = LogReport::default();
     let (inherited, replicas) = node.directories.log_reports.leaderless()?;
+
     // The checks of the files cannot find every loss. So for one session timeout the election waits for the other
     // replicas, which are probably starting too.
     let session = tasks::millis(node.settings.get_int("broker.session.timeout.ms"));
@@ -23,15 +24,17 @@ pub(crate) fn report(node: &Node) -> Option<LogReport> {
     };
     report.covered = node.directories.log_reports.covered().unwrap_or_default();
     report.has_rebooted = inherited.has_rebooted;
+
     for (key, is_unconfirmed) in replicas {
         let registration = image.topic_by_id(key.0).and_then(|topic| topic.partitions.get(&key.1));
         let is_confirmed =
             !is_unconfirmed && registration.is_some_and(|registration| is_electable(registration, node.id));
         let completeness = if is_confirmed { Completeness::Complete } else { unconfirmed };
         report.logs.extend(describe(node, &image, key, completeness).map(|log| (key, log)));
-        report.incomplete.extend(remains(node, &image, key).map(|it| (key, it.missing())));
+        report.incomplete.extend(remains(node, &image, key).map(|remains| (key, remains.missing())));
         report.deletions.extend(deleted_epoch(node, key).map(|epoch| (key, epoch)));
     }
+
     Some(report)
 }
 
@@ -43,7 +46,7 @@ fn remains(node: &Node, image: &ClusterImage, (topic_id, number): Key) -> Option
     if registration.directory_of(node.id) != Some(Uuid::DIRECTORY_LOST) {
         return None;
     }
-    match node.broker().partitions.topic_by_id(topic_id).and_then(|it| it.partition(number)) {
+    match node.broker().partitions.topic_by_id(topic_id).and_then(|topic| topic.partition(number)) {
         Some(replica) => node.directories.remains_of_open(&replica, registration, node.id),
         None => node.directories.remains(&topic.name, number),
     }
@@ -51,7 +54,7 @@ fn remains(node: &Node, image: &ClusterImage, (topic_id, number): Key) -> Option
 
 fn deleted_epoch(node: &Node, (topic_id, number): Key) -> Option<LeaderEpoch> {
     let start = node.broker().partitions.topic_by_id(topic_id)?.partition(number)?.explained_log_start();
-    start.deletion.filter(|it| it.offset == start.offset).map(|it| it.epoch)
+    start.deletion.filter(|deletion| deletion.offset == start.offset).map(|deletion| deletion.epoch)
 }
 
 /// `None` if the replica's role has changed since the image.
@@ -60,6 +63,7 @@ fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completen
     let number = key.1;
     let registration = topic.partitions.get(&number).filter(|partition| !partition.has_leader())?;
     let leader_epoch = registration.leader_epoch;
+
     let without_log = |completeness| ReportedLog {
         leader_epoch,
         last_epoch: NO_EPOCH,
@@ -78,8 +82,9 @@ fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completen
             high_watermark,
             ..without_log(Completeness::Unreadable)
         };
+
     let directories = &node.directories;
-    let Some(replica) = node.broker().partitions.topic_by_id(topic.id).and_then(|it| it.partition(number)) else {
+    let Some(replica) = node.broker().partitions.topic_by_id(topic.id).and_then(|topic| topic.partition(number)) else {
         if let Some(end) = directories.incomplete_end(&topic.name, number) {
             return Some(incomplete(end));
         }
@@ -88,12 +93,14 @@ fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completen
             || directories.iter().any(|directory| directory.is_offline());
         return Some(without_log(if may_exist { Completeness::Unreadable } else { Completeness::Doubtful }));
     };
+
     if directories.at(replica.directory())?.failure().is_some() {
         return Some(without_log(Completeness::Unreadable));
     }
     if let Some(remains) = directories.remains_of_open(&replica, registration, node.id) {
         return (replica.current_leader() == (NO_NODE, leader_epoch)).then(|| incomplete(remains.end));
     }
+
     let position = replica.position(leader_epoch);
     // The leader was lost before this replica had fetched any of its old log's records.
     if let Some(end) = directories.incomplete_end(&topic.name, number)
@@ -102,14 +109,16 @@ fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completen
     {
         return Some(incomplete(end));
     }
+
     let is_partial = directories.replaced.may_exceed(&topic.name, number, position.fetch_offset);
     // A log with a hole must lose against a whole one that is as long.
     let completeness = if replica.is_damaged() { Completeness::Doubtful } else { completeness };
     // The start matters only if the epoch has no committed record, and looking it up can read a file.
     let last_epoch_start = match replica.high_watermark() < position.fetch_offset {
-        true => replica.log().epoch_starts().ok()?.last().map_or(-1, |it| it.start_offset),
+        true => replica.log().epoch_starts().ok()?.last().map_or(-1, |epoch| epoch.start_offset),
         false => -1,
     };
+
     (replica.current_leader() == (NO_NODE, leader_epoch)).then_some(ReportedLog {
         leader_epoch,
         last_epoch: replica.plausible_epoch(position.last_fetched_epoch, leader_epoch).ok()?,

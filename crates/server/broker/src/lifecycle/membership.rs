@@ -39,7 +39,7 @@ pub(super) async fn register_controller(node: &Node) -> Result<(), String> {
         listener: endpoint.name.clone(),
         host: endpoint.host.clone(),
         port: endpoint.port,
-        security_protocol: node.settings.listeners().protocol_of(&endpoint.name).map_or(0, |it| it.code()),
+        security_protocol: node.settings.listeners().protocol_of(&endpoint.name).map_or(0, |protocol| protocol.code()),
     });
     let command = Command::RegisterController(RegisterController {
         controller_id: node.id,
@@ -122,7 +122,7 @@ fn lacks_replicas(node: &Node) -> bool {
     let replaced = node.directories.replaced.names();
     let mut replaced = replaced.iter().filter_map(|name| image.partition(&name.topic, name.partition));
     partitions.any(|partition| is_electable(partition, node.id) && partition.directory_of(node.id).is_some_and(is_gone))
-        || incomplete.any(|it| it.replicas.len() > 1)
+        || incomplete.any(|partition| partition.replicas.len() > 1)
         || replaced.any(|partition| partition.replicas.len() > 1 && is_electable(partition, node.id))
 }
 
@@ -132,22 +132,24 @@ pub(super) async fn register_broker(node: &Node, registration: &RegisterBroker) 
     let mut controller = node.kraft.active().get();
     let mut predecessor = None;
     let mut backoff = Backoff::constant(RETRY_INTERVAL);
+
     loop {
         // After a lost response, the image can hold this process's own registration.
         let known = node.cluster.image().broker(node.id).cloned();
-        predecessor = known.filter(|it| it.incarnation_id != node.incarnation_id).or(predecessor);
-        let known_epoch = predecessor.as_ref().map_or(-1, |it| it.epoch);
+        predecessor = known.filter(|broker| broker.incarnation_id != node.incarnation_id).or(predecessor);
+        let known_epoch = predecessor.as_ref().map_or(-1, |broker| broker.epoch);
         let trusted = predecessor.as_deref().filter(|_| !lacks_replicas(node));
         let inherited = run_record::inherited(node, registration, trusted);
         let command = match inherited.completeness {
             Completeness::Intact => Command::ReplaceIntactBroker(registration.clone(), known_epoch),
             _ => Command::ReplaceBroker(registration.clone(), known_epoch),
         };
+
         match submit(node, &command).await? {
             // This node has not read the last registration of its predecessor yet.
             Answer::RegisterBroker(Err(refusal)) if refusal.code == ErrorCode::StaleBrokerEpoch => {}
             Answer::RegisterBroker(Ok(epoch)) => {
-                let replaced = predecessor.as_ref().map(|it| it.incarnation_id);
+                let replaced = predecessor.as_ref().map(|broker| broker.incarnation_id);
                 let was_clean = registration.previous_broker_epoch == known_epoch;
                 node.activity.topic_users.check_predecessor(replaced, was_clean, &node.cluster, node.clock.now_ms());
                 node.activity.changes.follows_crash.store(replaced.is_some() && !was_clean, Ordering::Relaxed);
@@ -176,6 +178,7 @@ pub(super) async fn register_broker(node: &Node, registration: &RegisterBroker) 
             Answer::RegisterBroker(Err(refusal)) if !may_pass(node, &refusal) => return Err(explain(node, &refusal)),
             _ => {}
         }
+
         tasks::sleep(backoff.next_delay(node.random.next_u64())).await;
     }
 }
@@ -251,7 +254,8 @@ pub(super) async fn send_heartbeats(node: Arc<Node>, registration: RegisterBroke
 /// controller ignores a failed disk.
 async fn register_directories(node: &Node, registration: &RegisterBroker, timeout: Duration) {
     let is_due = |image: &ClusterImage| {
-        image.metadata_version().has_directories() && image.broker(node.id).is_some_and(|it| it.log_dirs.is_empty())
+        image.metadata_version().has_directories()
+            && image.broker(node.id).is_some_and(|broker| broker.log_dirs.is_empty())
     };
     if is_due(&node.cluster.image()) && is_registered(node, &node.cluster.image()) {
         let command = Command::ReplaceBroker(registration.clone(), node.cluster.broker_epoch());
@@ -261,12 +265,12 @@ async fn register_directories(node: &Node, registration: &RegisterBroker, timeou
 }
 
 fn is_registered(node: &Node, image: &ClusterImage) -> bool {
-    image.broker(node.id).is_some_and(|it| it.incarnation_id == node.incarnation_id)
+    image.broker(node.id).is_some_and(|broker| broker.incarnation_id == node.incarnation_id)
 }
 
 /// Reacts to a failed heartbeat. An error means that the broker must stop.
 async fn recover(node: &Node, code: ErrorCode, raiser: &Raiser) -> Result<(), String> {
-    let successor = node.cluster.image().broker(node.id).map(|it| it.incarnation_id != node.incarnation_id);
+    let successor = node.cluster.image().broker(node.id).map(|broker| broker.incarnation_id != node.incarnation_id);
     match (code, successor) {
         (ErrorCode::StaleBrokerEpoch, Some(true)) => Err(format!(
             "another process has registered with node.id {}: give each node its own node.id and its own directories",

@@ -135,9 +135,13 @@ fn load(
     let threads = settings.get_int(key!("num.recovery.threads.per.data.dir")).max(1) as usize;
     let online: Vec<_> = all.iter().filter(|directory| directory.failure().is_none()).cloned().collect();
     let mut found = Vec::with_capacity(online.len());
-    online.iter().for_each(|it| it.limit_copies(settings.get_long(key!("vltava.log.truncated.max.bytes")) as u64));
+    for directory in online.iter() {
+        directory.limit_copies(settings.get_long(key!("vltava.log.truncated.max.bytes")) as u64);
+    }
     // Also without a store: a start with a missing URL must not move the log start offsets past the remote records.
-    online.iter().for_each(|directory| directory.expect_tiered_logs());
+    for directory in online.iter() {
+        directory.expect_tiered_logs();
+    }
     for (directory, loaded) in online.iter().zip(load_all(&online, &options_of, threads)) {
         match loaded {
             Ok(loaded) => {

@@ -31,7 +31,8 @@ pub(super) async fn open_listeners(settings: &Settings, memory: &Memory) -> Resu
 
 /// `0.0.0.0` covers IPv6 too, unless an IPv6 listener has the same port.
 fn host_to_bind<'a>(settings: &Settings, host: &'a str, port: u16) -> &'a str {
-    let is_shared = port != 0 && settings.listeners().all.iter().any(|it| it.port == port && it.host.contains(':'));
+    let is_shared = port != 0
+        && settings.listeners().all.iter().any(|listener| listener.port == port && listener.host.contains(':'));
     if is_shared && host == "0.0.0.0" { Port::IPV4_ONLY } else { host }
 }
 

@@ -67,6 +67,7 @@ pub async fn preview_beside(options: &ServerOptions, in_use: &mut Vec<StartError
     check_served(settings)?;
     let listener_security = listener_security(&Arc::new(settings.clone()), disk)?;
     let opened = try_listeners(settings, in_use).await?;
+
     let mut warnings = Vec::new();
     let metrics = match open_metrics(options, &mut warnings).await {
         Ok(port) => port.and_then(|port| port.address().ok()),
@@ -76,16 +77,19 @@ pub async fn preview_beside(options: &ServerOptions, in_use: &mut Vec<StartError
         }
         Err(error) => return Err(metrics_error(settings, &error)),
     };
+
     let survey = survey_beside(options, in_use)?;
     survey.would_be_formatted(options.formats_itself)?;
     let (_, stored) =
         kraft::inspect_configs(disk, Path::new(settings.metadata_log_dir())).map_err(StartError::Metadata)?;
     warnings.extend(LiveConfig::of(&stored, settings.node_id()).layers(settings).overridden_keys());
+
     let listeners: Vec<_> = opened.iter().map(|(listener, address)| (listener.name().to_owned(), *address)).collect();
     warnings.extend(exposures(settings, &listeners));
     warnings.extend(ending_certificates(&listener_security, options.clock.now_ms()));
     warnings.extend(survey.failed.iter().map(|(path, error)| format!("{} would be offline: {error}", path.display())));
     warnings.extend(advertised::verify(settings).await?);
+
     let found = directories(settings).into_iter().map(|path| {
         let failure = survey.failed.iter().find(|(failed, _)| *failed == path);
         let found = match failure {

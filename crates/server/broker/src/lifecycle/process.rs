@@ -60,10 +60,12 @@ impl Process {
         let Assembled { node, driver, publisher, background, isr_changes, clean_broker_epoch } = assembled;
         let spawned = |result: std::io::Result<_>| result.map_err(|error| StartError::Metadata(error.to_string()));
         let loops = [spawned(driver.spawn())?, spawned(publisher.spawn())?];
+
         background::start_services(&node, &background, isr_changes);
         // The quorum needs the controller listeners before anything else can happen.
         listeners.open(&node, Role::Controller);
         let process = Process { node, background, heartbeats: TaskGroup::default(), loops, clean_broker_epoch };
+
         let joined = tokio::select! {
             biased;
             reason = process.node.failure() => Some(Err(StartError::Metadata(reason))),
@@ -71,12 +73,14 @@ impl Process {
             reason = quorum_wait::watch(&process.node) => Some(Err(StartError::Configuration(reason))),
             () = cancelled => None,
         };
+
         if let Some(Ok(())) = joined {
             listeners.open(&process.node, Role::Broker);
             background::start_periodic_work(&process.node, &process.background);
             process.background.spawn(quorum_wait::warn_without_quorum(process.node.clone()));
             return Ok(Some(process));
         }
+
         if let Err(error) = process.stop(listeners).await {
             tracing::warn!(%error, "cannot close the logs after an incomplete start");
         }
@@ -91,6 +95,7 @@ impl Process {
         if node.settings.is_controller() {
             membership::register_controller(node).await?;
         }
+
         if node.broker.is_none() {
             let worker = node.clone();
             let _ = self.background.blocking(move || run_record::record_boot(&worker)).await;
@@ -105,13 +110,14 @@ impl Process {
             self.heartbeats.spawn(membership::send_heartbeats(node.clone(), registration));
             let epoch = node.cluster.broker_epoch();
             node.cluster
-                .wait_for(|image| image.broker(node.id).is_some_and(|it| it.epoch == epoch && !it.fenced))
+                .wait_for(|image| image.broker(node.id).is_some_and(|broker| broker.epoch == epoch && !broker.fenced))
                 .await;
 
             // A client may plan moves before the first survey, and must know which directories share a file system.
             let worker = node.clone();
             let _ = self.background.blocking(move || crate::survey::measure_disks(&worker)).await;
         }
+
         history::prepare(node, &self.background).await;
         Ok(())
     }
@@ -146,11 +152,13 @@ impl Process {
         if !has_successors {
             listeners.close(Role::Broker).await;
         }
+
         history::flush(node).await;
         broker.moves.stop().await;
         if let Some(wal) = broker.wal.as_ref().filter(|_| node.cluster.image().is_active(node.id)) {
             wal.flush().await;
         }
+
         if node.cluster.broker_epoch() >= 0 {
             tasks::timeout(HANDOVER_TIMEOUT, moves::report_now(&broker.moves)).await;
             self.heartbeats.stop().await;
@@ -160,6 +168,7 @@ impl Process {
                 true => {}
             }
         }
+
         listeners.close(Role::Broker).await;
         usage_handover::send(node).await;
     }
@@ -174,8 +183,12 @@ impl Process {
 /// Moves this broker's leaderships to other brokers while it still serves. Produce requests that arrive meanwhile wait,
 /// and are then rejected with the new leader's address.
 async fn hand_over(node: &Node, broker: &Broker) {
-    let led: Vec<_> =
-        broker.partitions.all().into_iter().filter(|it| it.replicas().is_some_and(|it| it.in_sync > 1)).collect();
+    let led: Vec<_> = broker
+        .partitions
+        .all()
+        .into_iter()
+        .filter(|partition| partition.replicas().is_some_and(|replicas| replicas.in_sync > 1))
+        .collect();
     broker.handing_over.set(true);
     let deadline = tasks::now() + CATCH_UP_TIMEOUT;
     for partition in &led {

@@ -67,7 +67,7 @@ pub(super) async fn warn_without_quorum(node: Arc<Node>) {
 /// Whether this node is rejected by all bootstrap servers, or by at least half of the voters.
 fn is_rejected_by_quorum(node: &Node, contacts: &[Contact]) -> bool {
     let misconfigured = contacts.iter().filter(|contact| contact.is_misconfigured());
-    let (as_voters, as_servers) = misconfigured.partition::<Vec<_>, _>(|it| it.id >= 0);
+    let (as_voters, as_servers) = misconfigured.partition::<Vec<_>, _>(|contact| contact.id >= 0);
     let voters = node.kraft.status().report().voters;
     let servers = node.settings.get_list("controller.quorum.bootstrap.servers").len();
     let servers = if servers == 0 { voters } else { servers };

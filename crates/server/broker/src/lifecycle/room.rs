@@ -26,23 +26,26 @@ pub(super) async fn watch(node: Arc<Node>, group: TaskGroup) {
     let marks = marks(&node.settings);
     let mut next_retention = tasks::now();
     loop {
-        let looking = node.clone();
+        let worker = node.clone();
         if node.broker.is_some() && node.directories.iter().all(|directory| directory.is_offline()) {
             node.fail("all log directories are offline".to_owned());
             return;
         }
-        let least = group.blocking(move || poll_disks(&looking, &marks)).await.unwrap_or_default();
+
+        let fullest = group.blocking(move || poll_disks(&worker, &marks)).await.unwrap_or_default();
         let is_time = tasks::now() >= next_retention;
         if is_time {
             next_retention = tasks::now() + URGENT_RETENTION;
         }
-        let is_retention_due = is_time && (least >= SpaceLevel::Scarce || is_any_disk_full(&node));
-        if (least >= SpaceLevel::Little || is_retention_due) && node.may_repair() {
-            let freeing = node.clone();
+
+        let is_retention_due = is_time && (fullest >= SpaceLevel::Scarce || is_any_disk_full(&node));
+        if (fullest >= SpaceLevel::Little || is_retention_due) && node.may_repair() {
+            let worker = node.clone();
             // An error means that the work panicked; the next round tries again.
-            let _ = group.blocking(move || free_space(&freeing, least, is_retention_due)).await;
+            let _ = group.blocking(move || free_space(&worker, fullest, is_retention_due)).await;
         }
-        let period = match least {
+
+        let period = match fullest {
             SpaceLevel::Enough if node.broker.is_some() && node.cluster.image().brokers().len() > 1 => {
                 CLUSTER_POLL_INTERVAL
             }
@@ -56,7 +59,7 @@ pub(super) async fn watch(node: Arc<Node>, group: TaskGroup) {
 /// A full follower frees space only when its leaders apply retention.
 fn is_any_disk_full(node: &Node) -> bool {
     let fitness = node.fitness.describe();
-    fitness.reports().values().any(|report| report.established().any(|it| it.cause == Cause::FullDisk))
+    fitness.reports().values().any(|report| report.established().any(|problem| problem.cause == Cause::FullDisk))
 }
 
 /// Does now what would free space in a few minutes anyway.
@@ -69,7 +72,8 @@ fn free_space(node: &Node, room: SpaceLevel, applies_retention: bool) {
         node.conditions.repaired(&DISK_LOW, what);
     }
 
-    for directory in node.directories.with_metadata().filter(|it| it.space_level() >= SpaceLevel::Little) {
+    for directory in node.directories.with_metadata().filter(|directory| directory.space_level() >= SpaceLevel::Little)
+    {
         let count = node.memory.connections.close_readers_of_deleted_files(directory.path());
         if count > 0 {
             let path = directory.path().display();

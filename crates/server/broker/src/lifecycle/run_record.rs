@@ -34,12 +34,14 @@ pub(crate) fn inherited(
         registered_at: node.clock.monotonic(),
     };
     let Some(predecessor) = predecessor else { return inherited };
+
     // A directory that failed is no longer in the registration, and may have lost its page cache.
     let before = &predecessor.log_dirs;
     let now = &registration.log_dirs;
     let has_same_directories =
         before.is_empty() || before.len() == now.len() && now.iter().all(|id| before.contains(id));
-    let runs = log_directories(node).map(|it| it.previous_run().filter(|run| run.broker_epoch == predecessor.epoch));
+    let runs = log_directories(node)
+        .map(|directory| directory.previous_run().filter(|run| run.broker_epoch == predecessor.epoch));
     if let Some(runs) = runs.collect::<Option<Vec<_>>>().filter(|_| has_same_directories) {
         if runs.iter().all(|run| run.is_intact) {
             inherited.completeness = Completeness::Intact;
@@ -48,6 +50,7 @@ pub(crate) fn inherited(
         inherited.covered = runs.first().map(|run| run.covered.clone()).unwrap_or_default();
         inherited.covered.retain(|broker| runs.iter().all(|run| run.covered.contains(broker)));
     }
+
     if registration.previous_broker_epoch == predecessor.epoch {
         inherited.completeness = Completeness::Complete;
     }
@@ -57,7 +60,8 @@ pub(crate) fn inherited(
 /// Follows the clean shutdown of a directory, which has removed the file.
 pub(super) fn record_stop(node: &Node, directory: &LogDirectory, broker_epoch: i64) {
     // A process that never registered passes on what it found.
-    let found = || directory.previous_run().filter(|it| it.broker_epoch == broker_epoch).map(|it| it.covered.clone());
+    let found =
+        || directory.previous_run().filter(|run| run.broker_epoch == broker_epoch).map(|run| run.covered.clone());
     let covered = node.directories.log_reports.covered().or_else(found).unwrap_or_default();
     if broker_epoch >= 0
         && !covered.is_empty()
@@ -91,7 +95,7 @@ pub(crate) async fn keep_recorded(node: Arc<Node>, group: TaskGroup) {
 
 /// Includes `metadata.log.dir`: without the file, a start cannot recognize a copy of it.
 pub(super) fn record_boot(node: &Node) {
-    for directory in node.directories.with_metadata().filter(|it| it.failure().is_none()) {
+    for directory in node.directories.with_metadata().filter(|directory| directory.failure().is_none()) {
         if let Err(error) = directory.record_boot() {
             tracing::debug!(directory = %directory.path().display(), %error, "cannot write vltava-boot");
         }
@@ -108,7 +112,7 @@ fn fenced_brokers(image: &ClusterImage, node: NodeId) -> Vec<(NodeId, i64)> {
 }
 
 fn is_fenced(image: &ClusterImage, (id, epoch): (NodeId, i64)) -> bool {
-    image.broker(id).is_some_and(|it| it.fenced && it.epoch == epoch)
+    image.broker(id).is_some_and(|broker| broker.fenced && broker.epoch == epoch)
 }
 
 /// Covers the `absent` brokers where possible, and writes the files that are out of date.
@@ -118,21 +122,29 @@ fn record(node: &Node, before: Option<Run>, mut absent: Vec<(NodeId, i64)>) -> R
     let first = || Run::new(node.cluster.broker_epoch(), false, reports.covered().unwrap_or_default());
     let mut run = before.clone().unwrap_or_else(first);
     run.has_rebooted = reports.has_unverified_replica();
+
     run.covered.retain(|broker| is_fenced(&image, *broker));
     absent.retain(|broker| !run.covered.contains(broker) && has_committed_records_of(&image, node.id, broker.0));
     if !absent.is_empty() && checkpoint(node) {
         run.covered.extend(absent);
     }
     reports.set_own_covered(run.covered.clone());
+
     if !run.is_synced && Durability::named(node.settings.get_str("vltava.durability")) == Durability::Synced {
         // An earlier process with another mode may have left records in the page cache.
-        run.is_synced =
-            log_directories(node).all(|it| it.previous_run().is_none_or(|it| it.is_synced)) || checkpoint(node);
+        run.is_synced = log_directories(node)
+            .all(|directory| directory.previous_run().is_none_or(|earlier| earlier.is_synced))
+            || checkpoint(node);
     }
+
     // Compaction may have replaced the segments of a log that gets no writes.
-    node.all_partitions().iter().for_each(|partition| partition.log().record_end());
+    for partition in node.all_partitions().iter() {
+        partition.log().record_end();
+    }
     let logs = || node.all_partitions().iter().map(|partition| partition.log().clone()).collect();
-    for directory in log_directories(node).filter(|it| before.as_ref() != Some(&run) || it.needs_run_record()) {
+    for directory in
+        log_directories(node).filter(|directory| before.as_ref() != Some(&run) || directory.needs_run_record())
+    {
         if let Err(error) = directory.record_run(&run, &logs) {
             tracing::debug!(directory = %directory.path().display(), %error, "cannot write vltava-run; retrying");
         }
@@ -145,7 +157,7 @@ fn has_committed_records_of(image: &ClusterImage, node: NodeId, other: NodeId) -
     let partitions = image.topics().flat_map(|topic| topic.partitions.values());
     let mut shared =
         partitions.filter(|partition| partition.replicas.contains(&node) && partition.replicas.contains(&other));
-    shared.all(|it| it.has_leader() && it.isr.contains(&node))
+    shared.all(|partition| partition.has_leader() && partition.isr.contains(&node))
 }
 
 fn checkpoint(node: &Node) -> bool {

@@ -141,9 +141,11 @@ impl Server {
         let settings = Arc::new(options.settings.clone());
         check_served(&settings)?;
         let listener_security = listener_security(&settings, &options.disk)?;
+
         runtime::raise_open_file_limit();
         let memory = Memory::of(&settings);
         let listeners = open_listeners(&settings, &memory).await?;
+
         let mut warnings = Vec::new();
         let metrics_port =
             open_metrics(&options, &mut warnings).await.map_err(|error| metrics_error(&settings, &error))?;
@@ -152,19 +154,24 @@ impl Server {
         warnings.extend(exposures(&settings, &addresses));
         warnings.extend(ending_certificates(&listener_security, options.clock.now_ms()));
         warnings.extend(advertised::verify(&settings).await?);
-        warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        for warning in warnings.iter() {
+            tracing::warn!("{warning}");
+        }
+
         let sockets = Box::new(Sockets::new(listeners, &listener_security));
         let transport = Arc::new(Tcp::new(settings.clone()));
         let metrics_address = metrics_port.as_ref().and_then(|port| port.address().ok());
         // Served from here on, so that /live responds during log recovery and while the node waits for its quorum.
         let endpoint = http::Endpoint::start(metrics_port);
         let probes = endpoint.probes();
+
         let store = settings.store().map(|config| bucket_client::Store::open(&config)).transpose();
         let store = store.map_err(|error| StartError::Configuration(error.to_string()))?;
         let assembled =
             tasks::block_in_place(|| assemble(options, settings, listener_security, memory, transport, store))?;
         gauges::register(&assembled.node);
         endpoint.attach(&assembled.node, &assembled.background);
+
         let Some(server) = Server::join(assembled, sockets, addresses, cancelled).await? else {
             return Ok(None);
         };
@@ -307,7 +314,10 @@ fn check_own_voter_entry(settings: &Settings) -> Result<(), StartError> {
         return Ok(());
     };
     let mut on_that_port = listeners.all.iter().filter(|listener| listener.port == own.port);
-    match on_that_port.next().filter(|it| !listeners.is_controller(&it.name) && on_that_port.next().is_none()) {
+    match on_that_port
+        .next()
+        .filter(|listener| !listeners.is_controller(&listener.name) && on_that_port.next().is_none())
+    {
         None => Ok(()),
         Some(listener) => Err(StartError::Configuration(format!(
             "controller.quorum.voters gives this node the port {}, and this is a broker listener ({}): list the port \

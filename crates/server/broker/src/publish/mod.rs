@@ -69,21 +69,25 @@ impl Publisher {
         let began = self.clock.monotonic();
         let before = Arc::clone(&self.cluster.image());
         let changes = Changes::between(&before, &image);
+
         self.cluster.begin_applying(image.clone(), offset, origin);
         self.kraft.status().count_elections(&changes, &before, &image);
         // The first image is the replayed log, whose changes happened before this node started.
         if self.cluster.published_offset() != types::NO_OFFSET {
             self.kraft.status().history.follow(&changes, &before, &image, self.clock.now_ms());
         }
+
         self.mirror_guard.follow(&image, offset);
         self.authorization.follow(&changes, &before, &image);
         self.tokens.follow(&changes, &image);
         self.quotas.follow(&changes, &image);
         self.update_listeners(&changes, &before, &image);
-        let is_registered = image.broker(self.node).is_some_and(|it| it.incarnation_id == self.incarnation_id);
+
+        let is_registered = image.broker(self.node).is_some_and(|broker| broker.incarnation_id == self.incarnation_id);
         if let Some(replicas) = self.replicas.as_ref().filter(|_| is_registered) {
             replicas.directories.log_reports.follow(self.node, &changes, &image, offset);
         }
+
         let show = || self.cluster.show(image.clone(), kraft_version);
         match &mut self.replicas {
             Some(replicas) if replicas.is_started() => replicas.publish(&changes, &before, &image, show),
@@ -96,6 +100,7 @@ impl Publisher {
             }
             None => show(),
         }
+
         self.kraft.status().applications.record(self.clock.monotonic().saturating_sub(began).as_micros() as u64);
         self.cluster.announce(offset);
     }
@@ -108,7 +113,9 @@ impl Publisher {
         if LiveConfig::of(before, self.node) != live {
             let settings = live.settings(&self.settings);
             self.connections.take_up(&settings);
-            self.listener_security.iter().for_each(|security| security.take_up(&settings));
+            for security in self.listener_security.iter() {
+                security.take_up(&settings);
+            }
             self.peers.reconfigure(&settings);
         }
     }

@@ -86,6 +86,7 @@ impl ReplicaPublisher {
             self.fetchers.reconfigure(&settings);
             self.share_state.set_options(share_coordinator_options(&settings));
         }
+
         // An upgrade of `metadata.version` can introduce directory assignments.
         let mut is_report_due = !changes.features.is_empty();
         self.update_mirrored(changes, image);
@@ -93,6 +94,7 @@ impl ReplicaPublisher {
         self.delete(deleted.flat_map(|change| self.delete_topic(change.id)).collect());
         self.release_damaged(changes, image);
         self.raise_min_in_sync(changes, brokers_changed, image, &live);
+
         for change in changes.topics.iter().filter(|change| change.event != TopicEvent::Deleted) {
             if let Some(topic) = image.topic_by_id(change.id) {
                 let before = before.topic_by_id(change.id).map(Arc::as_ref);
@@ -101,10 +103,12 @@ impl ReplicaPublisher {
                 });
             }
         }
+
         // The first image has opened every partition with its configuration.
         if self.is_started() {
             self.update_topic_configs(changes, brokers_changed, image, &live);
         }
+
         show();
         if is_report_due {
             self.context.activity.directories.notify_one();
@@ -133,9 +137,11 @@ impl ReplicaPublisher {
     /// Precedes the changes of role, so that no new leader acts on a mirrored topic's earlier state.
     fn update_mirrored(&self, changes: &Changes, image: &ClusterImage) {
         let changed = changes.configs.iter().filter(|config| config.kind == metadata::image::mirror::RESOURCE_TYPE);
-        for topic in changed.filter_map(|it| self.partitions.topic_by_id(image.topic_id(&it.name)?)) {
+        for topic in changed.filter_map(|resource| self.partitions.topic_by_id(image.topic_id(&resource.name)?)) {
             let state = image.mirrored_topic(topic.name());
-            topic.partitions().iter().for_each(|partition| Mirrored::of(partition).set_topic(state.clone()));
+            for partition in topic.partitions().iter() {
+                Mirrored::of(partition).set_topic(state.clone());
+            }
         }
     }
 
@@ -152,7 +158,7 @@ impl ReplicaPublisher {
             self.directories.release_damaged(name, image.topic(&name.topic).is_some(), |id| {
                 // A log whose `partition.metadata` was removed has no id.
                 let is_deleted =
-                    deleted.iter().any(|it| it.id == id || id.is_zero() && *it.name.as_str() == *name.topic);
+                    deleted.iter().any(|topic| topic.id == id || id.is_zero() && *topic.name.as_str() == *name.topic);
                 let partition = image.topic_by_id(id).and_then(|topic| topic.partitions.get(&name.partition));
                 is_deleted
                     || partition
@@ -171,7 +177,9 @@ impl ReplicaPublisher {
         if partitions.is_empty() {
             return;
         }
-        partitions.iter().for_each(|partition| self.retire(partition));
+        for partition in partitions.iter() {
+            self.retire(partition);
+        }
         self.directories.delete(&partitions);
         // Closing large files takes a while, and the next image must not wait for it.
         self.directories.drop_later(partitions);
@@ -199,11 +207,13 @@ impl ReplicaPublisher {
             let earlier = before.and_then(|topic| topic.partitions.get(&number));
             earlier.is_some_and(|earlier| earlier.replicas.contains(&self.node))
         };
+
         let known = self.partitions.topic_by_id(topic.id);
         let mut is_report_due = false;
         let mut opened = Vec::new();
         let mut removed = Vec::new();
         let mut changed = Vec::new();
+
         for (number, registration) in numbers.iter().filter_map(|number| Some((*number, topic.partitions.get(number)?)))
         {
             let mut here = known.as_ref().and_then(|topic| topic.partition(number));
@@ -211,14 +221,20 @@ impl ReplicaPublisher {
                 removed.extend(here.filter(|_| !types::canary::planted("removed-replica-keeps-leading")));
                 continue;
             }
+
             let was_here = was_here(number);
             let place = LogPlacement::of(registration, self.node);
             let is_given_up = place.can_be_fetched && place.assigned == Uuid::DIRECTORY_LOST;
-            if let Some(corrupt) = here.take_if(|it| is_given_up && (it.is_replaceable() || it.lacks_first_records())) {
-                known.iter().for_each(|known| known.remove(std::slice::from_ref(&corrupt)));
+            if let Some(corrupt) =
+                here.take_if(|replica| is_given_up && (replica.is_replaceable() || replica.lacks_first_records()))
+            {
+                for known in known.iter() {
+                    known.remove(std::slice::from_ref(&corrupt));
+                }
                 self.retire(&corrupt);
                 self.directories.set_aside(&corrupt);
             }
+
             // A log that could not be opened stays offline until another replica can supply its records.
             // An unclean election can also assign it to a new disk, where it is rebuilt from the bucket.
             let earlier = before.and_then(|topic| topic.partitions.get(&number)?.directory_of(self.node));
@@ -235,20 +251,25 @@ impl ReplicaPublisher {
                 here = self.open(TopicPartition::new(topic.name.as_str(), number), topic.id, place, &config, is_retry);
                 opened.extend(here.clone());
             }
+
             // The leader may lack this replica's first records, which its first response shows. A follower that
             // continues with its leader may get no response.
-            if let Some(replica) = here.as_ref().filter(|it| is_given_up && it.log().size() > 0) {
+            if let Some(replica) = here.as_ref().filter(|replica| is_given_up && replica.log().size() > 0) {
                 let (leader, epoch) = replica.current_leader();
                 if leader != registration.leader || !was_lost && epoch != registration.leader_epoch {
                     replica.await_first_fetch();
                 }
             }
+
             // Without a leader, the replica reports its directory so that it can be elected. That ends LOST.
             if place.assigned == Uuid::DIRECTORY_LOST && !registration.has_leader() {
-                here.iter().filter(|it| it.log().size() > 0).for_each(|it| it.await_first_fetch());
+                for replica in here.iter().filter(|replica| replica.log().size() > 0) {
+                    replica.await_first_fetch();
+                }
             }
             changed.extend(here.map(|here| (here, &**registration)));
         }
+
         if !opened.is_empty() || known.is_none() {
             self.partitions.enter(&topic.name, topic.id, opened);
             self.context.activity.flush_rules.raise();
@@ -262,10 +283,13 @@ impl ReplicaPublisher {
             known.remove(&removed);
             self.delete(removed);
         }
-        changed.iter().for_each(|(partition, registration)| self.change_role(partition, registration, image));
+
+        for (partition, registration) in changed.iter() {
+            self.change_role(partition, registration, image);
+        }
         is_report_due
-            || changed.iter().any(|(it, registration)| {
-                moves::assignment_due(&self.directories, self.node, it, registration).is_some()
+            || changed.iter().any(|(partition, registration)| {
+                moves::assignment_due(&self.directories, self.node, partition, registration).is_some()
             })
     }
 
@@ -289,7 +313,9 @@ impl ReplicaPublisher {
                 }
                 let partition = Arc::new(partition);
                 self.set_diskless(&partition, config);
-                self.wal.iter().for_each(|wal| wal.note_opened(&partition, place));
+                for wal in self.wal.iter() {
+                    wal.note_opened(&partition, place);
+                }
                 Some(partition)
             }
             // The first attempt has logged the reason.
@@ -304,16 +330,20 @@ impl ReplicaPublisher {
     fn change_role(&self, partition: &Arc<Partition>, registration: &PartitionRegistration, image: &ClusterImage) {
         self.context.activity.roles.raise();
         partition.set_placement(self.node, Some(registration));
-        self.directories.at(partition.directory()).into_iter().for_each(|it| mirrors::rewind(partition, it));
+        for directory in self.directories.at(partition.directory()) {
+            mirrors::rewind(partition, directory);
+        }
         if is_electable(registration, self.node) {
             self.directories.replaced.remove(partition.log().partition());
         }
+
         if registration.leader != self.node {
             if registration.has_leader() && partition.is_in_isr() {
                 partition.confirm();
             }
             return self.follow(partition, registration.leader, registration.leader_epoch);
         }
+
         self.fetchers.remove(partition);
         let view = LeaderView {
             node: self.node,
@@ -323,6 +353,7 @@ impl ReplicaPublisher {
             partition_epoch: registration.partition_epoch,
             is_recovering: registration.leader_recovery_state == LeaderRecoveryState::Recovering,
         };
+
         let groups = self.groups.clone();
         let transactions = self.transactions.clone();
         let share_state = self.share_state.clone();
@@ -355,7 +386,9 @@ impl ReplicaPublisher {
     }
 
     fn follow(&self, partition: &Arc<Partition>, leader: NodeId, epoch: LeaderEpoch) {
-        self.wal.iter().for_each(|wal| wal.cancel_rebuild(partition));
+        for wal in self.wal.iter() {
+            wal.cancel_rebuild(partition);
+        }
         match (partition.become_follower(leader, epoch), partition.topic_name()) {
             (true, CONSUMER_OFFSETS) => self.groups.resign(partition.number()),
             (true, TRANSACTION_STATE) => self.transactions.resign(partition.number()),
@@ -406,7 +439,7 @@ impl ReplicaPublisher {
         let all = all || image.mirrors().any(|(name, _)| changes.configs.contains(&settings_resource(name)));
         let topics = match all {
             true => self.partitions.topics(),
-            false => own.filter_map(|it| self.partitions.topic(&it.name)).collect(),
+            false => own.filter_map(|resource| self.partitions.topic(&resource.name)).collect(),
         };
         for topic in topics {
             let config = self.topic_config(topic.name(), live, image);

@@ -68,21 +68,26 @@ impl TopicConfig {
             catalog_topic::override_configs(&mut set, settings);
         }
         let options = TopicOptions::resolve(&set, |name| layers.value(name));
+
         // Normalize the values in the same way as the table of keys did when it validated them.
         let plain = |name| layers.value(name).map(|value| value.trim().to_ascii_lowercase());
         let producers = ProducerRules {
             expiration_ms: plain(key!("producer.id.expiration.ms")).and_then(|value| value.parse().ok()),
             verifies: plain(key!("transaction.partition.verification.enable")).and_then(|value| value.parse().ok()),
         };
+
         let mut options_of_log = log_options(&options, &producers, settings, &memory.for_topic(topic));
         let copied_retention = mirrors::defer_retention(image, topic, &mut options_of_log);
+
         let mut remote = config::RemoteOptions::resolve(&set, |name| layers.value(name));
         // A rehearsed restore uploads nothing, so its high watermarks must not wait for uploads.
-        remote.diskless = remote.diskless && !image.store_claim().is_some_and(|it| it.is_read_only);
+        remote.diskless = remote.diskless && !image.store_claim().is_some_and(|claim| claim.is_read_only);
         // WAL sections need this cluster's leader epochs, so a mirrored topic is only tiered until its switch.
         remote.diskless = remote.diskless && image.read_only_topic(topic).is_none();
+
         let schemas = SchemaRules::of(topic, SchemaOptions::resolve(&set), validator);
         let schemas = schemas.filter(|_| !is_exempt_from_schemas(topic, settings));
+
         TopicConfig {
             options: Arc::new(options_of_log),
             rules: Arc::new(TopicRules { schemas, ..rules(&options) }),
@@ -120,7 +125,7 @@ fn tier_rules(
 ) -> TierRules {
     let mut rules = TierRules::of(options, remote);
     let keys = [key!(Topic, "local.retention.ms"), key!(Topic, "local.retention.bytes")];
-    let keeps_all = keys.iter().all(|key| set.get(*key).is_some_and(|it| it == "-2"));
+    let keeps_all = keys.iter().all(|key| set.get(*key).is_some_and(|value| value == "-2"));
     if keeps_all && !options.cleanup_policy.delete && StateTopic::named(topic).is_some() {
         rules.local_retention_ms = -1;
         rules.local_retention_bytes = -1;

@@ -46,7 +46,9 @@ impl Disks {
         if now >= self.due {
             self.due = now + SAMPLE_INTERVAL;
             for (directory, bytes) in self.copies.sample(replicas(node)) {
-                self.growths.get_mut(directory).into_iter().for_each(|growth| growth.disregard(bytes));
+                for growth in self.growths.get_mut(directory) {
+                    growth.disregard(bytes);
+                }
             }
             *node.surveyed.full_in.lock() = self.sample(&measured, now);
         }
@@ -54,7 +56,7 @@ impl Disks {
         let full_in = node.surveyed.full_in.lock().clone();
         let mut found = Vec::new();
         for (measured, time) in measured.iter().zip(full_in) {
-            let (Some((disk, _)), Some(time)) = (measured, time.filter(|it| *it < WARNING)) else { continue };
+            let (Some((disk, _)), Some(time)) = (measured, time.filter(|time| *time < WARNING)) else { continue };
             let cause = format!("at the present rate, it is full in {}", format_duration(time.as_millis() as i64));
             // The forecast has counted these as free, so waiting for their eviction would not help.
             let remedy = DiskUse { stored_bytes: 0, active_bytes: 0, ..disk.clone() }.remedy();
@@ -101,7 +103,7 @@ fn measure(node: &Node) -> Vec<Option<(DiskUse, u64)>> {
 
     let measured = node.directories.iter().enumerate().map(|(index, directory)| {
         let space = directory.space().ok().filter(|_| !directory.is_offline())?;
-        let cached = remote.map(|it| Cached::of(it, &partitions, index)).unwrap_or_default();
+        let cached = remote.map(|remote| Cached::of(remote, &partitions, index)).unwrap_or_default();
         let deleted_bytes = node.memory.connections.deleted_bytes(directory.path());
         let file_system_id = file_systems[index];
         let own_bytes = file_system_id.and_then(|id| log_bytes.get(&id).copied()).unwrap_or(0) + deleted_bytes;
@@ -109,7 +111,7 @@ fn measure(node: &Node) -> Vec<Option<(DiskUse, u64)>> {
             path: directory.path().display().to_string(),
             total_bytes: space.total,
             file_system_id,
-            eviction: remote.map_or(Eviction::NoStore, |it| Cached::eviction(it)),
+            eviction: remote.map_or(Eviction::NoStore, |remote| Cached::eviction(remote)),
             stored_bytes: cached.bytes,
             uploading_bytes: cached.uploading_bytes,
             active_bytes: cached.active_bytes,
@@ -140,7 +142,8 @@ fn replicas(node: &Node) -> Option<BTreeMap<TopicPartition, Replica>> {
     let mut replicas = BTreeMap::new();
     for partition in node.all_partitions() {
         let key = TopicPartition::new(partition.topic_name(), partition.number());
-        let is_moving = image.partition(&key.topic, key.partition).is_some_and(|it| it.balancer_reason.is_some());
+        let is_moving =
+            image.partition(&key.topic, key.partition).is_some_and(|partition| partition.balancer_reason.is_some());
         let is_copying = is_moving && partition.has_adding_replicas() && !partition.is_in_isr();
         let is_set = |name: &str| is_enabled(&image, &partition.topic_name().into(), name);
         let bytes =
@@ -185,7 +188,9 @@ impl Growth {
 
     /// Counts these bytes as if they had always been there.
     fn disregard(&mut self, bytes: u64) {
-        self.0.iter_mut().for_each(|(_, used)| *used += bytes);
+        for (_, used) in self.0.iter_mut() {
+            *used += bytes;
+        }
     }
 
     /// `None` if the disk is not filling, or if that is not known yet.

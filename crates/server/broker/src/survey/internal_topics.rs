@@ -19,6 +19,7 @@ pub(crate) fn note_missing_topic(node: &Node, name: &'static str, wanted: &Topic
         let value = min_isr.map_or(value.to_owned(), |count| brokers.min(count).to_string());
         flags += &format!(" --config {}={value}", config.name);
     }
+
     let cause = format!("its replication factor is {}, and {brokers} of the brokers run", wanted.replication_factor);
     let mut missing = node.surveyed.missing_topics.lock();
     let needed_at = node.clock.monotonic();
@@ -33,7 +34,7 @@ pub(super) fn clear_ended(node: &Node) {
     let image = node.cluster.image();
     let now = node.clock.monotonic();
     let mut missing = node.surveyed.missing_topics.lock();
-    missing.retain(|name, it| image.topic(name).is_none() && now < it.needed_at + FORGET_AFTER);
+    missing.retain(|name, topic| image.topic(name).is_none() && now < topic.needed_at + FORGET_AFTER);
 }
 
 fn active_brokers(node: &Node) -> usize {

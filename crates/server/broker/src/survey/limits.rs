@@ -20,7 +20,7 @@ pub(super) fn conditions(node: &Node) -> Vec<Condition> {
     let counts = [
         (node.cluster.image().partition_count(), "vltava.max.partitions"),
         (node.memory.logs.segments(), "vltava.max.segments"),
-        (node.broker.as_ref().map_or(0, |it| it.groups.usage().groups()), "vltava.max.groups.per.node"),
+        (node.broker.as_ref().map_or(0, |broker| broker.groups.usage().groups()), "vltava.max.groups.per.node"),
     ];
     let all = memory.map(|(_, used, key)| (used, key)).chain(counts);
     all.filter_map(|(used, key)| near_limit(node, used, key)).chain(connections(node)).chain(open_files()).collect()
@@ -60,7 +60,10 @@ pub(super) fn higher_value(scope: Scope, key: &str, value: i64, needed: i64) -> 
 }
 
 fn connections(node: &Node) -> Option<Condition> {
-    let last = node.connections.last_rejection().filter(|it| node.clock.monotonic() < it.at + REJECTION_LASTS)?;
+    let last = node
+        .connections
+        .last_rejection()
+        .filter(|rejection| node.clock.monotonic() < rejection.at + REJECTION_LASTS)?;
     let prefix = last.listener.map(|name| format!("listener.name.{}.", name.to_lowercase())).unwrap_or_default();
     let cause = format!("the limit is {}, and the last client was {}", last.limit, last.address);
     let higher = last.limit.saturating_mul(2).clamp(100, i32::MAX as usize);

@@ -91,7 +91,7 @@ fn about(kind: &'static Kind, name: &TopicPartition, cause: &str) -> Condition {
 pub(crate) fn strays(node: &Node) -> Option<Vec<Condition>> {
     let online = node.directories.with_metadata().filter(|directory| directory.failure().is_none());
     let (listings, journals): (Vec<_>, Vec<_>) =
-        online.map(|it| (needed_strays(node, it), it.corrupt_journals())).unzip();
+        online.map(|directory| (needed_strays(node, directory), directory.corrupt_journals())).unzip();
     let is_complete = listings.iter().all(Result::is_ok);
     let found = listings.into_iter().flatten().flatten().map(|stray| {
         let kind = match stray.truncation {
@@ -109,7 +109,9 @@ pub(crate) fn strays(node: &Node) -> Option<Vec<Condition>> {
     let found: Vec<Condition> = found.chain(journals.into_iter().flatten().map(corrupt)).collect();
     if !is_complete {
         // A lack of file descriptors, for example, must not clear a condition.
-        found.into_iter().for_each(|it| node.surveyed.strays.raise(it));
+        for condition in found {
+            node.surveyed.strays.raise(condition);
+        }
         return None;
     }
     node.surveyed.strays.set(found.iter().cloned());
@@ -134,6 +136,7 @@ pub(crate) fn logs(node: &Node) -> Vec<Condition> {
     let mut has_tiered = false;
     let image = node.cluster.image();
     let usual = |kind: &'static Kind, name: &TopicPartition| about(kind, name, kind.usual_cause);
+
     for (name, path) in node.directories.damaged_paths() {
         let cause = match node.directories.remains(&name.topic, name.partition) {
             Some(remains) => incomplete_cause(node, &name, &remains),
@@ -141,17 +144,19 @@ pub(crate) fn logs(node: &Node) -> Vec<Condition> {
         };
         found.push(about(&CORRUPT_LOG, &name, &cause).path(path.display()));
     }
+
     found.extend(waiting_replicas(node, &image));
     let partitions = &node.broker().partitions;
     for topic in node.memory.logs.flooded_topics(node.clock.monotonic()) {
         let kind = if topic.is_rejecting { &PRODUCERS_REJECTED } else { &PRODUCERS_EVICTED };
         // The partition with the most producers stands for the topic.
-        let count = image.topic(&topic.name).map_or(0, |it| it.partitions.len() as i32);
+        let count = image.topic(&topic.name).map_or(0, |known| known.partitions.len() as i32);
         let local = partitions.topic(&topic.name);
         let replicas = (0..count).filter_map(|number| local.as_ref()?.partition(number));
-        let largest = replicas.max_by_key(|it| it.log().producer_count());
-        found.extend(largest.map(|it| usual(kind, it.log().partition())));
+        let largest = replicas.max_by_key(|replica| replica.log().producer_count());
+        found.extend(largest.map(|replica| usual(kind, replica.log().partition())));
     }
+
     if partitions.activity().has_had_alerts.load(Ordering::Relaxed) {
         partitions.for_each(|partition| {
             let log = partition.log();
@@ -166,6 +171,7 @@ pub(crate) fn logs(node: &Node) -> Vec<Condition> {
             found.extend(awaited.into_iter().map(|broker| usual(&COMPACTION_WAITS, log.partition()).node(broker)));
         });
     }
+
     found.extend(super::losses::conditions(node, &image));
     found.extend(store(node, has_tiered));
     node.surveyed.logs.set(found.iter().cloned());
@@ -177,8 +183,10 @@ fn awaits_restored_offsets(node: &Node) -> bool {
     let image = node.cluster.image();
     let Some(topic) = image.topic(types::CONSUMER_OFFSETS) else { return false };
     let Some(replicas) = node.broker().partitions.topic(types::CONSUMER_OFFSETS) else { return false };
-    topic.partitions.iter().filter(|it| it.1.leader == node.id).any(|(number, registration)| {
-        replicas.partition(*number).is_some_and(|it| remote_storage::wal::needs_rebuild(&it, registration, &image))
+    topic.partitions.iter().filter(|(_, registration)| registration.leader == node.id).any(|(number, registration)| {
+        replicas
+            .partition(*number)
+            .is_some_and(|replica| remote_storage::wal::needs_rebuild(&replica, registration, &image))
     })
 }
 
@@ -187,11 +195,11 @@ fn store(node: &Node, has_tiered: bool) -> Vec<Condition> {
     const NO_OFFSETS: &str = "it has no vltava.store.url, so it cannot read the restored group offsets, and \
                               __consumer_offsets has no leader";
     match &node.broker().remote {
-        Some(remote) => Vec::from_iter(remote.failure().map(|it| STORE_FAILING.because(it))),
+        Some(remote) => Vec::from_iter(remote.failure().map(|failure| STORE_FAILING.because(failure))),
         None if has_tiered || awaits_restored_offsets(node) => {
             let cause = if has_tiered { NO_STORE } else { NO_OFFSETS };
             let claim = node.cluster.image().store_claim();
-            let wrong_url = claim.map(|it| remote_storage::remote::wrong_url(&it, cause));
+            let wrong_url = claim.map(|claim| remote_storage::remote::wrong_url(&claim, cause));
             wrong_url.into_iter().chain([STORE_FAILING.because(cause)]).collect()
         }
         None => Vec::new(),

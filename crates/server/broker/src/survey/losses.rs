@@ -46,7 +46,7 @@ pub(super) fn conditions(node: &Node, image: &ClusterImage) -> Vec<Condition> {
 /// Returns false if the loss needs no report, or none any more.
 fn review(node: &Node, image: &ClusterImage, loss: &mut Loss) -> bool {
     let TopicPartition { topic, partition } = &loss.partition;
-    let Some(topic) = image.topic(topic).filter(|it| it.id == loss.topic_id || loss.topic_id.is_zero()) else {
+    let Some(topic) = image.topic(topic).filter(|known| known.id == loss.topic_id || loss.topic_id.is_zero()) else {
         return false;
     };
     let dismissed_ms = dismissed_ms(node, image);
@@ -58,7 +58,8 @@ fn review(node: &Node, image: &ClusterImage, loss: &mut Loss) -> bool {
     if !topic.partitions.get(partition).is_some_and(|partition| partition.replicas.contains(&node.id)) {
         return false;
     }
-    let Some(replica) = node.broker().partitions.topic_by_id(topic.id).and_then(|it| it.partition(*partition)) else {
+    let Some(replica) = node.broker().partitions.topic_by_id(topic.id).and_then(|local| local.partition(*partition))
+    else {
         return true;
     };
     // A mirror copies the records from its source again. Until there is a leader, the election needs the entry.

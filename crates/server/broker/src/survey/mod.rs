@@ -77,6 +77,7 @@ impl Survey {
         if now < self.due && !has_new_rejections {
             return;
         }
+
         self.due = now + INTERVAL;
         internal_topics::clear_ended(node);
         let found = limits::conditions(node).into_iter().chain(certificates(node)).chain(token_keys(node));
@@ -90,12 +91,14 @@ impl Survey {
         let found = found.chain(schemas::conditions(node));
         // A rejection comes last, so its cause replaces that of a limit which is only near.
         self.raiser.set(found.chain(self.transactions.conditions(node)).chain(self.rejections.conditions(node, now)));
+
         if node.broker.is_some() {
             logs(node);
         }
         for reserved_names in node.listener_security.iter().filter_map(|security| security.reserved_names()) {
             reserved_names.reload(now);
         }
+
         // An idle node does not list its directories. `cluster health` does, and may have found a stray.
         let added = node.directories.with_metadata().map(|directory| directory.strays_added()).sum();
         if self.strays_added != Some(added) || !node.surveyed.strays.is_empty() {
@@ -147,6 +150,7 @@ fn ignored_group_denials(node: &Node) -> Vec<Condition> {
     if node.broker.is_none() || !authorization.has_group_denials() {
         return Vec::new();
     }
+
     let image = node.cluster.image();
     let first = groups::first_applying(&image);
     let mut found = Vec::new();
@@ -160,6 +164,7 @@ fn ignored_group_denials(node: &Node) -> Vec<Condition> {
         let cause = "it is Apache Kafka or an older Vltava, or it has no groups claim";
         found.extend(groups::ignoring(&image).into_iter().map(|id| (id, cause)));
     }
+
     found.into_iter().map(|(id, cause)| GROUP_DENIALS_IGNORED.because(cause).key(id.to_string())).collect()
 }
 
@@ -167,7 +172,9 @@ fn ignored_group_denials(node: &Node) -> Vec<Condition> {
 fn certificates(node: &Node) -> Vec<Condition> {
     let mut endings: Vec<(Ending, Vec<&str>)> = Vec::new();
     for security in node.listener_security.iter() {
-        let Some(ending) = security.encryption().and_then(|it| it.ending(node.clock.now_ms())) else { continue };
+        let Some(ending) = security.encryption().and_then(|encryption| encryption.ending(node.clock.now_ms())) else {
+            continue;
+        };
         match endings.iter_mut().find(|(known, _)| *known == ending) {
             Some((_, listeners)) => listeners.push(security.listener()),
             None => endings.push((ending, vec![security.listener()])),

@@ -27,7 +27,7 @@ impl RecentRejections {
         let mut has_news = false;
         for rejection in rejections {
             let of_limit = self.0.entry(rejection.limit).or_default();
-            if let Some((earlier, last)) = of_limit.iter_mut().find(|(it, _)| it.subject == rejection.subject) {
+            if let Some((earlier, last)) = of_limit.iter_mut().find(|(known, _)| known.subject == rejection.subject) {
                 earlier.count += rejection.count;
                 earlier.needed = earlier.needed.max(rejection.needed);
                 *last = now;
@@ -46,7 +46,7 @@ impl RecentRejections {
             of_limit.retain(|(rejection, last)| {
                 let is_recent = now < *last + REPORTED_FOR;
                 let condition = is_recent.then(|| condition(node, rejection)).flatten();
-                condition.map(|it| found.push(it)).is_some()
+                condition.map(|condition| found.push(condition)).is_some()
             });
         }
         found
@@ -57,7 +57,7 @@ fn condition(node: &Node, rejection: &Rejection) -> Option<Condition> {
     let Rejection { limit, subject, count, needed } = rejection;
     let needed = i64::try_from(*needed).unwrap_or(i64::MAX);
     let cause = |value: Option<i64>| {
-        let value = value.map(|it| format!("; the limit is {it}")).unwrap_or_default();
+        let value = value.map(|limit| format!("; the limit is {limit}")).unwrap_or_default();
         let needed = if needed > 0 { format!(", and the largest needed {needed}") } else { String::new() };
         let subject =
             if subject.is_empty() { String::new() } else { format!(" for {}", observe::escape::shortened(subject)) };

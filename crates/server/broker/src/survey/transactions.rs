@@ -21,6 +21,7 @@ impl OpenTransactions {
         else {
             return Vec::new();
         };
+
         let now = node.clock.monotonic();
         let earlier = std::mem::take(&mut self.0);
         broker.partitions.for_each(|partition| {
@@ -33,6 +34,7 @@ impl OpenTransactions {
                 self.0.insert(key, since);
             }
         });
+
         let timeout_ms = node.settings.get_int("transaction.max.timeout.ms");
         let cleanup_ms = node.settings.get_int("transaction.abort.timed.out.transaction.cleanup.interval.ms");
         let allowed = tasks::millis(timeout_ms) + 2 * tasks::millis(cleanup_ms);

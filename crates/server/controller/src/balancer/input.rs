@@ -32,15 +32,17 @@ pub(super) fn cluster(
     foreign_controller: Option<NodeId>,
     now: Duration,
 ) -> Cluster {
-    let reported = reports.iter().flat_map(|(id, (_, load))| load.replicas.iter().map(move |it| (*id, it)));
-    let replicas: Replicas<'_> = reported.map(|(id, it)| ((id, it.topic.as_str(), it.partition), it)).collect();
+    let reported = reports.iter().flat_map(|(id, (_, load))| load.replicas.iter().map(move |replica| (*id, replica)));
+    let replicas: Replicas<'_> =
+        reported.map(|(id, replica)| ((id, replica.topic.as_str(), replica.partition), replica)).collect();
     let mut incoming: BTreeMap<NodeId, u64> = BTreeMap::new();
     let partitions = partitions(image, file, &replicas, &mut incoming);
 
-    let causes = |id: NodeId| unfit.get(&id).into_iter().flat_map(|it| it.established()).map(|it| it.cause);
+    let causes =
+        |id: NodeId| unfit.get(&id).into_iter().flat_map(|report| report.established()).map(|problem| problem.cause);
     let brokers = image.brokers().values().map(|broker| BrokerState {
         id: broker.id,
-        rack: broker.rack.as_ref().map(|it| it.to_string()),
+        rack: broker.rack.as_ref().map(|rack| rack.to_string()),
         is_active: broker.is_active(),
         is_cordoned: !broker.takes_new_replicas(),
         // A broker without the object store still copies from a leader.
@@ -88,12 +90,12 @@ fn partitions(
         let is_pinned = is_set("vltava.balancer.pinned");
         let uses_store = is_set("remote.storage.enable") || is_set("diskless.enable");
         let own_min_isr = image.config(&ConfigResource::topic(topic.name.clone()), "min.insync.replicas");
-        let min_isr = own_min_isr.and_then(|it| it.trim().parse().ok()).unwrap_or(default_min_isr);
+        let min_isr = own_min_isr.and_then(|value| value.trim().parse().ok()).unwrap_or(default_min_isr);
 
         for (&number, partition) in topic.partitions.iter() {
             let reported = |id: &NodeId| replicas.get(&(*id, topic.name.as_str(), number)).copied();
             let loads = || partition.replicas.iter().filter_map(reported);
-            let bytes = loads().map(|it| it.bytes).max().unwrap_or(0);
+            let bytes = loads().map(|load| load.bytes).max().unwrap_or(0);
             let mut written = Mean::default();
             let mut served = Mean::default();
             for load in loads() {
@@ -101,9 +103,9 @@ fn partitions(
                 served.add(load.served);
             }
 
-            for id in partition.replicas.iter().filter(|id| reported(id).is_none_or(|it| !it.is_in_isr)) {
+            for id in partition.replicas.iter().filter(|id| reported(id).is_none_or(|replica| !replica.is_in_isr)) {
                 let sum = incoming.entry(*id).or_default();
-                *sum = sum.saturating_add(bytes - reported(id).map_or(0, |it| it.bytes));
+                *sum = sum.saturating_add(bytes - reported(id).map_or(0, |replica| replica.bytes));
             }
             let copies = partition.adding_replicas.iter().filter_map(|id| Some((*id, reported(id)?.bytes)));
             all.push(PartitionState {
@@ -132,7 +134,7 @@ fn partitions(
 fn offline(image: &ClusterImage, partition: &PartitionRegistration) -> Vec<NodeId> {
     let replicas = partition.replicas.iter().zip(&partition.directories).filter(|(id, _)| !partition.isr.contains(id));
     let has_failed = |id: NodeId, directory| {
-        image.broker(id).is_some_and(|it| it.is_active() && !it.has_online_directory(directory))
+        image.broker(id).is_some_and(|broker| broker.is_active() && !broker.has_online_directory(directory))
     };
     replicas.filter(|(id, directory)| has_failed(**id, **directory)).map(|(id, _)| *id).collect()
 }

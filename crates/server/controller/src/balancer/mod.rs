@@ -93,7 +93,7 @@ impl Balancer {
         // A value that is stored in the cluster overrides all files.
         enabling.peek().is_some()
             && image.config(&ConfigResource::cluster(), BALANCER_ENABLE).is_none()
-            && first_voter(enabling.map(|it| it.id), &self.kraft.status().voter_ids()).is_some()
+            && first_voter(enabling.map(|controller| controller.id), &self.kraft.status().voter_ids()).is_some()
     }
 
     /// The entry for this controller's registration, from which the brokers learn what its file says.
@@ -115,7 +115,7 @@ impl Balancer {
     /// A voter that has no balancer, and would reject a broker's report.
     pub fn foreign_controller(&self, image: &ClusterImage) -> Option<NodeId> {
         let foreign = image.controllers().values().filter(|controller| !has_balancer(&controller.features));
-        first_voter(foreign.map(|it| it.id), &self.kraft.status().voter_ids())
+        first_voter(foreign.map(|controller| controller.id), &self.kraft.status().voter_ids())
     }
 
     /// Responds to a broker. For a report, the status says only whether it was taken, and when the next one is due.
@@ -148,7 +148,8 @@ impl Balancer {
     /// What has kept the balancer of this node from acting for five minutes.
     pub fn obstacle(&self) -> Option<String> {
         let status = self.status.lock();
-        let blocking = status.as_ref().filter(|it| it.is_blocked)?.waits.iter().find(|wait| wait.is_blocking)?;
+        let blocking =
+            status.as_ref().filter(|status| status.is_blocked)?.waits.iter().find(|wait| wait.is_blocking)?;
         Some(blocking.text.clone())
     }
 
@@ -158,7 +159,8 @@ impl Balancer {
         let status = self.status.lock();
         let idle = Status::default();
         let status = status.as_ref().unwrap_or(&idle);
-        let remaining_bytes = status.moves.iter().map(|it| it.bytes.saturating_sub(it.copied_bytes.unwrap_or(0)));
+        let remaining_bytes =
+            status.moves.iter().map(|moving| moving.bytes.saturating_sub(moving.copied_bytes.unwrap_or(0)));
 
         page.gauge("vltava_balancer_enabled", &[], f64::from(u8::from(is_running)));
         page.gauge("vltava_balancer_blocked", &[], f64::from(u8::from(status.is_blocked)));
@@ -201,7 +203,7 @@ impl Balancer {
                     biased;
                     () = self.cluster.wait_for(|image| self.is_enabled(image) || down_brokers(image) != down) => {}
                     () = tasks::sleep(settings.report_interval()), if !down.is_empty() => {}
-                    _ = self.kraft.active().wait_for(|it| *it != active) => {}
+                    _ = self.kraft.active().wait_for(|now| *now != active) => {}
                 }
                 continue;
             }
@@ -217,15 +219,15 @@ impl Balancer {
             tasks::sleep(pause.min(settings.round_interval())).await;
 
             let has_ended = |image: &ClusterImage| {
-                running
-                    .iter()
-                    .any(|key| image.partition(&key.topic, key.partition).is_none_or(|it| !it.is_reassigning()))
+                running.iter().any(|key| {
+                    image.partition(&key.topic, key.partition).is_none_or(|partition| !partition.is_reassigning())
+                })
             };
             tokio::select! {
                 biased;
                 () = tasks::sleep(settings.round_interval().saturating_sub(pause)) => {}
                 () = self.cluster.wait_for(|image| has_ended(image) || has_changed(image)) => {}
-                _ = self.kraft.active().wait_for(|it| *it != active) => {}
+                _ = self.kraft.active().wait_for(|now| *now != active) => {}
             }
         }
     }
@@ -274,7 +276,7 @@ impl Balancer {
         *machine = taken;
 
         let moves = self.submit(&image, &round, record).await;
-        let keys = moves.iter().map(|it| it.key.clone()).collect();
+        let keys = moves.iter().map(|moving| moving.key.clone()).collect();
         let mut progress = self.progress.lock();
         progress.observe(&moves, &self.reports.lock());
         *self.status.lock() = Some(status::of_round(round, moves, &progress));
@@ -285,22 +287,24 @@ impl Balancer {
     async fn submit(&self, image: &ClusterImage, round: &Round, record: Recorder<'_>) -> Vec<Move> {
         let starts =
             round.starts.iter().map(|start| (&start.key, BalanceStep::Start(start.to.clone(), start.reason.code())));
-        let cancels = round.cancels.iter().map(|(it, _)| (&it.key, BalanceStep::Cancel));
+        let cancels = round.cancels.iter().map(|(moving, _)| (&moving.key, BalanceStep::Cancel));
         let elections = round.elections.iter().map(|key| (key, BalanceStep::Elect));
         let changes = starts.chain(cancels).chain(elections).map(|(key, step)| {
             let topic = image.topic(&key.topic).expect("the round was planned from this image");
-            let partition_epoch = topic.partitions.get(&key.partition).map_or(-1, |it| it.partition_epoch);
+            let partition_epoch =
+                topic.partitions.get(&key.partition).map_or(-1, |partition| partition.partition_epoch);
             Balance { topic_id: topic.id, partition: key.partition, partition_epoch, step }
         });
         let changes: Vec<Balance> = changes.collect();
 
-        let mut running: BTreeMap<&TopicPartition, &Move> = round.running.iter().map(|it| (&it.key, it)).collect();
+        let mut running: BTreeMap<&TopicPartition, &Move> =
+            round.running.iter().map(|moving| (&moving.key, moving)).collect();
         if !changes.is_empty()
             && let Ok((Answer::Balance(results), offset)) =
                 self.kraft.ask_controller(Command::Balance(changes), None).await
         {
             let decided = round.starts.iter().map(|start| (start, None));
-            let decided = decided.chain(round.cancels.iter().map(|(it, cause)| (it, Some(*cause))));
+            let decided = decided.chain(round.cancels.iter().map(|(moving, cause)| (moving, Some(*cause))));
             for ((it, cancelled), _) in decided.zip(results).filter(|(_, result)| result.is_ok()) {
                 running.remove(&it.key);
                 if cancelled.is_none() && it.added().next().is_some() {
@@ -335,7 +339,7 @@ fn down_brokers(image: &ClusterImage) -> BTreeSet<NodeId> {
 
 /// Whether a move of the balancer is in progress.
 pub fn has_own_moves(image: &ClusterImage) -> bool {
-    image.topics().flat_map(|topic| topic.partitions.values()).any(|it| it.balancer_reason.is_some())
+    image.topics().flat_map(|topic| topic.partitions.values()).any(|partition| partition.balancer_reason.is_some())
 }
 
 fn count_other_reassignments(image: &ClusterImage) -> usize {

@@ -76,21 +76,24 @@ impl Grants {
             self.stamp = None;
             self.offered = None;
         }
+
         if self.was_paused(now) {
             self.may_be_replaced_until = now + self.interval * LEASE;
         }
+
         self.last_tick = now;
         self.ticks = self.ticks.saturating_add(1);
         self.is_active = view.is_active;
         self.is_voter = view.is_voter;
         self.voters = view.voters;
+
         self.fencing.retain(|_, is_decided| !*is_decided);
         self.grant_own(now, decided, view.published_offset).or_else(|| self.take_offer(view.published_offset))
     }
 
     /// The active controller's own lease.
     pub(super) fn grant_own(&mut self, now: Duration, decided: Offset, published: Offset) -> Option<Duration> {
-        let until = self.confirmed(now, |it| it.stamp) + self.duration();
+        let until = self.confirmed(now, |confirmation| confirmation.stamp) + self.duration();
         if self.is_active { self.offer(decided, until, published) } else { None }
     }
 
@@ -153,13 +156,13 @@ impl Grants {
             Some(ms) if self.confirmations.len() < MAX_BROKERS => {
                 let known = self.confirmations.entry(from).or_default();
                 let stamp = u64::try_from(ms).ok().map(Duration::from_millis);
-                if let Some(stamp) = stamp.filter(|it| (known.stamp..=now).contains(it)) {
+                if let Some(stamp) = stamp.filter(|stamp| (known.stamp..=now).contains(stamp)) {
                     *known = Confirmation { stamp, probed: now.min(stamp + self.interval) };
                 }
             }
             _ => drop(self.confirmations.remove(&from)),
         }
-        let left = (self.confirmed(now, |it| it.probed) + self.duration()).saturating_sub(now);
+        let left = (self.confirmed(now, |confirmation| confirmation.probed) + self.duration()).saturating_sub(now);
         response.set_lease_stamp_ms(now.as_millis() as i64);
         response.set_lease_offset(decided);
         response.set_lease_duration_ms(if self.fencing.contains_key(&from) { 0 } else { left.as_millis() as i64 });

@@ -195,14 +195,17 @@ impl Detector {
             self.suspects_nobody_until = now + self.interval * REPORTED;
             self.lease_kept_until = now + self.interval * LEASE;
         }
+
         self.awake = self.awake_at(now);
         self.last_tick = now;
         self.apply(now, view);
-        self.members.retain(|_, it| self.awake.saturating_sub(it.heard) < it.interval * FORGOTTEN);
+
+        self.members.retain(|_, member| self.awake.saturating_sub(member.heard) < member.interval * FORGOTTEN);
         self.damped_until.retain(|_, until| now < *until);
         if self.view.is_active && (self.view.voters <= 1 || self.members.is_empty()) {
             self.lease_end = None;
         }
+
         self.take_lease();
         self.suspect(now, out);
     }
@@ -211,7 +214,9 @@ impl Detector {
         let before = std::mem::replace(&mut self.view, view);
         if before.brokers != self.view.brokers {
             self.checks.retain(|id, _| before.brokers.get(id) == self.view.brokers.get(id));
-            self.unsupported.retain(|it| it.role != Role::Broker || self.view.brokers.get(&it.node) == Some(&it.epoch));
+            self.unsupported.retain(|target| {
+                target.role != Role::Broker || self.view.brokers.get(&target.node) == Some(&target.epoch)
+            });
             self.unprobed.retain(|id| self.checks.contains_key(id));
             for (id, epoch) in self.view.brokers.clone() {
                 if before.brokers.get(&id) != Some(&epoch) {
@@ -220,14 +225,16 @@ impl Detector {
                 }
             }
         }
+
         if before.controller == self.view.controller {
             return;
         }
-        self.unsupported.retain(|it| it.role == Role::Broker);
+
+        self.unsupported.retain(|target| target.role == Role::Broker);
         let previous = before.controller.and_then(|(id, _)| self.members.remove_entry(&id));
         self.members.clear();
         // The previous controller may be a broker too. Its silence so far counts for its successor and the witnesses.
-        let Some((id, member)) = previous.filter(|(_, it)| self.is_silent(it, REPORTED)) else { return };
+        let Some((id, member)) = previous.filter(|(_, member)| self.is_silent(member, REPORTED)) else { return };
         self.damped_until.insert(id, now + DAMPING_PERIOD);
         if self.view.is_active {
             self.members.insert(id, Member { is_suspected: false, ..member });
@@ -241,7 +248,7 @@ impl Detector {
         if self.is_recovering(now) {
             return;
         }
-        let silent = self.members.iter().filter(|(_, it)| !it.is_suspected && self.is_silent(it, TIMEOUT));
+        let silent = self.members.iter().filter(|(_, member)| !member.is_suspected && self.is_silent(member, TIMEOUT));
         let due: Vec<_> = silent.filter_map(|(&id, member)| Some((id, self.suspicion(id, member)?))).collect();
         for (id, output) in due {
             self.members.entry(id).and_modify(|member| member.is_suspected = true);
@@ -252,13 +259,14 @@ impl Detector {
     fn suspicion(&self, id: NodeId, member: &Member) -> Option<Output> {
         if self.view.is_active {
             let confirms = |witness: &Member| {
-                !self.is_silent(witness, LATE) && witness.reports.get(&id).is_some_and(|it| it.0 == member.broker_epoch)
+                !self.is_silent(witness, LATE)
+                    && witness.reports.get(&id).is_some_and(|(epoch, _)| *epoch == member.broker_epoch)
             };
             let fence = FenceBroker { broker_id: id, broker_epoch: member.broker_epoch };
             return self.members.values().any(confirms).then_some(Output::Fence(fence));
         }
         // The pre-vote finds the other witnesses.
-        let (_, epoch) = self.view.controller.filter(|it| it.0 == id)?;
+        let (_, epoch) = self.view.controller.filter(|(controller, _)| *controller == id)?;
         let is_damped = self.damped_until.contains_key(&id) && !self.is_silent(member, 2 * TIMEOUT);
         (!is_damped).then_some(Output::ControllerLost(id, epoch))
     }
@@ -266,14 +274,16 @@ impl Detector {
     fn probed(&mut self, now: Duration, role: Role, request: &ProbeRequest, out: &mut Vec<Output>) {
         let from = request.node_id;
         let heard = self.awake_at(now);
+
         if (role == Role::Broker) == self.is_broker && self.reached_by.len() < MAX_BROKERS {
             self.reached_by.insert(from);
         }
         if role == Role::Broker {
             return;
         }
+
         if !self.view.is_active {
-            self.members.entry(from).and_modify(|it| (it.heard, it.is_suspected) = (heard, false));
+            self.members.entry(from).and_modify(|member| (member.heard, member.is_suspected) = (heard, false));
         } else if self.members.len() < MAX_BROKERS || self.members.contains_key(&from) {
             let known =
                 request.silent_brokers.iter().filter(|broker| self.is_unfenced(broker.broker_id, broker.broker_epoch));
@@ -281,7 +291,9 @@ impl Detector {
                 heard,
                 broker_epoch: request.broker_epoch,
                 interval: self.interval.max(duration(request.interval_ms)),
-                reports: known.map(|it| (it.broker_id, (it.broker_epoch, duration(it.silence_ms)))).collect(),
+                reports: known
+                    .map(|silent| (silent.broker_id, (silent.broker_epoch, duration(silent.silence_ms))))
+                    .collect(),
                 wants_probe: request.wants_probe,
                 is_suspected: false,
             };
@@ -303,7 +315,9 @@ impl Detector {
         let heard = self.awake_at(now);
         let broker_epoch = response.broker_epoch;
         self.members.insert(from.node, Member { heard, broker_epoch, interval: self.interval, ..Member::default() });
-        response.brokers_to_check.iter().for_each(|&id| self.begin_check(id, heard));
+        for &id in response.brokers_to_check.iter() {
+            self.begin_check(id, heard);
+        }
         if response.metadata_offset != NO_OFFSET {
             self.offered_lease.get_or_insert((response.metadata_offset, sent + self.interval * LEASE));
             self.take_lease();
@@ -354,16 +368,20 @@ impl Detector {
     }
 
     fn controller_target(&self) -> Option<Target> {
-        let (node, epoch) = self.view.controller.filter(|it| it.0 != self.id)?;
+        let (node, epoch) = self.view.controller.filter(|(controller, _)| *controller != self.id)?;
         Some(Target { role: Role::Controller, node, epoch: epoch.into() })
     }
 
     /// The listeners to probe. A controller that cannot respond shows with probes of its own that it is alive.
     pub(super) fn targets(&self) -> BTreeSet<Target> {
-        let members = self.members.iter().filter(|(_, it)| self.view.is_active && (self.is_blocked || it.wants_probe));
+        let members =
+            self.members.iter().filter(|(_, member)| self.view.is_active && (self.is_blocked || member.wants_probe));
         let members = members.map(|(&node, _)| Target { role: Role::Controller, node, epoch: -1 });
         let checks = self.checks.keys().filter_map(|&id| self.broker_target(id));
-        checks.chain(members).chain(self.controller_target().filter(|it| !self.unsupported.contains(it))).collect()
+        checks
+            .chain(members)
+            .chain(self.controller_target().filter(|target| !self.unsupported.contains(target)))
+            .collect()
     }
 
     /// Is a member overdue at the active controller? The cause may be on this node.
@@ -403,9 +421,9 @@ impl Detector {
         let is_broker = |(id, member): &(&NodeId, &Member)| self.is_unfenced(**id, member.broker_epoch);
         let is_witness = |late: &NodeId| {
             let ring = self.members.range(*late..).chain(self.members.range(..*late)).filter(is_broker);
-            ring.filter(|(_, it)| !self.is_silent(it, LATE)).take(WITNESSES).any(|(&id, _)| id == to)
+            ring.filter(|(_, member)| !self.is_silent(member, LATE)).take(WITNESSES).any(|(&id, _)| id == to)
         };
-        let late = self.members.iter().filter(|(_, it)| self.is_silent(it, LATE)).filter(is_broker);
+        let late = self.members.iter().filter(|(_, member)| self.is_silent(member, LATE)).filter(is_broker);
         ProbeResponse {
             broker_epoch: self.view.broker_epoch,
             metadata_offset: if self.view.is_active { self.view.published_offset } else { NO_OFFSET },
@@ -416,9 +434,9 @@ impl Detector {
 
     /// On the active controller, the failing checks between the brokers that take part.
     pub(super) fn broken_links(&self) -> BrokenLinks {
-        let heard = self.members.iter().filter(|(_, it)| !self.is_silent(it, TIMEOUT));
+        let heard = self.members.iter().filter(|(_, member)| !self.is_silent(member, TIMEOUT));
         let reported = heard.flat_map(|(&from, it)| it.reports.iter().map(move |(&to, &report)| (from, (to, report))));
-        let all = reported.chain(self.reports().map(|it| (self.id, it))).filter(|_| self.view.is_active);
+        let all = reported.chain(self.reports().map(|report| (self.id, report))).filter(|_| self.view.is_active);
         let links = all.filter_map(|(from, (to, (epoch, silence)))| {
             let interval = if to == self.id { self.interval } else { self.members.get(&to)?.interval };
             self.is_unfenced(to, epoch).then_some(((from, to), silence >= interval * UNREACHABLE))
@@ -443,8 +461,8 @@ impl Detector {
     pub(super) fn not_reached_by(&self, brokers: &BTreeMap<NodeId, i64>) -> Vec<NodeId> {
         let brokers = brokers.iter().map(|(&node, &epoch)| Target { role: Role::Broker, node, epoch });
         let all = brokers.filter(|_| self.is_broker).chain(self.controller_target().filter(|_| self.wants_probe()));
-        let expected = all.filter(|it| it.node != self.id && !self.unsupported.contains(it));
-        expected.map(|it| it.node).filter(|id| !self.reached_by.contains(id)).collect()
+        let expected = all.filter(|target| target.node != self.id && !self.unsupported.contains(target));
+        expected.map(|target| target.node).filter(|id| !self.reached_by.contains(id)).collect()
     }
 }
 

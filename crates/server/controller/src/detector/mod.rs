@@ -191,7 +191,8 @@ impl FailureDetector {
     }
 
     async fn introduce(&self) {
-        let is_unfenced = |image: &ClusterImage| unfenced(image).any(|it| it == (self.id, self.cluster.broker_epoch()));
+        let is_unfenced =
+            |image: &ClusterImage| unfenced(image).any(|broker| broker == (self.id, self.cluster.broker_epoch()));
         self.cluster.wait_for(is_unfenced).await;
         let reached = async {
             while !self.not_reached_by().is_empty() {
@@ -244,6 +245,7 @@ impl FailureDetector {
         let mut probers = BTreeMap::<Target, DropGuard>::new();
         let mut controller = None;
         let mut ticker = Ticker::default();
+
         loop {
             let active = self.kraft.active().get();
             controller = match active {
@@ -251,14 +253,17 @@ impl FailureDetector {
                 ActiveController::At { id, epoch, .. } => Some((id, epoch)),
                 ActiveController::Unknown | ActiveController::Stopped => controller,
             };
+
             let brokers: Vec<_> = unfenced(&self.cluster.image()).collect();
             self.tick(controller, matches!(active, ActiveController::Here(_)), &brokers);
+
             let targets = self.machine.lock().targets();
             probers.retain(|target, _| targets.contains(target));
             self.ticked.notify_waiters();
             for target in targets {
                 probers.entry(target).or_insert_with(|| self.clone().spawn_prober(target));
             }
+
             let next = self.machine.lock().deadline().unwrap_or_default();
             tokio::select! {
                 biased;
@@ -301,7 +306,7 @@ impl FailureDetector {
         if challenged.is_none() && machine.has_late_member() {
             self.challenged.set(Some(now));
         }
-        self.broken_links.set((controller.filter(|_| is_active).map(|it| it.1), machine.broken_links()));
+        self.broken_links.set((controller.filter(|_| is_active).map(|(_, epoch)| epoch), machine.broken_links()));
     }
 
     fn step(&self, input: Input) {

@@ -15,19 +15,20 @@ const BACKOFF: u32 = 3;
 
 impl FailureDetector {
     pub(super) async fn probe_forever(&self, target: Target) {
-        let mut kept = None;
+        let mut connection_kept = None;
         let mut failures = 0u32;
         loop {
             let sent = self.clock.monotonic();
             let next_tick = self.ticked.notified();
             let result = tokio::select! {
                 biased;
-                result = self.probe(target, kept.take()) => result,
+                result = self.probe(target, connection_kept.take()) => result,
                 () = self.after_intervals(UNREACHABLE) => Err(PeerError::TimedOut),
             };
+
             match result {
                 Ok((connection, response)) => {
-                    kept = Some(connection);
+                    connection_kept = Some(connection);
                     failures = 0;
                     let published = self.cluster.published_offset();
                     self.renew_ack_lease(|grants| grants.responded(target, sent, &response, published));
@@ -61,7 +62,7 @@ impl FailureDetector {
             let connection = self.peers.connect(target.role, &self.address_of(target)?).await?;
             self.exchange(target, connection).await
         };
-        let Some(connection) = kept.filter(|it| !it.is_expiring()) else { return on_new.await };
+        let Some(connection) = kept.filter(|connection| !connection.is_expiring()) else { return on_new.await };
         let redial = async {
             self.after_intervals(REDIAL).await;
             on_new.await
@@ -108,10 +109,12 @@ impl FailureDetector {
             _ if self.cluster.kraft_version() == 0 => {
                 self.kraft.contacts().into_iter().find(|contact| contact.id == node).map(|contact| contact.address)
             }
-            _ => image.controllers().get(&node).zip(listeners.controller_names.first()).and_then(|(it, name)| {
-                let endpoint = it.endpoints.iter().find(|endpoint| endpoint.listener == **name)?;
-                Some(Address { host: endpoint.host.clone(), port: endpoint.port })
-            }),
+            _ => {
+                image.controllers().get(&node).zip(listeners.controller_names.first()).and_then(|(controller, name)| {
+                    let endpoint = controller.endpoints.iter().find(|endpoint| endpoint.listener == **name)?;
+                    Some(Address { host: endpoint.host.clone(), port: endpoint.port })
+                })
+            }
         };
         address.ok_or_else(|| PeerError::Unreachable(format!("node {node} has no known controller listener")))
     }

@@ -46,13 +46,14 @@ impl Judge {
 
     /// Returns the problems, the established ones first.
     pub fn judge(&mut self, now: Duration, symptoms: &[Symptom]) -> Vec<Problem> {
-        let was_confirmed = self.problems.values().any(|(it, _)| it.stage == Stage::Confirmed);
+        let was_confirmed = self.problems.values().any(|(problem, _)| problem.stage == Stage::Confirmed);
         self.problems.retain(|(cause, path), (problem, confirmed_at)| {
             let is_present = symptoms.iter().any(|symptom| symptom.cause == *cause && symptom.path == *path);
             let stays = problem.is_established() && (is_present || now < *confirmed_at + self.hold);
             problem.stage = Stage::Recovering;
             stays
         });
+
         for Symptom { cause, directory, path, age } in symptoms.iter().cloned() {
             let key = (cause, path.clone());
             let problem = Problem { cause, stage: Stage::Confirmed, directory, path };
@@ -62,7 +63,8 @@ impl Judge {
                 self.problems.entry(key).or_insert((Problem { stage: Stage::Suspected, ..problem }, now));
             }
         }
-        let mut problems: Vec<Problem> = self.problems.values().map(|(it, _)| it.clone()).collect();
+
+        let mut problems: Vec<Problem> = self.problems.values().map(|(problem, _)| problem.clone()).collect();
         if !was_confirmed && problems.iter().any(|problem| problem.stage == Stage::Confirmed) {
             let is_relapse = self.last_unfit.is_some_and(|at| now < at + RELAPSE_WITHIN);
             self.hold = if is_relapse { (self.hold * 2).min(MAX_HOLD) } else { FIRST_HOLD };
@@ -70,6 +72,7 @@ impl Judge {
         if problems.iter().any(Problem::is_established) {
             self.last_unfit = Some(now);
         }
+
         problems.shared_sort_by_key(|problem| !problem.is_established());
         problems.truncate(MAX_PROBLEMS);
         problems

@@ -107,7 +107,7 @@ impl Fitness {
     }
 
     async fn send(&self, address: &Address, kept: Option<Connection>) -> Result<(Connection, FitnessData), PeerError> {
-        let mut peer = match kept.filter(|it| !it.is_expiring()) {
+        let mut peer = match kept.filter(|peer| !peer.is_expiring()) {
             Some(peer) => peer,
             None => {
                 let connected = tasks::timeout(CONNECT_TIMEOUT, self.peers.connect(Role::Controller, address)).await;

@@ -142,14 +142,15 @@ impl Fitness {
     #[inline]
     pub fn is_stopped(&self, broker: NodeId) -> bool {
         let verdict = self.verdict.load();
-        verdict.others.get(&broker).is_some_and(|it| it.established().any(|it| it.cause.stops_node()))
+        verdict.others.get(&broker).is_some_and(|report| report.established().any(|problem| problem.cause.stops_node()))
             && verdict.is_younger(LIFETIME, self.clock.monotonic())
     }
 
     /// Must this node test itself, because another one has or suspects this cause?
     pub fn is_in_question(&self, cause: Cause) -> bool {
         // A disk that is only nearly full has no path. It is reported in response to a full one.
-        let counts = |it: &Problem| it.cause == cause && !(cause == Cause::FullDisk && it.path.is_empty());
+        let counts =
+            |problem: &Problem| problem.cause == cause && !(cause == Cause::FullDisk && problem.path.is_empty());
         let verdict = self.verdict.load();
         verdict.others.values().flat_map(|other| &other.problems).any(counts)
             && verdict.is_younger(LIFETIME, self.clock.monotonic())

@@ -55,7 +55,7 @@ impl Table {
     fn recent(&self, now: Duration) -> Reports {
         let mut reports = self.reports.lock();
         reports.retain(|_, (_, at)| now < *at + LIFETIME);
-        if reports.values().all(|(it, _)| it.problems.is_empty()) {
+        if reports.values().all(|(report, _)| report.problems.is_empty()) {
             return Reports::new();
         }
         reports.iter().map(|(id, (report, _))| (*id, report.clone())).collect()
@@ -91,7 +91,7 @@ impl Fitness {
             committed_offset: self.kraft.status().report().high_watermark - 1,
             has_fit_peer: reports.has_fit_peer(&self.cluster.image(), node),
             is_resigning,
-            ..FitnessData::of(reports.0.iter().filter(|(_, it)| !it.problems.is_empty()))
+            ..FitnessData::of(reports.0.iter().filter(|(_, report)| !report.problems.is_empty()))
         }
     }
 
@@ -108,41 +108,48 @@ impl Fitness {
 
     /// Passes the reports to this node's controller while it is the active one.
     pub(super) async fn inform_controller(&self) {
-        let mut known = (ActiveController::Unknown, Reports::new());
+        let mut known_controller = ActiveController::Unknown;
+        let mut known_reports = Reports::new();
         let mut tests_due = None;
+
         loop {
             tokio::select! {
                 biased;
                 () = self.table.changed.notified() => {}
-                _ = self.kraft.active().wait_for(|now| *now != known.0) => {}
-                () = tasks::sleep(REPEAT_INTERVAL), if !known.1.is_empty() => {}
+                _ = self.kraft.active().wait_for(|now| *now != known_controller) => {}
+                () = tasks::sleep(REPEAT_INTERVAL), if !known_reports.is_empty() => {}
             }
+
             while are_tests_incomplete(&self.table.recent(self.clock.monotonic())) {
                 let due = *tests_due.get_or_insert_with(|| tasks::now() + TEST_SKEW);
                 if tasks::now() >= due || tasks::timeout_at(due, self.table.changed.notified()).await.is_none() {
                     break;
                 }
             }
+
             let active = self.kraft.active().get();
             let mut reports = self.table.recent(self.clock.monotonic());
             tests_due = tests_due.filter(|_| are_tests_incomplete(&reports));
             if self.table.metadata_disk_hangs.load(Ordering::Relaxed) {
                 // A decision would block the metadata thread in its write, and the controller could not resign.
                 let problems = reports.values_mut().flat_map(|report| &mut report.problems);
-                problems
-                    .filter(|problem| problem.stage == Stage::Confirmed)
-                    .for_each(|problem| problem.stage = Stage::Suspected);
+                for problem in problems.filter(|problem| problem.stage == Stage::Confirmed) {
+                    problem.stage = Stage::Suspected;
+                }
             }
-            if matches!(active, ActiveController::Here(_)) && !(reports.is_empty() && known.1.is_empty()) {
+
+            if matches!(active, ActiveController::Here(_)) && !(reports.is_empty() && known_reports.is_empty()) {
                 let command = Command::SetFitness(FitnessReports(Arc::new(reports.clone())));
                 if self.kraft.ask_controller(command, None).await.is_err() {
                     // The old reports stay known, so that an empty table is also submitted again.
-                    known.1.append(&mut reports);
-                    known.0 = active;
+                    known_reports.append(&mut reports);
+                    known_controller = active;
                     continue;
                 }
             }
-            known = (active, reports);
+
+            known_controller = active;
+            known_reports = reports;
         }
     }
 }
@@ -151,7 +158,9 @@ impl Fitness {
 fn are_tests_incomplete(reports: &Reports) -> bool {
     let brokers = || reports.values().filter(|report| report.broker_epoch >= 0);
     Cause::ALL.into_iter().any(|cause| {
-        brokers().flat_map(|broker| &broker.problems).any(|it| it.cause == cause && it.stage == Stage::Confirmed)
+        brokers()
+            .flat_map(|broker| &broker.problems)
+            .any(|problem| problem.cause == cause && problem.stage == Stage::Confirmed)
             && brokers().any(|broker| broker.passed.contains(&cause))
             && brokers().any(|broker| !broker.passed.contains(&cause) && !broker.has(cause))
     })

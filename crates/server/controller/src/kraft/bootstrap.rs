@@ -46,7 +46,7 @@ pub fn read(disk: &Disk, directory: &Path) -> Result<Bootstrap, String> {
 /// Whether formatting may have listed the initial voters in this directory.
 pub fn may_list_voters(disk: &Disk, directory: &Path) -> bool {
     initial_snapshot(disk, directory)
-        .is_none_or(|it| it.quorum.iter().any(|record| matches!(record, ControlRecord::Voters(_))))
+        .is_none_or(|snapshot| snapshot.quorum.iter().any(|record| matches!(record, ControlRecord::Voters(_))))
 }
 
 /// The snapshot at offset 0: empty if there is none, and `None` if it cannot be read.

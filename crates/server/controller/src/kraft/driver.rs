@@ -205,6 +205,7 @@ impl Driver {
         if self.machine_deadline().is_some_and(|deadline| deadline <= self.parts.clock.monotonic()) {
             self.input(Input::Tick)?;
         }
+
         // No quorum input comes between the decisions and their append, so the offsets that they assume hold.
         self.activate_if_ready();
         self.announce_controller();
@@ -214,6 +215,7 @@ impl Driver {
         if self.disk.is_blocked {
             return Ok(());
         }
+
         self.store_committed();
         self.offer_committed();
         self.notes.publish_status(&self.machine, self.parts.kraft.status());
@@ -223,6 +225,7 @@ impl Driver {
                 active.share_image(&self.committed);
             }
         }
+
         self.snapshot_if_due()
     }
 
@@ -230,6 +233,7 @@ impl Driver {
         if self.disk.is_blocked && !matches!(message, QuorumMessage::Input(Input::Shutdown)) {
             return Ok(());
         }
+
         let (input, sender) = match message {
             QuorumMessage::Request(listener, request, sender, reply) => {
                 self.next_ticket += 1;
@@ -244,6 +248,7 @@ impl Driver {
             QuorumMessage::Response(input, sender) => (input, sender),
             QuorumMessage::Input(input) => (input, None),
         };
+
         match &input {
             Input::Response { result: Ok(Response::Fetch(fetch)), .. } if fetch.error.is_none() => {
                 let is_related = !sender.as_ref().is_some_and(|sender| self.machine.is_unrelated(sender));
@@ -270,6 +275,7 @@ impl Driver {
             }
             _ => {}
         }
+
         self.input_from(sender.as_ref(), input)
     }
 
@@ -319,7 +325,9 @@ impl Driver {
             match self.carry_out_one(output) {
                 Ok(result) => self.results.extend(result),
                 Err(failure) => {
-                    retry.into_iter().for_each(|output| self.outputs.push_front(output));
+                    for output in retry {
+                        self.outputs.push_front(output);
+                    }
                     return Err(failure);
                 }
             }

@@ -80,9 +80,9 @@ pub(super) enum Cause {
 impl Cause {
     pub(super) fn of(command: &Command) -> Cause {
         match command {
-            Command::RegisterBroker(it) | Command::ReplaceBroker(it, _) | Command::ReplaceIntactBroker(it, _) => {
-                Cause::Registration(it.broker_id)
-            }
+            Command::RegisterBroker(registration)
+            | Command::ReplaceBroker(registration, _)
+            | Command::ReplaceIntactBroker(registration, _) => Cause::Registration(registration.broker_id),
             Command::BrokerHeartbeat(it) if it.want_shut_down => Cause::Shutdown(it.broker_id),
             Command::BrokerHeartbeat(it) | Command::HeartbeatWithLogs(it, _) => Cause::Heartbeat(it.broker_id),
             Command::FenceBroker(it) => Cause::Disconnect(it.broker_id),

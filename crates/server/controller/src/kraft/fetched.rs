@@ -25,11 +25,13 @@ pub(super) fn decode(bytes: &Bytes) -> Result<Fetched, String> {
             batch => batch.map_err(|error| error.to_string())?,
         };
         batch.check_crc().map_err(|error| error.to_string())?;
+
         let base_offset = batch.base_offset();
         let delta = batch.last_offset_delta();
         let last_offset = base_offset.checked_add(delta.into()).filter(|&last| last < Offset::MAX);
         let last_offset = last_offset.ok_or("a batch's offsets overflow")?;
         let mut facts = BatchInfo { base_offset, last_offset, epoch: batch.leader_epoch(), control: Vec::new() };
+
         for record in Records::new(&bytes.slice_ref(batch.bytes())).map_err(|error| error.to_string())? {
             let record = record.map_err(|error| error.to_string())?;
             let offset = record.offset;
@@ -46,10 +48,12 @@ pub(super) fn decode(bytes: &Bytes) -> Result<Fetched, String> {
                 fetched.records += 1;
             }
         }
+
         length += batch.bytes().len();
         fetched.last_ms = batch.max_timestamp();
         fetched.batches.batches.push(facts);
     }
+
     fetched.batches.bytes = bytes.slice(..length);
     Ok(fetched)
 }

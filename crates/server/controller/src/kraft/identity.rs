@@ -31,8 +31,8 @@ impl MetadataLog {
         // A controller, also Apache Kafka's, writes records only when the start of its epoch is committed.
         let last = replayed.last_record;
         let start = facts.epochs.iter().rfind(|epoch| Some(epoch.start_offset) < last);
-        let start = start.filter(|it| self.epoch_checksum(it.start_offset).is_some());
-        facts.committed.extend(start.map(|it| EpochEnd { epoch: it.epoch, end_offset: it.start_offset + 1 }));
+        let start = start.filter(|start| self.epoch_checksum(start.start_offset).is_some());
+        facts.committed.extend(start.map(|start| EpochEnd { epoch: start.epoch, end_offset: start.start_offset + 1 }));
         Ok(())
     }
 
@@ -90,7 +90,10 @@ fn parse_identity(text: &str) -> Option<LogIdentity> {
         "complete" => Completeness::Complete,
         _ => return None,
     };
-    Some(LogIdentity { origin: Some(u64::from_str_radix(origin, 16).ok()?).filter(|&it| it != 0), completeness })
+    Some(LogIdentity {
+        origin: Some(u64::from_str_radix(origin, 16).ok()?).filter(|&origin| origin != 0),
+        completeness,
+    })
 }
 
 fn encode_committed(EpochEnd { epoch, end_offset }: EpochEnd) -> Vec<u8> {

@@ -82,18 +82,22 @@ fn read_metadata(disk: &Disk, directory: &Path, found: &mut Inspected) -> Result
     if !disk.exists(&path) {
         return Ok(());
     }
+
     foreign::check_no_foreign_quorum(disk, &path)?;
     identity::read_identity_file(disk, &path)?;
     read_quorum_state(disk, &path)?;
+
     let entries = disk.list(&path).map_err(|error| unreadable(&path, &error))?;
     let names = entries.iter().filter_map(|entry| CheckpointName::parse(&entry.name));
     if let Some(latest) = names.filter(|name| name.stage == Stage::Complete).map(|name| name.id).max() {
         stream_checkpoint(disk, &path.join(latest.file_name()), &mut |record| found.take(record))?;
         found.snapshot_end = latest.end_offset;
     }
+
     let files = entries.iter().filter(|entry| entry.name.ends_with(".log")).map(|entry| path.join(&entry.name));
     let segments: BTreeMap<_, _> = files.filter_map(|file| Some((base_offset(&file)?, file))).collect();
     check_start(&path, segments.keys().next().copied().unwrap_or(0), found.snapshot_end)?;
+
     // Without a readable checkpoint, recovery trusts nothing.
     let flushed = trusted_end(disk, directory, &partition).unwrap_or(0);
     let first = segments.range(..=found.snapshot_end).next_back().map_or(0, |(base, _)| *base);

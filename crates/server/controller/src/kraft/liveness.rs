@@ -90,7 +90,12 @@ impl Presence {
         let liveness = self.liveness.clone();
         let broker = self.broker;
         drop(self);
-        let epoch = liveness.cluster.image().broker(broker).filter(|it| !it.fenced).map(|it| it.epoch);
+        let epoch = liveness
+            .cluster
+            .image()
+            .broker(broker)
+            .filter(|registration| !registration.fenced)
+            .map(|registration| registration.epoch);
         if let Some(epoch) = epoch.filter(|_| liveness.kraft.is_active_here()) {
             tasks::spawn(async move {
                 tasks::sleep(grace).await;

@@ -166,6 +166,7 @@ impl MetadataLog {
         for draft in drafts {
             let values = draft.iter().map(|(record, version)| internal_records::metadata::encode(record, *version));
             let values = values.collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?;
+
             // A batch commits as a whole, so a decision that fits in one batch is never split.
             let mut needed: usize = values.iter().map(|value| value.len() + RECORD_OVERHEAD).sum();
             for value in values {
@@ -177,6 +178,7 @@ impl MetadataLog {
                 needed = 0;
             }
         }
+
         if !builder.is_empty() {
             self.append(&builder.build().map_err(|error| error.to_string())?, epoch)?;
         }
@@ -315,8 +317,10 @@ impl MetadataLog {
         // Fsync what a crash left unflushed. Otherwise the log's end could not be reported as durable.
         self.sync()?;
         let epochs = self.log.epoch_starts().map_err(|error| error.to_string())?;
-        facts.epochs =
-            epochs.into_iter().map(|it| EpochStart { epoch: it.epoch, start_offset: it.start_offset }).collect();
+        facts.epochs = epochs
+            .into_iter()
+            .map(|start| EpochStart { epoch: start.epoch, start_offset: start.start_offset })
+            .collect();
         facts.snapshots = self.snapshots(false)?;
 
         let latest = facts.snapshots.iter().map(|snapshot| snapshot.id).max();

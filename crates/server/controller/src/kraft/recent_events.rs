@@ -65,7 +65,10 @@ impl RecentEvents {
     /// The quorum has this leader. The first leader that a node learns of may have been elected long ago.
     pub(super) fn quorum_leader(&self, leader: NodeId, epoch: LeaderEpoch, now_ms: TimestampMs) {
         let mut state = self.0.lock();
-        let Some((former, _)) = state.quorum_leader.replace((leader, epoch)).filter(|it| it.1 != epoch) else { return };
+        let Some((former, _)) = state.quorum_leader.replace((leader, epoch)).filter(|(_, earlier)| *earlier != epoch)
+        else {
+            return;
+        };
         let cause = match former == leader {
             true => format!("node {leader} had restarted or lost contact with the majority of the voters"),
             false => format!("node {former}, the previous one, stopped or did not respond"),
@@ -94,17 +97,20 @@ impl RecentEvents {
                 }
             }
         }
+
         let mut state = self.0.lock();
-        brokers.chain(partitions.into_values().rev()).for_each(|event| state.push(event, now_ms));
+        for event in brokers.chain(partitions.into_values().rev()) {
+            state.push(event, now_ms);
+        }
     }
 }
 
 impl State {
     fn push(&mut self, event: Event, now_ms: TimestampMs) {
         // A change of a broker separates what happened before it from what follows.
-        let is_recent = |it: &&mut Event| it.partition_count > 0 && now_ms - it.at_ms <= MERGE_WINDOW_MS;
+        let is_recent = |earlier: &&mut Event| earlier.partition_count > 0 && now_ms - earlier.at_ms <= MERGE_WINDOW_MS;
         let mut recent = self.events.iter_mut().take_while(is_recent);
-        if let Some(same) = recent.find(|it| it.summary == event.summary && it.cause == event.cause) {
+        if let Some(same) = recent.find(|earlier| earlier.summary == event.summary && earlier.cause == event.cause) {
             same.partition_count = same.partition_count.saturating_add(event.partition_count);
             same.event_partitions.extend(event.event_partitions);
             same.event_partitions.truncate(MAX_NAMED_PARTITIONS);

@@ -61,10 +61,12 @@ impl Step {
         if (role, epoch) == (self.role, self.epoch) || (machine.is_voter() && machine.voters().ids().count() == 1) {
             return;
         }
+
         // A follower that is a few records behind at a failover is no cause for a warning.
         if self.role == RoleName::Prospective && role != self.role && epoch == self.epoch {
             log_abstention(machine, now);
         }
+
         let has_lost_quorum = out.iter().any(|output| matches!(output, Output::Alarm(Alarm::QuorumLost(_))));
         let reason = self.reason(role, epoch, has_lost_quorum);
         let leader = machine.leader_id();

@@ -51,7 +51,9 @@ impl LastRegistration {
             // A new process starts from the topics that exist at its registration.
             MetadataRecord::RegisterBroker(registration) if registration.broker_id == broker => {
                 let deleted = std::mem::take(&mut self.deleted_topics);
-                self.topic_ids.values_mut().for_each(|ids| ids.retain(|id| !deleted.contains(id)));
+                for ids in self.topic_ids.values_mut() {
+                    ids.retain(|id| !deleted.contains(id));
+                }
                 self.log_dirs = registration.log_dirs;
             }
             MetadataRecord::BrokerRegistrationChange(change)

@@ -52,6 +52,7 @@ impl<T: Send + 'static> Worker<T> {
             thread.0.wake();
             return Ok(());
         }
+
         let slot = Arc::downgrade(&self.slot);
         let driver = self.driver.clone();
         let wakeup = Arc::<Wakeup>::default();
@@ -64,6 +65,7 @@ impl<T: Send + 'static> Worker<T> {
             }
             Some(MAX_WAIT)
         };
+
         self.thread = Some(WakesOnDrop(wakeup.clone()));
         let spawned = tasks::spawn_loop(self.name, wakeup, Box::new(step));
         spawned.map(drop).map_err(|error| format!("cannot start the thread {}: {error}", self.name))

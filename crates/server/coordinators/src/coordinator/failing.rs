@@ -23,7 +23,7 @@ impl Failing {
         next_within: Duration,
         cause: String,
     ) -> Failing {
-        let since = earlier.filter(|it| !it.is_over(began)).map_or(began, |it| it.since.min(began));
+        let since = earlier.filter(|failure| !failure.is_over(began)).map_or(began, |failure| failure.since.min(began));
         Failing { since, last: now, until: now + next_within, cause }
     }
 

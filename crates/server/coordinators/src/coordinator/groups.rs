@@ -129,7 +129,9 @@ impl Hosted for GroupCoordinator {
     }
 
     fn log_events(soft: &mut Soft, counts: &GroupCounts, now: Duration) {
-        soft.take_events().iter().for_each(|event| counts.log.event(event, now));
+        for event in soft.take_events().iter() {
+            counts.log.event(event, now);
+        }
     }
 
     fn carry_out(host: &Arc<Host<GroupCoordinator>>, order: Answer) {
@@ -184,11 +186,13 @@ fn encode(records: &[GroupRecord], compression: Compression, now_ms: i64) -> Res
         let builder = BatchBuilder::end_transaction(producer.id, producer.epoch, now_ms, marker);
         return builder.build().map_err(|error| error.to_string());
     }
+
     let mut builder = BatchBuilder::new(0).compression(compression);
     let producer = producer_of(records.first());
     if let Some(producer) = producer {
         builder = builder.producer(producer.id, producer.epoch, NO_SEQUENCE).transactional();
     }
+
     for record in records {
         if producer_of(Some(record)) != producer {
             return Err("one batch belongs to one transaction, or to none".to_owned());
@@ -197,6 +201,7 @@ fn encode(records: &[GroupRecord], compression: Compression, now_ms: i64) -> Res
         let (key, value) = encoded.ok_or("the end of a transaction is a batch of its own")?;
         builder.append(now_ms, Some(&key), value.as_deref(), &[]);
     }
+
     builder.build().map_err(|error| error.to_string())
 }
 

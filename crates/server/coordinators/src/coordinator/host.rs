@@ -320,7 +320,10 @@ impl<L: Hosted> Host<L> {
                     state.failed_attempts = 0;
                     ledger.start_batch(base_offset);
                 }
-                decision.records.iter().for_each(|record| ledger.apply(record));
+                for record in decision.records.iter() {
+                    ledger.apply(record);
+                }
+
                 ledger.count(soft, &self.counted.decisions);
                 L::log_events(soft, &self.counted.decisions, self.clock.monotonic());
                 self.hold_back(state, decision);
@@ -345,7 +348,9 @@ impl<L: Hosted> Host<L> {
         let end = self.partition.log_end();
         let committed = self.safe_end();
         if end > committed {
-            decision.records.iter().for_each(|record| state.uncommitted.wrote(L::writes(record), end));
+            for record in decision.records.iter() {
+                state.uncommitted.wrote(L::writes(record), end);
+            }
         }
         for (ticket, answer) in decision.answers {
             let reads = state.waiting.get(&ticket).and_then(|waiter| waiter.reads.as_deref());
@@ -458,6 +463,7 @@ impl<L: Hosted> Host<L> {
         {
             return self.resign();
         }
+
         if committed == Err(ErrorCode::RequestTimedOut) {
             let lagging = self.partition.as_leader(|leader| {
                 let is_awaited = |node| leader.in_sync().contains(&node);
@@ -467,6 +473,7 @@ impl<L: Hosted> Host<L> {
             let cause = late_replication(&lagging.unwrap_or_default());
             self.note_failure(self.commit_timeout, end - 1, ErrorCode::RequestTimedOut, cause);
         }
+
         let mut state = self.lock_state();
         if committed == Err(ErrorCode::RequestTimedOut) {
             // The records may still commit. Side effects stay queued for that; clients get an error and retry.
@@ -478,6 +485,7 @@ impl<L: Hosted> Host<L> {
                 }
             }
         }
+
         state.releasing = false;
         state.uncommitted.committed(self.safe_end());
         self.release(&mut state);
@@ -497,6 +505,7 @@ impl<L: Hosted> Host<L> {
         state.phase = Phase::Pausing(Box::new(ledger));
         state.armed = None;
         state.pending_commands.extend(L::unfinished(&mut soft));
+
         let abandoned = L::abandon(&mut soft, code);
         let refused = decision.answers.into_iter().map(|(ticket, answer)| (ticket, L::refuse(answer, code)));
         for (ticket, answer) in abandoned.into_iter().chain(refused) {
@@ -504,6 +513,7 @@ impl<L: Hosted> Host<L> {
                 let _ = sender.send(answer);
             }
         }
+
         if code == ErrorCode::NotEnoughReplicas {
             // The ISR can grow at any moment, so the pause stays short.
             state.failed_attempts = state.failed_attempts.min(MAX_DOUBLINGS_BELOW_MIN_ISR);

@@ -248,6 +248,7 @@ impl MarkerWriter {
             let producer = order.producer.id;
             tracing::info!(target: "transactions", transactional_id = %id, producer, "aborting a transaction that exceeded its timeout");
         }
+
         let name = (host.number(), epoch, order.transactional_id.clone());
         // A coordinator that is backing off returns the default here, and repeats its orders when it resumes.
         let is_marked = host.look(|ledger, _| order.is_due(ledger)) && self.mark(host, epoch, &order).await;
@@ -255,6 +256,7 @@ impl MarkerWriter {
         if is_marked {
             self.report(host, &order).await;
         }
+
         self.finished.notify_waiters();
         let was_skipped = self.in_work.lock().remove(&name).unwrap_or(false);
         // A coordinator that still leads in a newer epoch was not reloaded, and so has not repeated its orders.
@@ -275,19 +277,21 @@ impl MarkerWriter {
             coordinator_epoch: epoch,
             transaction_version: order.transaction_version,
         };
+
         let all = order.partitions.iter();
-        let mut left: Vec<Place> =
+        let mut unmarked: Vec<Place> =
             all.flat_map(|(topic, numbers)| numbers.iter().map(|&number| (topic.clone(), number))).collect();
         if types::canary::planted("marker-lost") {
-            left.pop();
+            unmarked.pop();
         }
+
         let mut backoff = Backoff::new(FIRST_RETRY_BACKOFF, MAX_RETRY_BACKOFF);
         let mut unplaced = None;
         let began = self.clock.monotonic();
         loop {
             let published = self.cluster.published_offset();
-            let mut again = Vec::new();
-            for (place, code) in self.write(&marker, left).await {
+            let mut to_retry = Vec::new();
+            for (place, code) in self.write(&marker, unmarked).await {
                 match code {
                     ErrorCode::None => {}
                     ErrorCode::UnknownTopicOrPartition if self.is_gone(&place) => {}
@@ -300,22 +304,24 @@ impl MarkerWriter {
                     code => {
                         let id = &order.transactional_id;
                         tracing::debug!(target: "transactions", transactional_id = %id, topic = %place.0, partition = place.1, %code, "a transaction marker is not written yet");
-                        if again.is_empty() {
+                        if to_retry.is_empty() {
                             self.failing
                                 .lock()
                                 .insert((host.number(), epoch, id.clone()), (began, place.clone(), code));
                         }
-                        again.push(place);
+                        to_retry.push(place);
                     }
                 }
             }
-            if again.is_empty() {
+
+            if to_retry.is_empty() {
                 return true;
             }
             if host.epoch() != Some(epoch) {
                 return false;
             }
-            left = again;
+
+            unmarked = to_retry;
             unplaced.get_or_insert_with(|| Counted::up(&self.unplaced));
             // New metadata may name a new leader.
             tasks::timeout(backoff.next_delay(self.brokers.random.next_u64()), self.cluster.reached(published + 1))
@@ -327,7 +333,8 @@ impl MarkerWriter {
     async fn write(&self, marker: &Marker, places: Vec<Place>) -> Vec<(Place, ErrorCode)> {
         let mut by_leader: BTreeMap<NodeId, Vec<Place>> = BTreeMap::new();
         let image = Arc::clone(&self.cluster.image());
-        let has_diskless = places.chunk_by(|a, b| a.0 == b.0).any(|it| is_enabled(&image, &it[0].0, "diskless.enable"));
+        let has_diskless =
+            places.chunk_by(|a, b| a.0 == b.0).any(|of_topic| is_enabled(&image, &of_topic[0].0, "diskless.enable"));
         let brokers = if has_diskless { &self.diskless_brokers } else { &self.brokers };
         for place in places {
             // Without a leader, the local append gives the error.

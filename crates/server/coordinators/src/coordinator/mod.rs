@@ -110,7 +110,9 @@ impl<L: Hosted> Coordinators<L> {
     /// Applies changed settings.
     pub fn set_options(&self, options: L::Options) {
         *self.options.write() = options.clone();
-        self.hosts.read().values().for_each(|host| host.set_options(&options));
+        for host in self.hosts.read().values() {
+            host.set_options(&options);
+        }
     }
 
     /// Submits a command to the coordinator of a key. `partitions` is the topic's partition count.
@@ -190,7 +192,9 @@ impl<L: Hosted> Coordinators<L> {
 impl GroupCoordinators {
     /// Removes the committed offsets of deleted topics, as soon as the groups are loaded.
     pub fn topics_deleted(&self, topics: &[DeletedTopic]) {
-        self.hosts.read().values().for_each(|host| host.tell(Command::TopicsDeleted(topics.to_vec())));
+        for host in self.hosts.read().values() {
+            host.tell(Command::TopicsDeleted(topics.to_vec()));
+        }
     }
 
     /// The configs of these groups have changed.
@@ -215,7 +219,9 @@ impl GroupCoordinators {
 
     /// These topics were created, extended or deleted. The groups that read them get new assignments.
     pub fn topics_changed(&self, topics: &[Str]) {
-        self.hosts.read().values().for_each(|host| host.tell(Command::TopicsChanged(topics.to_vec())));
+        for host in self.hosts.read().values() {
+            host.tell(Command::TopicsChanged(topics.to_vec()));
+        }
     }
 
     /// The committed offsets in one partition of the topic, if its coordinator is on this node and loaded.
@@ -238,7 +244,9 @@ impl GroupCoordinators {
     /// Counts the groups of all coordinators.
     pub fn census(&self) -> Census {
         let mut all = Census::default();
-        self.all().iter().for_each(|host| all += host.look(GroupCoordinator::census));
+        for host in self.all().iter() {
+            all += host.look(GroupCoordinator::census);
+        }
         all
     }
 
@@ -249,7 +257,9 @@ impl GroupCoordinators {
 
     /// Visits the ids of all groups, in no particular order.
     pub fn for_each_group_id(&self, visit: &mut dyn FnMut(&Str)) {
-        self.all().iter().for_each(|host| host.look(|ledger, _| ledger.group_ids().for_each(&mut *visit)));
+        for host in self.all().iter() {
+            host.look(|ledger, _| ledger.group_ids().for_each(&mut *visit));
+        }
     }
 
     /// The ids of the groups in one partition of the topic, if its coordinator is on this node and loaded.
@@ -279,7 +289,9 @@ impl TransactionCoordinators {
         let mut all = [0; TransactionState::ALL.len()];
         for host in self.all() {
             let counts = host.look(|ledger, _| ledger.count_by_state());
-            all.iter_mut().zip(counts).for_each(|(count, more)| *count += more);
+            for (count, more) in all.iter_mut().zip(counts) {
+                *count += more;
+            }
         }
         all
     }

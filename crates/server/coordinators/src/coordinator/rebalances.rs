@@ -74,11 +74,12 @@ impl Rebalances {
         };
         let group_id = Str::from(shortened(&event.group_id));
         let member_id = event.member_id.as_deref().map(|id| shortened(id).into());
-        let client = event.client.as_ref().map(|it| MemberClient { id: shortened(&it.id).into(), ..it.clone() });
+        let client =
+            event.client.as_ref().map(|client| MemberClient { id: shortened(&client.id).into(), ..client.clone() });
 
         let mut recent = self.0.lock();
-        let streak = Streak::after(recent.iter().find(|it| it.group_id == group_id), reason, now);
-        let of_group = recent.iter().enumerate().filter(|(_, it)| it.group_id == group_id);
+        let streak = Streak::after(recent.iter().find(|entry| entry.group_id == group_id), reason, now);
+        let of_group = recent.iter().enumerate().filter(|(_, entry)| entry.group_id == group_id);
         if let Some(oldest) = of_group.map(|(index, _)| index).nth(MAX_PER_GROUP - 1) {
             recent.remove(oldest);
         }
@@ -95,15 +96,17 @@ impl Rebalances {
     /// aiokafka sends its session timeout, and Sarama has no poll interval.
     pub fn forget_poll_interval(&self, group_id: &str, member_id: &str) {
         self.amend_leave(group_id, member_id, &mut |entry| {
-            entry.client.iter_mut().for_each(|client| client.rebalance_timeout_ms = None);
+            for client in entry.client.iter_mut() {
+                client.rebalance_timeout_ms = None;
+            }
         });
     }
 
     fn amend_leave(&self, group_id: &str, member_id: &str, amend: &mut dyn FnMut(&mut Entry)) {
         let mut recent = self.0.lock();
-        let latest = recent.iter_mut().find(|it| it.group_id == shortened(group_id));
-        let is_own = |it: &&mut Entry| it.member_id.as_deref() == Some(shortened(member_id));
-        if let Some(entry) = latest.filter(is_own).filter(|it| it.reason == RebalanceReason::Left) {
+        let latest = recent.iter_mut().find(|entry| entry.group_id == shortened(group_id));
+        let is_own = |entry: &&mut Entry| entry.member_id.as_deref() == Some(shortened(member_id));
+        if let Some(entry) = latest.filter(is_own).filter(|entry| entry.reason == RebalanceReason::Left) {
             amend(entry);
         }
     }

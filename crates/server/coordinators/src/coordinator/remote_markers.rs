@@ -27,7 +27,7 @@ pub(super) async fn write(brokers: &BrokerClient, leader: NodeId, marker: &Marke
     };
     let response = brokers.ask(leader, &WriteTxnMarkersRequest { markers: vec![marker], ..Default::default() }).await;
     let mut codes = BTreeMap::new();
-    for topic in response.iter().flat_map(|it| &it.markers).flat_map(|marker| &marker.topics) {
+    for topic in response.iter().flat_map(|response| &response.markers).flat_map(|marker| &marker.topics) {
         codes.extend(
             topic
                 .partitions

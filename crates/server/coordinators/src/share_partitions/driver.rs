@@ -49,7 +49,7 @@ impl Drop for Driver {
         led.progress.set((led.progress.get().0, Some(code)));
         led.waiters.wake();
         let mut all = led.shares.led.lock();
-        if all.get(&led.key).is_some_and(|it| Arc::ptr_eq(it, led)) {
+        if all.get(&led.key).is_some_and(|known| Arc::ptr_eq(known, led)) {
             all.remove(&led.key);
         }
     }
@@ -98,6 +98,7 @@ impl LedPartition {
     async fn store(&self) -> Result<Infallible, ErrorCode> {
         let (state_epoch, mut start_offset, mut end) = Box::pin(self.load()).await?;
         let mut has_read = true;
+
         loop {
             match self.next_job(has_read) {
                 Job::Write(write, deleted, began) => {
@@ -155,6 +156,7 @@ impl LedPartition {
         let unclean = self.unclean_elections().await;
         let has_backoff = self.state.lock().config.options.backoff_ms > 0;
         let predecessor = if has_backoff || unclean[1] > NO_EPOCH { self.predecessor().await? } else { None };
+
         // Kafka stores no log epoch, but its last leader has finished no record of a later unclean leader.
         // This comes first, because a read with this leader's epoch overwrites that of the predecessor.
         let mut superseded = None;
@@ -168,11 +170,13 @@ impl LedPartition {
             stored.log_epoch = superseded;
             truncated = self.follow_truncation(&mut stored, unclean).await?.then_some(stored);
         }
+
         let mut stored = self.read().await?;
-        if let Some(kept) = truncated.filter(|it| it.state_epoch == stored.state_epoch) {
+        if let Some(kept) = truncated.filter(|kept| kept.state_epoch == stored.state_epoch) {
             // The coordinator has also dropped the batches before the truncation. They are written again below.
             stored.batches = merge(&kept.batches, &stored.batches, stored.start_offset);
         }
+
         let is_new = stored.start_offset < 0;
         if is_new {
             stored.start_offset = self.initial_offset().await?;
@@ -180,6 +184,7 @@ impl LedPartition {
             stored.log_epoch = stored.log_epoch.or(superseded);
             tasks::sleep(LEASE).await;
         }
+
         let is_truncated = self.follow_truncation(&mut stored, unclean).await?;
         let start_offset = stored.start_offset;
         let end = end_of(stored.start_offset, &stored.batches);
@@ -187,11 +192,12 @@ impl LedPartition {
         // A first start offset is stored before any delivery: another leader would choose a later one.
         if is_new || is_truncated || (!has_epoch && end > self.partition.log_start()) {
             let finished = stored.batches.iter().filter(|batch| batch.state.is_final());
-            let count: i64 = finished.map(|it| it.last_offset + 1 - it.first_offset).sum();
+            let count: i64 = finished.map(|batch| batch.last_offset + 1 - batch.first_offset).sum();
             let complete_count = count.try_into().unwrap_or(i32::MAX);
             let batches = stored.batches.clone();
             self.write(stored.state_epoch, StateWrite { start_offset, complete_count, batches }, None, end).await?;
         }
+
         let mut state = self.state.lock();
         state.config.refresh(&self.shares.parts, &self.key.group);
         state.machine = Some(SharePartition::load(state.config.options, stored.start_offset, &stored.batches));
@@ -203,6 +209,7 @@ impl LedPartition {
                 machine.restart_backoffs(now);
             }
         });
+
         self.waiters.wake();
         self.shares.metrics.count_load(tasks::now() - began);
         Ok((stored.state_epoch, start_offset, end))

@@ -43,10 +43,12 @@ impl GroupConfig {
         let resource = ConfigResource::group(group.clone());
         let level = image.feature_level(SHARE_VERSION);
         let own = LiveConfig::of(&image, settings.node_id()).group_options(settings, Some(&set_for(&image, &resource)));
+
         let within = |value: i32, key: &str| {
             let bound = |end: &str| settings.get_int(&format!("group.share.{end}.{key}"));
             value.min(bound("max")).max(bound("min"))
         };
+
         let mut options = Options::default();
         options.lock_ms = within(own.share_record_lock_duration_ms, "record.lock.duration.ms").into();
         options.delivery_limit = within(own.share_delivery_count_limit, "delivery.count.limit") as i16;
@@ -56,6 +58,7 @@ impl GroupConfig {
         options.backoff_ms = own.vltava_share_retry_backoff_ms;
         options.max_backoff_ms = own.vltava_share_retry_backoff_max_ms;
         options.delay_ms = own.vltava_share_delivery_delay_ms;
+
         GroupConfig {
             options,
             isolation: match own.share_isolation_level {

@@ -185,12 +185,14 @@ impl LedPartition {
         if state.config.refresh(&self.shares.parts, &self.key.group) {
             machine.configure(now, state.config.options);
         }
+
         let result = change(machine, now);
         let deleted = machine.follow_log_start(self.partition.log_start());
         if deleted > 0 {
             state.deleted = Some(self.add_deleted(state.deleted, deleted));
         }
         state.memory.set(machine.usage().bytes);
+
         if machine.is_write_due() || state.attachments == 0 {
             self.writer.notify_one();
         }
@@ -200,6 +202,7 @@ impl LedPartition {
         if machine.dead_letters().next().is_some() {
             self.archiver.notify_one();
         }
+
         let next = machine.next_offset(self.is_memory_low());
         let before = std::mem::replace(&mut state.offered, next);
         if next.is_some_and(|next| before.is_none_or(|before| next < before)) {
@@ -252,8 +255,9 @@ impl LedPartition {
 
     /// Whether a fetch that arrived at this time may get records. If not, a write renews the lease.
     fn has_lease(&self, state: &mut State, arrived: Duration) -> bool {
-        let is_only_replica =
-            || self.partition.as_leader(|it| it.epoch() == self.leader_epoch && it.view().replicas.len() == 1);
+        let is_only_replica = || {
+            self.partition.as_leader(|leader| leader.epoch() == self.leader_epoch && leader.view().replicas.len() == 1)
+        };
         if arrived < state.lease_end || is_only_replica() == Some(true) {
             return true;
         }
@@ -305,7 +309,7 @@ impl LedPartition {
         let acquired = acquired.flatten().inspect(|(ranges, now)| state.acquisitions.record(began, *now, ranges));
         drop(state);
         // Nothing is acquired if another member was faster, or if all batches were skipped.
-        Ok(acquired.and_then(|(it, _)| scanned.delivery(it)).map_or_else(|| self.try_again(), Fetched::Records))
+        Ok(acquired.and_then(|(ranges, _)| scanned.delivery(ranges)).map_or_else(|| self.try_again(), Fetched::Records))
     }
 
     fn try_again(&self) -> Fetched {

@@ -83,7 +83,7 @@ async fn list(
     for topic in response.topics {
         let id = topics.get(&topic.name)?.0;
         let found = topic.partitions.iter().filter(|partition| partition.error_code == 0);
-        offsets.extend(found.map(|it| ((id, it.partition_index), it.offset)));
+        offsets.extend(found.map(|partition| ((id, partition.partition_index), partition.offset)));
     }
     Some(offsets)
 }

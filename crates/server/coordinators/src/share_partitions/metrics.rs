@@ -36,7 +36,9 @@ pub(super) struct Acquisitions {
 
 impl Acquisitions {
     pub(super) fn record(&mut self, began: Duration, now: Duration, acquired: &[Acquired]) {
-        acquired.iter().for_each(|it| self.sizes.record((it.end - it.first) as u64));
+        for range in acquired.iter() {
+            self.sizes.record((range.end - range.first) as u64);
+        }
         let busy = now.saturating_sub(began).as_micros() as u64;
         let idle = began.saturating_sub(std::mem::replace(&mut self.last_end, now)).as_micros() as u64;
         self.times.record(busy);
@@ -67,7 +69,9 @@ pub struct ShareMetrics {
 
 impl ShareMetrics {
     pub(super) fn count_acknowledgements(&self, batches: &Acknowledgements<'_>) {
-        batches.runs().for_each(|(first, end, kind)| self.records[kind as usize].add((end - first) as u64));
+        for (first, end, kind) in batches.runs() {
+            self.records[kind as usize].add((end - first) as u64);
+        }
     }
 
     pub fn count_fetch(&self, group: &Str, percent: usize, waited: Duration) {
@@ -99,17 +103,20 @@ impl ShareMetrics {
         self.parked.print("ShareFetch", page);
         page.counter("kafka_server_delayedsharefetchmetrics_expires_total", &[], self.parked.expired());
         page.counter("kafka_server_sharesessioncache_sharesessionevictions_total", &[], self.evictions.value());
+
         let name = |name: &str| format!("kafka_server_sharegroupmetrics_{name}");
         for (kind, count) in ["Accept", "Release", "Reject", "Renew"].into_iter().zip(&self.records[1..]) {
             page.counter(&name("recordacknowledgements_total"), &[("ackType", kind)], count.value());
         }
         page.times(&name("partitionloadtimems"), &[], self.load_times.get_or_init(Box::default));
+
         let fetches = self.fetches.lock().clone();
         for (group, [ratios, times]) in &fetches {
             let labels = [("group", group.as_str())];
             page.sizes(&name("requesttopicpartitionsfetchratio"), &labels, &ratios.to_summary());
             page.times(&name("topicpartitionsacquiretimems"), &labels, &times.to_summary());
         }
+
         for (group, (writes, letters)) in self.dead_letters.lock().iter() {
             let labels = [("group", group.as_str())];
             page.counter(&name("deadletterqueuetotalproducerequests_total"), &labels, writes.total.value());
@@ -136,6 +143,7 @@ impl SharePartitions {
         if self.next_owner.load(Ordering::Relaxed) == 0 && self.metrics.load_times.get().is_none() {
             return;
         }
+
         self.metrics.print(page);
         for topic in self.parts.partitions.topics() {
             if let Some(counts) = topic.counts().shares.get() {
@@ -143,13 +151,15 @@ impl SharePartitions {
                 counts.print("vltava_topic", &[("topic", topic.name())], page);
             }
         }
+
         let sessions: Vec<_> = self.sessions.lock().values().map(|session| session.partition_count()).collect();
         page.gauge("kafka_server_sharesessioncache_sharesessionscount", &[], sessions.len() as f64);
         page.gauge("kafka_server_sharesessioncache_sharepartitionscount", &[], sessions.iter().sum::<usize>() as f64);
+
         let all: Vec<_> =
-            self.led.lock().values().filter(|it| it.key.group.len() <= MAX_LABEL_BYTES).cloned().collect();
+            self.led.lock().values().filter(|led| led.key.group.len() <= MAX_LABEL_BYTES).cloned().collect();
         for led in all {
-            let Some(usage) = led.state.lock().machine.as_ref().map(|it| it.usage()) else { continue };
+            let Some(usage) = led.state.lock().machine.as_ref().map(|machine| machine.usage()) else { continue };
             let topic = led.partition.topic_name();
             let number = led.key.partition.to_string();
             let labels = [("group", led.key.group.as_str()), ("topic", topic), ("partition", number.as_str())];

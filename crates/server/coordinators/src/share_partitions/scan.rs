@@ -115,26 +115,31 @@ fn scan(
     if is_redelivery && let ReadData::Local(slice) = &mut data {
         slice.bytes = None;
     }
+
     let readable_end = if isolation == Isolation::Committed { read.last_stable_offset } else { read.high_watermark };
     let mut aborted = read.aborted.into_iter().flatten().peekable();
     let mut aborting = BTreeSet::new();
     let mut headers = Headers { checks_all: is_redelivery, ..Headers::new(partition, &data) };
+
     let mut batches = Vec::new();
     let mut positions = vec![0];
     let mut next = from;
     let mut records = 0;
+
     while headers.position < data.length() && records < limits.max_records && batches.len() < MAX_BATCHES {
         let header = match headers.read(next..readable_end) {
             Ok(header) => header,
             Err(code) if batches.is_empty() => return Err(code),
             Err(_) => break,
         };
+
         while let Some((producer, _)) = aborted.next_if(|&(_, first)| first <= header.last_offset()) {
             aborting.insert(producer);
         }
         if header.is_control() {
             aborting.remove(&header.producer_id());
         }
+
         let is_aborted = header.is_transactional() && aborting.contains(&header.producer_id());
         let is_skipped = is_aborted || has_no_records(&header);
         // The header of a compressed message of format 0 or 1 lacks its first offset.
@@ -144,6 +149,7 @@ fn scan(
         batches.push(LogBatch { first, end: next, timestamp: header.max_timestamp(), is_skipped });
         positions.push(headers.position);
     }
+
     let is_enough = !read.is_cut || headers.position < data.length() || records >= limits.max_records;
     Ok(Some(Scanned { log: LogRead { from, readable_end, batches }, data, positions, is_enough }))
 }
@@ -208,6 +214,7 @@ impl<'s> Headers<'s> {
         if !fits || header.last_offset_delta() < 0 || !last.is_some_and(|last| expected.contains(&last)) {
             return Err(ErrorCode::CorruptMessage);
         }
+
         // Consumers reject or release a corrupt batch, so the group would archive its records before the repair.
         let is_unbuffered = matches!(self.data, ReadData::Local(FileSlice { bytes: None, .. }));
         let may_be_from_disk = is_unbuffered && expected.start < self.partition.log().recovery_point();
@@ -220,9 +227,11 @@ impl<'s> Headers<'s> {
             let checked = BatchView::parse_stored(&self.buffered).and_then(|batch| batch.check_crc());
             checked.map_err(|error| self.corrupt(header.base_offset(), &error))?;
         }
+
         self.last_size = header.size() as u32;
         self.position += self.last_size;
         self.buffered = self.buffered.slice(header.size().min(self.buffered.len())..);
+
         // The CRC does not cover the base offset. It is intact if the batch adjoins its neighbors.
         let end = header.next_offset();
         if let ReadData::Local(slice) = self.data

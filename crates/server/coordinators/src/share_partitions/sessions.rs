@@ -55,7 +55,7 @@ impl ConnectionSessions {
     /// The connection is closed.
     pub fn end(&self) {
         let sessions = std::mem::take(&mut *self.0.lock());
-        for session in sessions.iter().filter_map(Weak::upgrade).filter(|it| !it.has_ended()) {
+        for session in sessions.iter().filter_map(Weak::upgrade).filter(|session| !session.has_ended()) {
             session.shares.metrics.evictions.add(1);
             session.end();
         }
@@ -86,7 +86,9 @@ impl SharePartitions {
             }
             None => (self.next_owner.fetch_add(1, Ordering::Relaxed), BTreeMap::new()),
         };
-        slots.values_mut().for_each(|slot| slot.is_fetched = false);
+        for slot in slots.values_mut() {
+            slot.is_fetched = false;
+        }
         slots.retain(|_, slot| slot.has_locks_of(owner));
         let session = Arc::new(ShareSession {
             shares: self.clone(),
@@ -99,7 +101,7 @@ impl SharePartitions {
         });
         sessions.insert(key, session.clone());
         let mut opened = connection.0.lock();
-        opened.retain(|it| it.strong_count() > 0);
+        opened.retain(|session| session.strong_count() > 0);
         opened.push(Arc::downgrade(&session));
         Some(session)
     }
@@ -192,7 +194,7 @@ impl ShareSession {
     pub fn attachment(&self, partition: &Arc<Partition>) -> Result<Arc<Attachment>, ErrorCode> {
         let slots = &mut self.state.lock().slots;
         let slot = slots.get_mut(&(partition.topic_id(), partition.number())).ok_or(ErrorCode::NotLeaderOrFollower)?;
-        match slot.attachment.as_ref().filter(|it| !it.led.is_closed()) {
+        match slot.attachment.as_ref().filter(|attachment| !attachment.led.is_closed()) {
             Some(attachment) => Ok(attachment.clone()),
             None => Ok(slot.attachment.insert(Arc::new(self.shares.attach(&self.key.0, partition)?)).clone()),
         }

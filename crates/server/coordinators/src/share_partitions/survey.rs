@@ -26,8 +26,10 @@ impl SharePartitions {
         let all: Vec<_> = self.led.lock().values().cloned().collect();
         found.extend(all.iter().flat_map(|led| [led.blocked_window(now), led.disabled_letters()]).flatten());
         let mut loops = self.loops.lock();
-        loops.retain(|group, it| now < it.until && GroupConfig::of(&self.parts, group).dead_letter_topic == it.topic);
-        found.extend(loops.values().map(|it| it.condition.clone()));
+        loops.retain(|group, found_loop| {
+            now < found_loop.until && GroupConfig::of(&self.parts, group).dead_letter_topic == found_loop.topic
+        });
+        found.extend(loops.values().map(|found_loop| found_loop.condition.clone()));
         let limit = self.parts.settings.get_int(MAX_SESSIONS_KEY) as usize;
         if self.sessions.lock().len() >= limit {
             let condition = LIMIT_REACHED.because(format_args!("all {limit} share sessions are in use"));
@@ -43,7 +45,7 @@ impl SharePartitions {
         image.leader_of(SHARE_GROUP_STATE, 0).filter(|leader| *leader == self.parts.client.node)?;
         image
             .config(&ConfigResource::topic(SHARE_GROUP_STATE), "cleanup.policy")
-            .filter(|it| it.contains("compact"))?;
+            .filter(|policy| policy.contains("compact"))?;
         Some(SHARE_STATE_COMPACTED.because(SHARE_STATE_COMPACTED.usual_cause).topic(SHARE_GROUP_STATE))
     }
 
@@ -52,7 +54,7 @@ impl SharePartitions {
         let image = self.parts.cluster.image();
         let mut found = Vec::new();
         self.parts.persister.coordinators.for_each_state(|key, state| {
-            let deleted = state.deleted.filter(|it| it.last_ms > dismissed_ms(&image, &key.group));
+            let deleted = state.deleted.filter(|deleted| deleted.last_ms > dismissed_ms(&image, &key.group));
             found.extend(
                 deleted.and_then(|deleted| Some((key.clone(), image.topic_by_id(key.topic_id)?.name.clone(), deleted))),
             );
@@ -61,7 +63,7 @@ impl SharePartitions {
         found.sort_by(|one, other| one.0.cmp(&other.0));
         let mut conditions = Vec::new();
         for of_group in found.chunk_by(|one, next| one.0.group == next.0.group) {
-            let last_ms = of_group.iter().map(|it| it.2.last_ms).max().unwrap_or_default();
+            let last_ms = of_group.iter().map(|(.., deleted)| deleted.last_ms).max().unwrap_or_default();
             conditions.extend(of_group.iter().map(|(key, topic, deleted)| {
                 let cause = format!("retention or DeleteRecords has removed {} unfinished offsets", deleted.count);
                 let condition = SHARE_RECORDS_DELETED.because(cause).group(&key.group).partition(topic, key.partition);

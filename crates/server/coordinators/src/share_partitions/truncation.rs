@@ -21,7 +21,7 @@ pub(super) fn epochs_of(partition: &Partition) -> Result<Vec<EpochStart>, ErrorC
 
 /// The leader epoch of the record at this offset, or -1.
 pub(super) fn epoch_at(epochs: &[EpochStart], offset: Offset) -> LeaderEpoch {
-    epochs.iter().rfind(|epoch| epoch.start_offset <= offset).map_or(NO_EPOCH, |it| it.epoch)
+    epochs.iter().rfind(|epoch| epoch.start_offset <= offset).map_or(NO_EPOCH, |epoch| epoch.epoch)
 }
 
 /// The leader epoch of the record before this offset.
@@ -57,7 +57,7 @@ pub(super) fn common_end(
 }
 
 fn end_of_epoch(epochs: &[EpochStart], epoch: LeaderEpoch) -> Offset {
-    epochs.iter().find(|it| it.epoch > epoch).map_or(Offset::MAX, |it| it.start_offset)
+    epochs.iter().find(|later| later.epoch > epoch).map_or(Offset::MAX, |later| later.start_offset)
 }
 
 /// How far, up to `end`, the leader of `epoch` had this log's committed records. It lacked those of later epochs. It
@@ -69,7 +69,7 @@ fn common_by_elections(epochs: &[EpochStart], epoch: LeaderEpoch, end: Offset, u
 
 /// Two logs with the same epoch are equal until it ends in one of them. `None` if this log has no known epoch.
 fn common_by_epochs(epochs: &[EpochStart], known: LogEpoch) -> Option<Offset> {
-    let has = |epoch: LeaderEpoch| epochs.iter().any(|it| it.epoch == epoch);
+    let has = |epoch: LeaderEpoch| epochs.iter().any(|known| known.epoch == epoch);
     let end = |epoch: LeaderEpoch| end_of_epoch(epochs, epoch);
     match known {
         LogEpoch::Reset(epoch) => has(epoch).then(|| end(epoch)),
@@ -107,7 +107,9 @@ pub(super) fn truncate(stored: &mut ShareState, end: Offset) {
     stored.start_offset = stored.start_offset.min(end);
     stored.log_epoch = None;
     stored.batches.retain(|batch| batch.first_offset < end);
-    stored.batches.iter_mut().for_each(|batch| batch.last_offset = batch.last_offset.min(end - 1));
+    for batch in stored.batches.iter_mut() {
+        batch.last_offset = batch.last_offset.min(end - 1);
+    }
 }
 
 #[cfg(test)]

@@ -38,10 +38,14 @@ impl SharePartitions {
         let mut started = Vec::new();
         self.parts.persister.coordinators.for_each_state(|key, state| {
             let has_letters = state.batches.iter().any(|batch| batch.state == DeliveryState::Archiving);
-            started.extend((state.start_offset >= 0).then(|| (key.clone(), state.start_offset, has_letters)));
+            if state.start_offset >= 0 {
+                started.push((key.clone(), state.start_offset, has_letters));
+            }
         });
+
         let partitions: BTreeSet<_> = started.iter().map(|(key, ..)| (key.topic_id, key.partition)).collect();
         let log_starts = self.log_offsets(brokers, LogEnd::Earliest, &partitions).await;
+
         let mut remote = BTreeMap::<NodeId, BTreeMap<Str, Vec<PartitionId>>>::new();
         for (key, start_offset, has_letters) in started {
             let id = (key.topic_id, key.partition);
@@ -56,6 +60,7 @@ impl SharePartitions {
                 None => {}
             }
         }
+
         let requests = remote.into_iter().map(|(leader, groups)| tasks::timeout(TIMEOUT, ask(brokers, leader, groups)));
         tasks::join_all(requests.collect()).await;
     }

@@ -122,7 +122,7 @@ impl Cache {
     /// Evicts the least recently used entries until these bytes fit. Read-ahead may fill 3/5 of the cache.
     fn make_space(&self, entries: &mut BTreeMap<Key, Entry>, bytes: usize, is_read_ahead: bool) -> bool {
         let now = tasks::now();
-        let is_kept = |it: &Entry| it.slot.get().is_none() || is_read_ahead && it.awaits_reader(now);
+        let is_kept = |entry: &Entry| entry.slot.get().is_none() || is_read_ahead && entry.awaits_reader(now);
         let kept: usize = entries.values().filter(|entry| is_kept(entry)).map(|entry| entry.bytes).sum();
         if kept + bytes > if is_read_ahead { self.capacity / 5 * 3 } else { self.capacity.max(bytes) } {
             return false;
@@ -130,10 +130,10 @@ impl Cache {
         let mut total = bytes + entries.values().map(|entry| entry.bytes).sum::<usize>();
         if total > self.capacity {
             let mut oldest: Vec<_> =
-                entries.iter().filter(|it| !is_kept(it.1)).map(|(key, it)| (it.used, *key)).collect();
+                entries.iter().filter(|(_, entry)| !is_kept(entry)).map(|(key, entry)| (entry.used, *key)).collect();
             oldest.sort_unstable_by(|one, other| other.cmp(one));
             while let Some((_, key)) = oldest.pop().filter(|_| total > self.capacity) {
-                total -= entries.remove(&key).map_or(0, |it| it.bytes);
+                total -= entries.remove(&key).map_or(0, |entry| entry.bytes);
             }
         }
         true
@@ -165,6 +165,7 @@ impl Remote {
         if let Some(slot) = Cache::find(&mut entries, key, is_read_ahead) {
             return Some(slot);
         }
+
         let slot = Slot::default();
         let bytes = wanted.expected_bytes().max(min_bytes);
         if !self.cache.make_space(&mut entries, bytes, is_read_ahead) {
@@ -172,6 +173,7 @@ impl Remote {
         }
         entries.insert(key, Entry { slot: slot.clone(), bytes, used: tasks::now(), is_read_ahead });
         drop(entries);
+
         let remote = self.clone();
         let wanted = wanted.clone();
         self.tasks.spawn(async move {

@@ -69,11 +69,11 @@ impl SharedCatalog {
 
     /// A partition's finished segments; `None` while they are loading.
     pub fn segments(&self, key: PartitionKey) -> Option<Vec<Arc<RemoteSegment>>> {
-        self.with(key, |it| it.finished().collect()).ok().map(Option::unwrap_or_default)
+        self.with(key, |catalog| catalog.finished().collect()).ok().map(Option::unwrap_or_default)
     }
 
     pub fn state(&self, key: PartitionKey, segment: &RemoteSegment) -> Result<Option<State>, RemoteError> {
-        Ok(self.with(key, |it| it.state(segment.id))?.flatten())
+        Ok(self.with(key, |catalog| catalog.state(segment.id))?.flatten())
     }
 
     /// Visits the loaded partitions, each with its partition of the topic. Returns the number of those still loading.
@@ -124,7 +124,7 @@ impl SharedCatalog {
         let Topic { id, shards, .. } = &mut *self.topic.lock();
         let shard = shards.get_mut(number as usize).filter(|shard| shard.is_loaded)?;
         let surplus = usize::try_from(shard.next_offset - shard.snapshot_offset - min_snapshot_records()).ok()?;
-        if surplus < 4 * shard.catalog.partitions().map(|it| it.all().len()).sum::<usize>() {
+        if surplus < 4 * shard.catalog.partitions().map(|catalog| catalog.all().len()).sum::<usize>() {
             return None;
         }
         shard.snapshot_offset = shard.next_offset;
@@ -135,7 +135,9 @@ impl SharedCatalog {
     pub(super) fn position(&self, number: i32) -> (Offset, LeaderEpoch, bool) {
         let topic = self.topic.lock();
         let shard = topic.shards.get(number as usize);
-        shard.map_or((0, NO_EPOCH, false), |it| (it.next_offset, it.last_epoch.unwrap_or(NO_EPOCH), it.is_loaded))
+        shard.map_or((0, NO_EPOCH, false), |shard| {
+            (shard.next_offset, shard.last_epoch.unwrap_or(NO_EPOCH), shard.is_loaded)
+        })
     }
 
     /// Forgets one partition of the topic, and reads it again from this offset.
@@ -161,9 +163,10 @@ impl SharedCatalog {
         else {
             return Ok(changed);
         };
+
         // The tasks that this wakes wait for the lock.
         self.version.set(version);
-        for batch in Batches::new(batches).take_while(|it| !matches!(it, Err(BatchError::Incomplete { .. }))) {
+        for batch in Batches::new(batches).take_while(|batch| !matches!(batch, Err(BatchError::Incomplete { .. }))) {
             let batch = batch?;
             batch.check_crc()?;
             for record in Records::new(&batches.slice_ref(batch.bytes()))?.filter(|_| !batch.is_control()) {
@@ -179,6 +182,7 @@ impl SharedCatalog {
             shard.next_offset = batch.next_offset();
             shard.last_epoch = Some(batch.leader_epoch());
         }
+
         shard.is_loaded |= shard.next_offset >= high_watermark;
         Ok(changed)
     }
@@ -263,7 +267,9 @@ impl Remote {
             let mut events = Vec::new();
             for segment in segments {
                 let state = self.catalog.state(partition.key(), segment)?;
-                events.extend(state.is_none().then(|| (segment.clone(), Event::CopyStarted)));
+                if state.is_none() {
+                    events.push((segment.clone(), Event::CopyStarted));
+                }
                 events.extend(
                     state.is_none_or(|state| state == State::Copying).then(|| (segment.clone(), Event::CopyFinished)),
                 );

@@ -27,7 +27,7 @@ impl ClaimFile {
                 tracing::warn!(%error, path = %path.display(), "cannot read which object store the cluster uses");
             }
         });
-        let claim = content.ok().and_then(|it| StoreClaim::decode(&String::from_utf8_lossy(&it)));
+        let claim = content.ok().and_then(|bytes| StoreClaim::decode(&String::from_utf8_lossy(&bytes)));
         ClaimFile { disk: disk.clone(), path, content: Arc::new(Mutex::new(claim)) }
     }
 

@@ -17,7 +17,7 @@ pub(crate) fn name(id: &PartitionId, incarnation: u64) -> String {
 }
 
 pub(crate) fn encode(lost: &[Range<Offset>]) -> Bytes {
-    let lines: Vec<String> = lost.iter().map(|it| format!("{} {}\n", it.start, it.end)).collect();
+    let lines: Vec<String> = lost.iter().map(|offsets| format!("{} {}\n", offsets.start, offsets.end)).collect();
     lines.concat().into()
 }
 

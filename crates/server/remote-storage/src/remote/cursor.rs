@@ -89,6 +89,7 @@ impl<'c> Cursor<'c> {
         if batches.is_empty() { filled.map(|()| batches) } else { Ok(batches) }
     }
 
+    /// Appends the next batches to `batches`, up to `max_bytes`. The first batch is appended whatever its size.
     async fn fill(&mut self, batches: &mut Vec<u8>, max_bytes: usize) -> Result<(), RemoteError> {
         while !self.offsets.is_empty() {
             let remote = self.remote;
@@ -101,6 +102,7 @@ impl<'c> Cursor<'c> {
                 self.open = Some(Open { piece, layout, position, previous_end: None, chunk: (0, Bytes::new()) });
                 continue;
             };
+
             let end = open.piece.end.min(self.offsets.end);
             let header = if offset < end { open.header(remote, offset, waits).await? } else { None };
             let Some(header) = header.filter(|header| header.base_offset() < end) else {
@@ -113,6 +115,7 @@ impl<'c> Cursor<'c> {
                 }
                 continue;
             };
+
             if header.last_offset() >= offset {
                 if !batches.is_empty() && batches.len() + header.size() > max_bytes {
                     break;
@@ -125,6 +128,7 @@ impl<'c> Cursor<'c> {
                 self.has_transactions |= header.is_transactional();
                 self.offsets.start = header.next_offset();
             }
+
             open.position = open.position + header.size() as u32;
             open.previous_end = Some(header.next_offset());
         }
@@ -189,6 +193,7 @@ impl Open<'_> {
                 };
                 self.chunk = (self.layout.chunks.positions(number).start, bytes);
             }
+
             let from = (position - self.chunk.0) as usize;
             let part = self.chunk.1.slice(from..self.chunk.1.len().min(from + length - joined.len()));
             if part.len() == length {
@@ -212,15 +217,18 @@ impl Open<'_> {
         if self.position == size && !is_from_index {
             return Ok(None);
         }
+
         let bytes = self.bytes(remote, self.position, HEADER_LENGTH, waits).await?;
         let header = Header::parse_stored(&bytes).map_err(|error| self.corrupt(error))?;
         drop(bytes);
+
         let is_in_order = (self.previous_end.unwrap_or(0)..end).contains(&header.base_offset())
             && (self.piece.segment.start.max(header.base_offset())..if is_from_index { wanted } else { end })
                 .contains(&header.last_offset());
         if !is_in_order || header.size() > (size - self.position) as usize {
             return Err(self.corrupt("the offsets or the length of the batch do not fit the segment and its index"));
         }
+
         if !self.layout.chunks.has_checksums() {
             let bytes =
                 self.bytes(remote, self.position, header.size().min(MAX_UNCHECKED_BATCH_BYTES) + 8, waits).await?;
@@ -296,12 +304,14 @@ impl Remote {
         let id = Tiered::of(partition).id();
         let start = offsets.start;
         let mut list = AbortedList::new(offsets.clone());
+
         let covered = chain.covered_from(start);
         let local_start = partition.local_start();
         // The local cleaner drops the index entries of transactions whose records are not on the disk.
         let local_from = local_start.max(partition.log().gap_limits()?.known);
         let end = covered.min(local_from.max(offsets.end));
         let has_gap = covered < local_start;
+
         for piece in chain.within(start..end) {
             let is_last_read = (piece.start..piece.end).contains(&(offsets.end - 1));
             if !(piece.segment.has_aborted || is_last_read || (has_gap && piece.end == end)) {
@@ -313,6 +323,7 @@ impl Remote {
                 return Ok(list);
             }
         }
+
         if has_gap {
             return Err(RemoteError::Gap(end));
         }

@@ -50,8 +50,9 @@ impl Remote {
             self.catalog
                 .follow(known.0, known.1.len(), |number| self.snapshot_directory()?.read_cache(&snapshot_name(number)));
             let mut readers = Vec::new();
-            for leader in known.1.values().copied().filter(|&it| it != NO_NODE).collect::<BTreeSet<_>>() {
-                let numbers = known.1.iter().filter(|it| *it.1 == leader).map(|it| *it.0).collect();
+            for leader in known.1.values().copied().filter(|&leader| leader != NO_NODE).collect::<BTreeSet<_>>() {
+                let numbers =
+                    known.1.iter().filter(|(_, led_by)| **led_by == leader).map(|(number, _)| *number).collect();
                 readers.push(self.read_from(known.0, leader, numbers));
             }
             let has_readers = !readers.is_empty();
@@ -162,14 +163,15 @@ impl Remote {
             ..Default::default()
         };
         let response = tasks::timeout(wait + MAX_WAIT, self.client.brokers.ask(leader, &request)).await?.ok()?;
-        let fetched = response.responses.into_iter().flat_map(|topic| topic.partitions).map(|it| {
-            let batches = it.records.as_ref().and_then(|records| records.as_bytes()).cloned().unwrap_or_default();
-            let result = match ErrorCode::from_code(it.error_code) {
-                ErrorCode::None if it.diverging_epoch.epoch >= 0 => Err(ErrorCode::OffsetOutOfRange),
-                ErrorCode::None => Ok((batches, it.high_watermark)),
+        let fetched = response.responses.into_iter().flat_map(|topic| topic.partitions).map(|partition| {
+            let batches =
+                partition.records.as_ref().and_then(|records| records.as_bytes()).cloned().unwrap_or_default();
+            let result = match ErrorCode::from_code(partition.error_code) {
+                ErrorCode::None if partition.diverging_epoch.epoch >= 0 => Err(ErrorCode::OffsetOutOfRange),
+                ErrorCode::None => Ok((batches, partition.high_watermark)),
                 code => Err(code),
             };
-            (it.partition_index, result)
+            (partition.partition_index, result)
         });
         Some(fetched.collect())
     }
@@ -177,7 +179,7 @@ impl Remote {
     /// The start or the committed end of a partition of the topic.
     pub(super) async fn catalog_offset(&self, number: i32, timestamp: TimestampMs) -> Result<Offset, ErrorCode> {
         let (topic_id, leaders) = leaders(&self.logs.cluster.image());
-        match self.replica((topic_id, number)).filter(|it| it.is_leader()) {
+        match self.replica((topic_id, number)).filter(|replica| replica.is_leader()) {
             Some(partition) if timestamp == EARLIEST => Ok(partition.log_start()),
             Some(partition) if partition.knows_high_watermark() => Ok(partition.high_watermark()),
             Some(_) => Err(ErrorCode::OffsetNotAvailable),

@@ -148,6 +148,7 @@ impl Remote {
         let is_admitted = pending.len() < MAX_PENDING_READS && !pending.contains_key(&key);
         let Some(partition) = self.replica(key.0).filter(|_| is_admitted) else { return };
         pending.insert(key, None);
+
         let remote = self.clone();
         self.tasks.spawn(async move {
             // After a timeout, the read fails for the same reason.
@@ -156,6 +157,7 @@ impl Remote {
             while let Err(delay) = remote.throttles.remote_fetch.allowance(remote.logs.clock.monotonic()) {
                 tasks::sleep(delay).await;
             }
+
             let read = remote.read_batches(&partition, &request, true).await;
             if let Err(error) = &read {
                 permit.take();
@@ -166,6 +168,7 @@ impl Remote {
                     tier.changed.notify_one();
                 }
             }
+
             let (sender, taken) = oneshot::channel();
             remote.fetches.pending.lock().insert(key, Some((read.map_err(|error| error.code()), sender)));
             partition.waiters().wake();
@@ -196,8 +199,9 @@ impl Remote {
         let start = request.offset;
         let mut end = partition.readable_end(request.isolation).min(self.remote_end(partition));
         let chain = self.chain(partition)?;
+
         let previous = self.fetches.ends.lock().iter().find(|end| end.position == (key, start)).copied();
-        let recent_bytes = |now| previous.map_or(0, |it| it.recent_bytes(now));
+        let recent_bytes = |now| previous.map_or(0, |previous| previous.recent_bytes(now));
         let covered = chain.covered_from(start);
         if request.isolation == Isolation::Committed
             && covered < partition.local_start()
@@ -207,6 +211,7 @@ impl Remote {
             let stable_end = self.layout(&Tiered::of(partition).id(), last, waits).await?.stable_end;
             end = if stable_end > start { end.min(stable_end) } else { end };
         }
+
         let mut cursor =
             Cursor::new(self, partition, &chain, start..end, Access { waits, reads_ahead: previous.is_some() });
         cursor.recent_bytes = recent_bytes(tasks::now());
@@ -215,13 +220,15 @@ impl Remote {
         let next_offset = cursor.offsets.start;
         let has_transactions = cursor.has_transactions;
         drop(cursor);
+
         // A transaction without a marker may have ended before the first batch.
         let first =
-            Batches::stored(&batches).next().and_then(Result::ok).map_or(start, |it| it.base_offset().max(start));
+            Batches::stored(&batches).next().and_then(Result::ok).map_or(start, |batch| batch.base_offset().max(start));
         let aborted = match has_transactions && request.isolation == Isolation::Committed {
             true => self.aborted(partition, &chain, first..next_offset, waits).await?.for_fetch(),
             false => Vec::new(),
         };
+
         self.throttles.remote_fetch.record(batches.len(), false, self.logs.clock.monotonic());
         let at = tasks::now();
         let mut ends = self.fetches.ends.lock();

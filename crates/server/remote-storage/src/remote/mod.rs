@@ -219,17 +219,21 @@ impl Remote {
         let log = partition.log();
         let key = partition.key();
         let mut cached = Tiered::of(partition).state().chain.lock();
-        let version = self.catalog.with(key, |it| it.version)?.unwrap_or(0);
+        let version = self.catalog.with(key, |catalog| catalog.version)?.unwrap_or(0);
+
         // The epochs are read after the offsets, so they cover them.
         let truncations = log.truncation_count();
         let offsets = partition.log_start()..partition.log_end();
-        let is_current =
-            |chain: &Chain| chain.fits(&offsets) && chain.history().last().map(|it| it.0) == log.latest_epoch();
-        if let Some((.., chain)) =
-            cached.as_ref().filter(|it| (it.0, it.1) == (version, truncations) && is_current(&it.2))
+        let is_current = |chain: &Chain| {
+            chain.fits(&offsets) && chain.history().last().map(|(epoch, _)| *epoch) == log.latest_epoch()
+        };
+        if let Some((cached_version, cached_truncations, chain)) = cached.as_ref()
+            && (*cached_version, *cached_truncations) == (version, truncations)
+            && is_current(chain)
         {
             return Ok(chain.clone());
         }
+
         let history: Vec<_> = log.epoch_starts()?.iter().map(|start| (start.epoch, start.start_offset)).collect();
         if log.truncation_count() != truncations || partition.log_end() < offsets.end {
             return Err(RemoteError::Outdated);
@@ -252,7 +256,7 @@ impl Remote {
     /// The owner, if it has claimed the store and this replica has not compared its segments with the store since.
     pub(crate) fn unchecked_claim(&self, partition: &Partition) -> Option<tiering::Owner> {
         let checked_in = || Tiered::of(partition).state().checked_in.load(Ordering::Relaxed);
-        self.last_owner().filter(|it| it.is_claimed && it.incarnation != checked_in())
+        self.last_owner().filter(|owner| owner.is_claimed && owner.incarnation != checked_in())
     }
 
     /// The condition for an error that concerns the whole broker and has a remedy of its own.

@@ -99,7 +99,7 @@ impl Remote {
     pub(crate) async fn list_paths(&self, partition: &PartitionId) -> Result<BTreeSet<String>, RemoteError> {
         let _permit = self.checks.acquire_many(MAX_PERMITS).await;
         let names: BTreeSet<String> =
-            self.store.list(&partition.directory()).await?.into_iter().map(|it| it.name).collect();
+            self.store.list(&partition.directory()).await?.into_iter().map(|object| object.name).collect();
         let mut paths: BTreeSet<&str> = names.iter().filter_map(|name| name.strip_suffix(MANIFEST_SUFFIX)).collect();
         paths.retain(|path| {
             [LOG_SUFFIX, INDEXES_SUFFIX].iter().all(|suffix| names.contains(&format!("{path}{suffix}")))
@@ -145,21 +145,23 @@ impl Remote {
         mut segments: Vec<(Arc<RemoteSegment>, Event)>,
     ) -> Result<(), RemoteError> {
         let is_deleting =
-            |it: &RemoteSegment| matches!(self.catalog.state(partition.key(), it), Ok(Some(State::Deleting)));
+            |segment: &RemoteSegment| matches!(self.catalog.state(partition.key(), segment), Ok(Some(State::Deleting)));
         segments.truncate(MAX_PARALLEL);
-        let new: Vec<_> = segments.iter().filter(|it| !is_deleting(&it.0)).cloned().collect();
+        let new: Vec<_> = segments.iter().filter(|(segment, _)| !is_deleting(segment)).cloned().collect();
         self.owner().await?;
         self.record(partition, leader_epoch, &new).await?;
-        segments.retain(|it| is_deleting(&it.0));
+        segments.retain(|(segment, _)| is_deleting(segment));
         self.owner().await?;
-        let deletions: Vec<_> = segments.iter().map(|it| self.delete_objects(partition, &it.0)).collect();
+        let deletions: Vec<_> = segments.iter().map(|(segment, _)| self.delete_objects(partition, segment)).collect();
         let results = tasks::join_all(deletions).await;
-        results.iter().for_each(|result| self.stats.deletions.count(result));
+        for result in results.iter() {
+            self.stats.deletions.count(result);
+        }
         let deleted: Vec<_> = segments
             .iter()
             .zip(&results)
-            .filter(|it| it.1.is_ok())
-            .map(|it| (it.0.0.clone(), Event::DeleteFinished))
+            .filter(|(_, result)| result.is_ok())
+            .map(|((segment, _), _)| (segment.clone(), Event::DeleteFinished))
             .collect();
         self.record(partition, leader_epoch, &deleted).await?;
         results.into_iter().collect()

@@ -91,13 +91,13 @@ impl Remote {
     pub async fn owner(&self) -> Result<Owner, RemoteError> {
         let called = tasks::now();
         let mut last = self.ownership.check.lock().await;
-        if let Some((_, result)) = last.as_ref().filter(|it| called < it.0) {
+        if let Some((_, result)) = last.as_ref().filter(|(checked, _)| called < *checked) {
             return result.clone();
         }
         let began = tasks::now();
         let mut result = Box::pin(download(|| self.read_owner())).await;
         // If the URL is wrong, report that as the cause, whatever it points to.
-        if let Some(claim) = self.claim().filter(|it| result.is_err() && !self.is_named_in(it)) {
+        if let Some(claim) = self.claim().filter(|claim| result.is_err() && !self.is_named_in(claim)) {
             result = Err(RemoteError::WrongUrl(claim.location));
         }
         self.note_check(&result);
@@ -112,20 +112,20 @@ impl Remote {
 
     /// Does this cluster rehearse a restore?
     pub(crate) fn is_read_only(&self) -> bool {
-        self.claim().is_some_and(|it| it.is_read_only)
+        self.claim().is_some_and(|claim| claim.is_read_only)
     }
 
     /// The later of the two claims. For one incarnation, the metadata log decides.
     fn claim(&self) -> Option<StoreClaim> {
-        self.claim_on_disk().into_iter().chain(self.recorded_claim()).max_by_key(|it| it.incarnation)
+        self.claim_on_disk().into_iter().chain(self.recorded_claim()).max_by_key(|claim| claim.incarnation)
     }
 
     fn claim_on_disk(&self) -> Option<StoreClaim> {
-        self.ownership.file.claim().filter(|it| it.cluster_id == self.cluster_id.as_str())
+        self.ownership.file.claim().filter(|claim| claim.cluster_id == self.cluster_id.as_str())
     }
 
     fn recorded_claim(&self) -> Option<StoreClaim> {
-        self.logs.cluster.image().store_claim().filter(|it| it.cluster_id == self.cluster_id.as_str())
+        self.logs.cluster.image().store_claim().filter(|claim| claim.cluster_id == self.cluster_id.as_str())
     }
 
     fn is_named_in(&self, claim: &StoreClaim) -> bool {
@@ -161,7 +161,7 @@ impl Remote {
             (RemoteError::Lost { own_incarnation }, _) => (&STORE_LOST, *own_incarnation),
             (RemoteError::Taken { own_incarnation, .. }, _) => (&STORE_TAKEN, *own_incarnation),
             // The object is corrupt, and a claim replaces it.
-            (_, claim) => (&STORE_TAKEN, claim.map_or(0, |it| it.incarnation)),
+            (_, claim) => (&STORE_TAKEN, claim.map_or(0, |claim| claim.incarnation)),
         };
         kind.because(error).with("url", location).with("cluster", &self.cluster_id).with("incarnation", incarnation)
     }
@@ -172,15 +172,17 @@ impl Remote {
             // An image from before this broker's registration may lack the claim.
             cluster.reached(0).await;
             let has_caught_up = |image: &metadata::ClusterImage| {
-                image.broker(self.logs.node).is_some_and(|it| it.epoch == cluster.broker_epoch())
+                image.broker(self.logs.node).is_some_and(|broker| broker.epoch == cluster.broker_epoch())
             };
             cluster.wait_for(has_caught_up).await;
         }
-        if let Some(claim) = self.claim().filter(|it| it.is_read_only) {
+
+        if let Some(claim) = self.claim().filter(|claim| claim.is_read_only) {
             self.store.forbid_changes();
             let owner = Owner::new(&self.cluster_id, claim.incarnation);
             return if self.is_named_in(&claim) { Ok(owner) } else { Err(RemoteError::WrongUrl(claim.location)) };
         }
+
         let content = match self.store.get(Owner::NAME, Owner::MAX_BYTES).await {
             Err(error) if error.is_not_found() => {
                 self.create(Owner::NAME, self.missing_owner().await?.encode()).await?;
@@ -189,6 +191,7 @@ impl Remote {
             read => read?,
         };
         let owner = Owner::decode(&content).map_err(|error| RemoteError::corrupt(Owner::NAME, error))?;
+
         self.check_owner(&owner).await?;
         if self.last_owner().as_ref() != Some(&owner) {
             self.check_lineage(owner.incarnation).await?;
@@ -226,10 +229,10 @@ impl Remote {
     /// What to write in place of a missing `vltava/owner`, if the store is this cluster's or may become it.
     async fn missing_owner(&self) -> Result<Owner, RemoteError> {
         let claim = self.claim();
-        if let Some(claim) = claim.as_ref().filter(|it| !self.is_named_in(it)) {
+        if let Some(claim) = claim.as_ref().filter(|claim| !self.is_named_in(claim)) {
             return Err(RemoteError::WrongUrl(claim.location.clone()));
         }
-        let own = claim.as_ref().map(|it| it.incarnation).or(self.last_owner().map(|it| it.incarnation));
+        let own = claim.as_ref().map(|claim| claim.incarnation).or(self.last_owner().map(|owner| owner.incarnation));
         let latest = incarnations(&self.store).await?.pop().unwrap_or(0);
         let Some(lineage) = self.read_lineage(latest).await? else {
             return self.owner_of_empty_store(claim.as_ref(), own, latest).await;
@@ -301,13 +304,16 @@ impl Remote {
         self.catalog.wait_for(|| self.catalog.is_loaded()).await?;
         let mut newest = Vec::new();
         self.catalog.each(|_, partition: &PartitionCatalog| {
-            newest.extend(partition.finished().max_by_key(|it| it.end).map(|it| (partition.id.clone(), it)));
+            newest.extend(
+                partition.finished().max_by_key(|segment| segment.end).map(|segment| (partition.id.clone(), segment)),
+            );
         });
         let image = self.logs.cluster.image();
         Ok(newest.into_iter().find(|(id, segment)| {
-            let is_tiered =
-                image.topic_by_id(id.topic_id).is_some_and(|it| is_enabled(&image, &it.name, "remote.storage.enable"));
-            is_tiered && self.replica(id.key()).is_none_or(|it| it.log_start() < segment.end)
+            let is_tiered = image
+                .topic_by_id(id.topic_id)
+                .is_some_and(|topic| is_enabled(&image, &topic.name, "remote.storage.enable"));
+            is_tiered && self.replica(id.key()).is_none_or(|replica| replica.log_start() < segment.end)
         }))
     }
 
@@ -323,7 +329,7 @@ impl Remote {
     pub(crate) async fn check_lineage(&self, incarnation: u64) -> Result<(), RemoteError> {
         let cluster = &self.logs.cluster;
         let name = Lineage::name(incarnation);
-        let own = Lineage::new(cluster.origin(), cluster.image().topics().map(|it| (it.name.as_str(), it.id)));
+        let own = Lineage::new(cluster.origin(), cluster.image().topics().map(|topic| (topic.name.as_str(), topic.id)));
         let mut own = own.of_cluster(&self.cluster_id);
         let stored = match self.read_lineage(incarnation).await {
             Ok(Some(stored)) => stored,
@@ -331,7 +337,7 @@ impl Remote {
                 self.create(&name, own.encode()).await?;
                 self.read_lineage(incarnation).await?.ok_or(RemoteError::Outdated)?
             }
-            Err(RemoteError::Corrupt { .. }) if self.claim().is_some_and(|it| it.incarnation == incarnation) => {
+            Err(RemoteError::Corrupt { .. }) if self.claim().is_some_and(|claim| claim.incarnation == incarnation) => {
                 return Ok(self.store.put(&name, own.encode()).await?);
             }
             Err(error) => return Err(error),
@@ -356,9 +362,9 @@ impl Remote {
     /// Returns when the metadata log or this broker's disk has a claim of this incarnation. Normally both have.
     async fn record_claim(&self, owner: &Owner) -> Result<(), RemoteError> {
         self.offer_claim(owner).await?;
-        let recorded = self.recorded_claim().filter(|it| it.incarnation >= owner.incarnation);
+        let recorded = self.recorded_claim().filter(|claim| claim.incarnation >= owner.incarnation);
         let is_recorded = recorded.is_some();
-        let on_disk = self.claim_on_disk().filter(|it| it.incarnation >= owner.incarnation);
+        let on_disk = self.claim_on_disk().filter(|claim| claim.incarnation >= owner.incarnation);
         if on_disk.is_some() && (!is_recorded || on_disk == recorded) {
             return Ok(());
         }
@@ -372,7 +378,7 @@ impl Remote {
 
     /// Returns when the metadata has a claim of this incarnation, or the controller does not support claims.
     async fn offer_claim(&self, owner: &Owner) -> Result<(), RemoteError> {
-        let is_recorded = || self.recorded_claim().is_some_and(|it| it.incarnation >= owner.incarnation);
+        let is_recorded = || self.recorded_claim().is_some_and(|claim| claim.incarnation >= owner.incarnation);
         let next_offer = *self.ownership.next_offer.lock();
         if is_recorded() || next_offer.is_some_and(|at| tasks::now() < at) {
             return Ok(());

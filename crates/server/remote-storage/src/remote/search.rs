@@ -37,7 +37,7 @@ impl Remote {
     ) -> Result<Option<Found>, ErrorCode> {
         let live = LiveConfig::of(&self.logs.cluster.image(), self.logs.node);
         let timeout_ms = live.layers(&self.logs.settings).value("remote.list.offsets.request.timeout.ms");
-        let timeout = tasks::millis(timeout_ms.and_then(|it| it.trim().parse::<i64>().ok()).unwrap_or(0));
+        let timeout = tasks::millis(timeout_ms.and_then(|value| value.trim().parse::<i64>().ok()).unwrap_or(0));
         let search = async {
             loop {
                 match self
@@ -66,6 +66,7 @@ impl Remote {
         if covered < end {
             return Err(RemoteError::Gap(covered));
         }
+
         let mut pieces: Vec<&Piece> = chain.within(start..end).iter().collect();
         if let Some(min_timestamp) = timestamp {
             pieces.retain(|piece| piece.segment.max_timestamp >= min_timestamp);
@@ -78,6 +79,7 @@ impl Remote {
             }
             return Ok(local);
         }
+
         // A segment's timestamp is an upper bound: the record that had it may be deleted.
         pieces.sort_by_key(|piece| Reverse(piece.segment.max_timestamp));
         let mut newest = local;
@@ -130,6 +132,7 @@ impl Query {
             {
                 continue;
             }
+
             let limit = DecompressionLimit::for_stored(batch.size());
             let upgraded = batch.upgraded(limit)?;
             let batch = upgraded.as_deref().map_or(Ok(batch), BatchView::parse)?;

@@ -52,8 +52,8 @@ impl Requests {
 impl Remote {
     /// The last recent error that needs an operator, apart from those that the store reports itself.
     pub fn problem(&self) -> Option<RemoteError> {
-        let recent = self.stats.problem.lock().clone().filter(|it| self.logs.clock.monotonic() < it.0);
-        self.ownership.problem.lock().clone().or(recent.map(|it| it.1))
+        let recent = self.stats.problem.lock().clone().filter(|(until, _)| self.logs.clock.monotonic() < *until);
+        self.ownership.problem.lock().clone().or(recent.map(|(_, problem)| problem))
     }
 
     /// Why this broker cannot use the store. A missing or corrupt object is no such reason, because the store has
@@ -86,10 +86,13 @@ impl Remote {
         page.counter(&format!("{PREFIX}copybytes_total"), &[], self.throttles.remote_copy.total());
         page.counter(&format!("{PREFIX}fetchbytes_total"), &[], self.throttles.remote_fetch.total());
         page.counter("vltava_remote_evicted_bytes_total", &[], stats.evicted_bytes.load(Ordering::Relaxed));
+
         let mut topics = BTreeMap::<&str, [u64; 6]>::new();
         for partition in partitions.iter().filter(|partition| partition.log().is_tiered() && partition.is_leader()) {
             let sums = topics.entry(partition.topic_name()).or_default();
-            sums.iter_mut().zip(self.gauges(partition).unwrap_or_default()).for_each(|(sum, value)| *sum += value);
+            for (sum, value) in sums.iter_mut().zip(self.gauges(partition).unwrap_or_default()) {
+                *sum += value;
+            }
         }
         let names = [
             "logmetadatacount",
@@ -101,8 +104,11 @@ impl Remote {
         ];
         for (index, name) in names.map(|name| format!("{PREFIX}{name}")).iter().enumerate() {
             page.gauge(name, &[], topics.values().map(|sums| sums[index]).sum::<u64>() as f64);
-            topics.iter().for_each(|(topic, sums)| page.gauge(name, &[("topic", *topic)], sums[index] as f64));
+            for (topic, sums) in topics.iter() {
+                page.gauge(name, &[("topic", *topic)], sums[index] as f64);
+            }
         }
+
         let mut segments = 0;
         let loading = self.catalog.each(|_, partition| segments += partition.all().len());
         page.gauge("vltava_remote_catalog_segments", &[], segments as f64);
@@ -117,8 +123,8 @@ impl Remote {
     fn gauges(&self, partition: &Partition) -> Option<[u64; 6]> {
         let chain = self.chain(partition).ok()?;
         let (pending, pending_bytes) = partition.log().closed_from(chain.covered_from(partition.local_start()));
-        let garbage = self.catalog.with(partition.key(), |it| it.garbage(&chain)).ok()?.unwrap_or_default();
-        let garbage_bytes = garbage.iter().map(|it| u64::from(it.0.size)).sum();
+        let garbage = self.catalog.with(partition.key(), |catalog| catalog.garbage(&chain)).ok()?.unwrap_or_default();
+        let garbage_bytes = garbage.iter().map(|(segment, _)| u64::from(segment.size)).sum();
         Some([
             chain.pieces().len() as u64,
             chain.size_below(i64::MAX),

@@ -79,6 +79,7 @@ impl Leader<'_> {
         if !log.options().compact || self.tiering() != Tiering::Copying || tasks::now() < self.next_compaction {
             return Ok(false);
         }
+
         // The generation is read first, so that an upload fails if the chain is already outdated.
         let generation = self.next_generation(Uuid::ZERO)?;
         let chain = self.chain()?;
@@ -86,6 +87,7 @@ impl Leader<'_> {
         let dirty = plan(&chain, &log.options(), log.last_stable_offset(), self.remote.logs.clock.now_ms());
         let last = chain.pieces().iter().rfind(|piece| piece.is_whole());
         let Some(last) = last.filter(|_| is_copied && dirty.is_some()) else { return Ok(false) };
+
         // The wait is limited, because this task also copies.
         let Some(_permit) = tasks::timeout(READ_BACKOFF, manager.cleaner.acquire()).await else { return Ok(true) };
         let settings = self.remote.logs.live_settings();
@@ -93,12 +95,14 @@ impl Leader<'_> {
         if !settings.get_bool("log.cleaner.enable") || !self.has_only_vltava_replicas().await {
             return Ok(false);
         }
+
         // A restore aborts a transaction whose marker is only on the disks, so its records must not replace others.
         let stable_end = self.remote.start_state(&self.id, &last.segment).await?.last_stable_offset().unwrap_or(0);
         let stable_end = stable_end.min(self.partition.compactable_end());
         let dirty =
             plan(&chain, &log.options(), stable_end.min(log.last_stable_offset()), self.remote.logs.clock.now_ms());
         let Some(dirty) = dirty else { return Ok(false) };
+
         let options = CleanerOptions {
             dedupe_bytes: (settings.get_long("log.cleaner.dedupe.buffer.size") as usize)
                 .clamp(1, manager.upload_kibibytes as usize * 512)
@@ -107,6 +111,7 @@ impl Leader<'_> {
             io_bytes: READ_BYTES,
             fsyncs_first: false,
         };
+
         let cleaned = self.run_cleaner(&chain, dirty.clone(), generation, options).await;
         self.remote.stats.compactions.count(&cleaned);
         let to = cleaned?;
@@ -142,7 +147,9 @@ impl Leader<'_> {
         let partition = self.partition;
         let all = chain.log().start..dirty.end;
         remote.owner().await?;
-        let keeps_from = remote.catalog.with(self.id.key(), |it| it.keeps_tombstones_from(chain))?.unwrap_or(0);
+
+        let keeps_from =
+            remote.catalog.with(self.id.key(), |catalog| catalog.keeps_tombstones_from(chain))?.unwrap_or(0);
         // A consumer that has read a value from the disk must find its tombstone, even after the segment has left it.
         let on_disk = partition.local_start().max(partition.log().purged_offset()?);
         let keeps_from = keeps_from.min(on_disk);
@@ -151,6 +158,7 @@ impl Leader<'_> {
         let aborted = remote.aborted(partition, chain, all.clone(), true).await?;
         let (mut cleaner, mut position) =
             remote.blocking(move || log.stream_cleaner(offsets, aborted, keeps_from, &options)).await?;
+
         let mut cursor = Cursor::new(remote, partition, chain, dirty.clone(), SEQUENTIAL);
         let mut has_space = true;
         while has_space && !cursor.offsets.is_empty() {
@@ -159,6 +167,7 @@ impl Leader<'_> {
             has_space = tasks::block_in_place(|| cleaner.map(&batches))?;
         }
         drop(cursor);
+
         let run = Run { chain, mapped: dirty.start..cleaner.finish_map(), cleaner };
         let mut pieces = chain.within(all);
         while pieces.first().is_some_and(|piece| piece.start < run.mapped.end) {
@@ -226,6 +235,7 @@ impl Leader<'_> {
             if !self.partition.log().options().compact {
                 return Err(RemoteError::Outdated);
             }
+
             let kept = tasks::block_in_place(|| run.cleaner.filter(&batches, cursor.offsets.end, position))?;
             size += kept.len();
             has_changed = has_changed || kept != batches;

@@ -31,6 +31,7 @@ impl Leader<'_> {
         if rules.tiering != Tiering::Copying || (log.options().compact && log.is_in_maintenance()) {
             return Ok(false);
         }
+
         let chain = self.chain()?;
         let local_start = self.partition.local_start();
         let tiered_end = chain.covered_from(local_start);
@@ -38,12 +39,14 @@ impl Leader<'_> {
         if unreadable.is_none() && tiered_end >= log.closed_end() {
             return Ok(false);
         }
+
         // Below its purged offset, a log that was compacted on the disk is consistent only as a whole. Another
         // replica's segments could have values whose tombstones this log has lost, so they are replaced.
         let next =
             if tiered_end < log.purged_offset()? { self.copied_end.clamp(local_start, tiered_end) } else { tiered_end };
         let next = unreadable.unwrap_or(next);
         let Some(local) = self.remote.blocking(move || log.local_segment(next)).await? else { return Ok(false) };
+
         let age_ms = self.remote.logs.clock.now_ms().saturating_sub(local.newest_ms);
         let is_stable = !local.is_active && local.offsets.end <= self.partition.log().last_stable_offset();
         let is_corrupt = self.partition.corrupt_segments().contains_key(&local.offsets.start);
@@ -58,6 +61,7 @@ impl Leader<'_> {
             Some(draft) if self.can_repeat(&draft, &local, start) => draft,
             _ => Box::new(self.draft(&chain, &local, start, next < tiered_end).await?),
         };
+
         let copied = self.upload_local(&draft).await;
         self.remote.stats.copies.count(&copied);
         match copied {
@@ -66,6 +70,7 @@ impl Leader<'_> {
             Err(_) => self.failed_copy = Some(draft),
         }
         copied?;
+
         Diskless::of(self.partition).note_stored(self.epoch, self.remote.tiered_end(self.partition));
         self.remote.logs.partitions.store().uploads.stored.notify_one();
         Ok(true)
@@ -78,14 +83,14 @@ impl Leader<'_> {
     pub(super) async fn roll_if_old(&mut self) -> Result<bool, RemoteError> {
         let log = self.partition.log().clone();
         let base = log.closed_end();
-        self.in_wal_since.take_if(|it| it.0 != base);
+        self.in_wal_since.take_if(|(first, _)| *first != base);
         let has_records = self.partition.log_end() > base;
         let is_copy = has_records && self.is_diskless_copy();
         if is_copy || has_records && Diskless::of(self.partition).is_on() {
             self.in_wal_since.get_or_insert((base, tasks::now()));
         }
         let is_first = is_copy && base <= self.partition.log_start();
-        if is_first || self.in_wal_since.is_some_and(|it| tasks::now() >= it.1 + max_time_in_wal()) {
+        if is_first || self.in_wal_since.is_some_and(|(_, since)| tasks::now() >= since + max_time_in_wal()) {
             self.remote.blocking(move || log.roll().map(drop)).await?;
         }
         Ok(false)
@@ -159,7 +164,8 @@ impl Leader<'_> {
 
     pub(super) fn other_live_replicas(&self) -> Vec<types::NodeId> {
         let logs = &self.remote.logs;
-        let mut replicas = logs.registration(self.partition).map(|it| it.replicas.to_vec()).unwrap_or_default();
+        let mut replicas =
+            logs.registration(self.partition).map(|registration| registration.replicas.to_vec()).unwrap_or_default();
         replicas.retain(|&node| node != logs.node && logs.cluster.image().is_active(node));
         replicas
     }

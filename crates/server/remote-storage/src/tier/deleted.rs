@@ -18,30 +18,40 @@ const MAX_CLOCK_SKEW_MS: TimestampMs = 24 * 3_600_000;
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(8);
 
+/// Deletes the remote segments of deleted topics, for the partitions of the catalog that this broker leads.
 pub(super) async fn run(remote: Arc<Remote>, interval: Duration) {
     let cluster = &remote.logs.cluster;
     let started_ms = remote.logs.clock.now_ms();
     let mut seen = BTreeSet::new();
     let mut retry = remote.logs.conditions.retry(Backoff::new(MIN_PAUSE, MAX_BACKOFF));
+
     loop {
         cluster.wait_for(|image| image.topic(CATALOG_TOPIC).is_some() && !remote.is_read_only()).await;
         // The offset first: the image is then at least as new.
         let offset = cluster.published_offset();
         let image = Arc::clone(&cluster.image());
+
         let seen_before = std::mem::take(&mut seen);
         let mut deleted = Vec::new();
         remote.catalog.each(|number, partition| {
             let topic_id = partition.id.topic_id;
             let exists = image.topic_by_id(topic_id).is_some();
             let was_seen = seen_before.contains(&topic_id);
-            seen.extend((exists || was_seen).then_some(topic_id));
+            if exists || was_seen {
+                seen.insert(topic_id);
+            }
+
             let is_old = partition.copied_ms < started_ms - MAX_CLOCK_SKEW_MS;
             let has_existed = was_seen || partition.created_by.map_or(is_old, |created_by| created_by <= offset);
-            let is_led_here = remote.logs.partitions.topic(CATALOG_TOPIC).and_then(|it| it.partition(number)).is_some()
-                && image.partition(CATALOG_TOPIC, number).is_some_and(|it| it.leader == remote.logs.node);
-            deleted.extend((!exists && has_existed && is_led_here).then(|| partition.id.clone()));
+            let is_led_here =
+                remote.logs.partitions.topic(CATALOG_TOPIC).and_then(|topic| topic.partition(number)).is_some()
+                    && image.partition(CATALOG_TOPIC, number).is_some_and(|state| state.leader == remote.logs.node);
+            if !exists && has_existed && is_led_here {
+                deleted.push(partition.id.clone());
+            }
         });
         drop(image);
+
         let mut failure = None;
         for partition in deleted {
             match Box::pin(delete(&remote, &partition)).await {
@@ -51,6 +61,7 @@ pub(super) async fn run(remote: Arc<Remote>, interval: Duration) {
                 Err(error) => failure = Some(error),
             }
         }
+
         if let Some(error) = failure {
             tasks::sleep(retry.passing(STORE_CLEANUP_FAILING.because(error))).await;
             continue;
@@ -62,8 +73,11 @@ pub(super) async fn run(remote: Arc<Remote>, interval: Duration) {
 }
 
 async fn delete(remote: &Remote, partition: &PartitionId) -> Result<(), RemoteError> {
-    let all =
-        || remote.catalog.with(partition.key(), |it| it.all().map(|it| (it.clone(), Event::DeleteStarted)).collect());
+    let all = || {
+        remote.catalog.with(partition.key(), |catalog| {
+            catalog.all().map(|segment| (segment.clone(), Event::DeleteStarted)).collect()
+        })
+    };
     while let Some(segments) = all()? {
         remote.delete_segments(partition, NO_EPOCH, segments).await?;
     }

@@ -48,10 +48,12 @@ pub(super) async fn prepend(
     if let Some(snapshot) = producers {
         prefix.set_producers(snapshot);
     }
+
     let offsets = start..prefix.end();
     if chain.covered_from(offsets.start) < offsets.end {
         return Err(RemoteError::Gap(chain.covered_from(offsets.start)));
     }
+
     for piece in chain.within(offsets.clone()) {
         // The log start offset can be inside a batch.
         let base = if piece.start == chain.log().start { piece.segment.start } else { piece.start };
@@ -67,6 +69,7 @@ pub(super) async fn prepend(
         let aborted = remote.aborted_in(&Tiered::of(partition).id(), piece, offsets.end).await?;
         tasks::block_in_place(|| prefix.end_segment(aborted))?;
     }
+
     let directory = remote.logs.directories.at(partition.directory()).cloned().ok_or(RemoteError::Outdated)?;
     let prepend = move || {
         // The cleaner must see the new values before it removes any tombstone. It records the end of a run after
@@ -74,6 +77,7 @@ pub(super) async fn prepend(
         let reset = || directory.set_cleaned_to(&log, log.log_start_offset());
         Ok(log.prepend(prefix, reset)? && reset().map(|()| true)?)
     };
+
     if !remote.blocking(prepend).await? {
         return Err(RemoteError::Outdated);
     }

@@ -21,6 +21,7 @@ impl Leader<'_> {
         let chain = self.chain()?;
         let options = self.partition.log().options();
         let local_start = self.partition.local_start();
+
         if options.delete && self.tiering() != Tiering::Off {
             let now_ms = self.remote.logs.clock.now_ms();
             let size = chain.size_below(local_start) + self.partition.log().size_from(local_start);
@@ -29,6 +30,7 @@ impl Leader<'_> {
                 let excess = u64::try_from(limits.retention_bytes).map_or(0, |allowed| size.saturating_sub(allowed));
                 chain.retained_from(oldest_ms, excess, local_start)
             };
+
             let mirrored = Mirrored::of(self.partition)
                 .copied_retention()
                 .map_or(0, |(limits, end)| retained_from(&limits).min(end));
@@ -45,6 +47,7 @@ impl Leader<'_> {
                 self.move_start(start).await?;
             }
         }
+
         let chain = self.chain()?;
         let is_tiered = self.partition.log().is_tiered();
         let garbage = |catalog: &PartitionCatalog| match is_tiered {
@@ -53,10 +56,12 @@ impl Leader<'_> {
         };
         let mut garbage = self.remote.catalog.with(self.id.key(), garbage)?.unwrap_or_default();
         garbage.retain(|(segment, event)| !matches!(event, Event::CopyAborted) || self.can_abort(&chain, segment));
+
         self.check()?;
         if garbage.is_empty() {
             return Ok(false);
         }
+
         self.remote.logs.partitions.store().uploads.log_starts_backed_up().await;
         self.check()?;
         self.remote.delete_segments(&self.id, self.epoch, garbage).await.map(|()| true)
@@ -85,24 +90,30 @@ impl Leader<'_> {
         if tasks::now() < self.next_gap_search {
             return Err(RemoteError::Gap(gap));
         }
+
         let resets = self.remote.catalog.reset_count();
         self.remote.owner().await?;
         self.remote.catch_up(self.id.key()).await?;
         let mut stored = self.remote.list_segments(&self.id).await?;
         let chain = self.chain()?;
-        stored.retain(|it| !matches!(self.remote.catalog.state(self.id.key(), it), Ok(Some(tiering::State::Deleting))));
+        stored.retain(|segment| {
+            !matches!(self.remote.catalog.state(self.id.key(), segment), Ok(Some(tiering::State::Deleting)))
+        });
         let found = Chain::new(stored.iter().cloned(), chain.history(), chain.log().start..self.partition.log_end());
+
         // With a catalog that reaches the disk, an isolated older segment is left over from a deposed leader.
         let is_intact = chain.covered_until(local_start) < local_start
             && found.covered_until(local_start) == chain.covered_until(local_start);
         if !is_intact {
             self.remote.register(&self.id, &stored).await?;
         }
+
         let first = self.chain()?.pieces().first().map_or(local_start, |piece| piece.start);
         // A catalog that has lost records again says nothing about the store.
         if self.remote.catalog.reset_count() != resets {
             return Err(RemoteError::Outdated);
         }
+
         self.move_start(first.min(local_start)).await?;
         let Some(gap) = gap_in(&*self.chain()?) else { return Ok(true) };
         self.next_gap_search = tasks::now() + GAP_SEARCH_INTERVAL;

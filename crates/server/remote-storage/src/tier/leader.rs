@@ -85,7 +85,7 @@ impl<'m> Leader<'m> {
     /// Fails if the metadata or the catalog shows a later leader. What was read before a successful check is therefore
     /// from this leader's log, and includes no work of a successor.
     pub(super) fn check(&self) -> Result<(), RemoteError> {
-        let is_deposed = self.remote.catalog.with(self.id.key(), |it| it.leader_epoch)? > Some(self.epoch);
+        let is_deposed = self.remote.catalog.with(self.id.key(), |catalog| catalog.leader_epoch)? > Some(self.epoch);
         if is_deposed || self.partition.check_leader(self.epoch).is_err() { Err(RemoteError::Outdated) } else { Ok(()) }
     }
 
@@ -100,10 +100,9 @@ impl<'m> Leader<'m> {
 
     /// A generation that shadows all segments but this one, also those that the catalog has forgotten.
     pub(super) fn next_generation(&self, except: Uuid) -> Result<u64, RemoteError> {
-        let highest = self
-            .remote
-            .catalog
-            .with(self.id.key(), |it| it.all().filter(|it| it.id != except).map(|it| it.generation).max())?;
+        let highest = self.remote.catalog.with(self.id.key(), |catalog| {
+            catalog.all().filter(|segment| segment.id != except).map(|segment| segment.generation).max()
+        })?;
         Ok(highest.flatten().unwrap_or(0).max(self.used_generation.load(Ordering::Relaxed)) + 1)
     }
 

@@ -27,6 +27,7 @@ pub(super) async fn retain(remote: &Arc<Remote>, partition: &Arc<Partition>) -> 
     if rules.tiering == Tiering::Off || log.size() == 0 {
         return Ok(false);
     }
+
     let wants_all = download::is_due(partition);
     let truncations = log.truncation_count();
     let start = partition.local_start();
@@ -34,6 +35,7 @@ pub(super) async fn retain(remote: &Arc<Remote>, partition: &Arc<Partition>) -> 
     log.set_tiered_end(if wants_all { 0 } else { chain.covered_from(start) });
     // A download brings these segments back together with the values of the tombstones that they lack.
     let outdated_end = if wants_all { log.purged_offset()? } else { 0 };
+
     let planned = chain.clone();
     let directories = remote.logs.directories.clone();
     let plan = move || {
@@ -41,6 +43,7 @@ pub(super) async fn retain(remote: &Arc<Remote>, partition: &Arc<Partition>) -> 
         directories.retain(&log, now_ms);
         end
     };
+
     let log_start = partition.log_start();
     let end = remote.blocking(plan).await?;
     if partition.log_start() != log_start {
@@ -49,6 +52,7 @@ pub(super) async fn retain(remote: &Arc<Remote>, partition: &Arc<Partition>) -> 
     if end <= start {
         return Ok(false);
     }
+
     let removable = Removable { rules, truncations, chain, offsets: start..end, reason: Reason::Expired };
     check(remote, partition, &removable).await.1?;
     delete(remote, partition, removable).await
@@ -81,6 +85,7 @@ pub(super) async fn check(
     if let Err(error) = remote.owner().await {
         return (offsets.start, Err(error));
     }
+
     let tiered = Tiered::of(partition);
     let id = tiered.id();
     for pieces in chain.within(offsets.clone()).chunks(CHECK_PERMITS as usize) {
@@ -91,6 +96,7 @@ pub(super) async fn check(
                 Ok(()) => Box::pin(holes::check_whole(remote, partition, chain, piece)).await,
                 failed => failed,
             };
+
             let is_unreadable = matches!(checked, Err(RemoteError::WrongStore(_) | RemoteError::Corrupt { .. }));
             *tiered.state().unreadable.lock() = is_unreadable.then_some(start);
             let is_lost = checked.as_ref().is_err_and(RemoteError::is_loss);
@@ -158,8 +164,9 @@ fn deletable_end(
     let limit = removable_end(log, chain, start)?;
     let mut end = start;
     let mut deletable = start;
-    let mut left = MAX_SEGMENTS;
-    while left > 0 {
+    let mut segments_left = MAX_SEGMENTS;
+
+    while segments_left > 0 {
         let Some(segment) = log.local_segment(end)? else { break };
         // Old timestamps must not roll a busy segment again and again, and future ones must not fill the disk.
         let goes_by_file = segment.is_active || segment.newest_ms > now_ms;
@@ -169,16 +176,18 @@ fn deletable_end(
         if !is_expired && segment.size > 0 && end >= outdated_end {
             break;
         }
+
         if segment.is_active && rules.tiering == Tiering::Copying {
             log.roll()?;
         }
         if segment.is_active || segment.offsets.end > limit {
             break;
         }
+
         // A segment that compaction has emptied has no age, so it goes with the next one.
         if segment.size > 0 || !log.options().compact || end < outdated_end {
             deletable = segment.offsets.end;
-            left -= 1;
+            segments_left -= 1;
         }
         end = segment.offsets.end;
     }

@@ -13,24 +13,28 @@ pub(super) async fn check(remote: &Arc<Remote>, partition: &Partition, raiser: &
     let missing = &Tiered::of(partition).state().missing;
     let Some(offset) = *missing.lock() else { return false };
     let Ok(chain) = remote.chain(partition) else { return true };
+
     // A wrong or lost store has a condition of its own, whose remedy does not delete records.
     if remote.owner().await.is_err() {
         raiser.clear();
         return true;
     }
+
     let access = Access { waits: true, reads_ahead: false };
     let read = match partition.is_remote(offset) {
         true => Cursor::new(remote, partition, &chain, offset..offset + 1, access).read(1).await.map(drop),
         false => Ok(()),
     };
+
     match read {
         Ok(()) => {
-            missing.lock().take_if(|it| *it == offset);
+            missing.lock().take_if(|known| *known == offset);
             raiser.clear();
             return missing.lock().is_some();
         }
         Err(error) if error.is_loss() => {
-            let next = chain.from(offset).first().map(|it| if it.start <= offset { it.end } else { it.start });
+            let next =
+                chain.from(offset).first().map(|piece| if piece.start <= offset { piece.end } else { piece.start });
             let condition = STORE_OBJECT_MISSING.because(error).partition(partition.topic_name(), partition.number());
             raiser.raise(condition.with("offset", next.unwrap_or(partition.local_start())));
         }

@@ -96,7 +96,7 @@ impl Manager {
             for partition in logs.partitions.all() {
                 let key = partition.key();
                 if Tiered::of(&partition).has_state() || matches!(self.remote.catalog.with(key, |_| ()), Ok(Some(()))) {
-                    let known = before.remove(&key).filter(|it| it.0.as_ptr() == Arc::as_ptr(&partition));
+                    let known = before.remove(&key).filter(|(managed, ..)| managed.as_ptr() == Arc::as_ptr(&partition));
                     running.insert(key, known.unwrap_or_else(|| (Arc::downgrade(&partition), self.spawn(partition))));
                 }
             }
@@ -132,12 +132,14 @@ impl Manager {
         let mut retry = conditions.retry(Backoff::new(MIN_PAUSE, MAX_BACKOFF));
         let lost = conditions.raiser();
         let waiter = Waiter::default();
+
         let marks = || {
             let log = partition.log();
             let stable = partition.log().last_stable_offset();
-            let copyable_end = log.segment_range(stable).map_or_else(|| log.closed_end(), |it| it.start);
+            let copyable_end = log.segment_range(stable).map_or_else(|| log.closed_end(), |segment| segment.start);
             (copyable_end, partition.log_start(), partition.leader_epoch(), partition.knows_high_watermark())
         };
+
         loop {
             let before = marks();
             let has_changed = async {
@@ -150,9 +152,11 @@ impl Manager {
                     tasks::sleep(MIN_PAUSE).await;
                 }
             };
+
             let result = Box::pin(self.round(partition, &mut leader, &mut hole_check)).await;
             let has_loss = Box::pin(missing::check(&self.remote, partition, &lost)).await;
             let interval = if has_loss { self.interval.min(MAX_BACKOFF) } else { self.interval };
+
             match result {
                 Ok(has_more) => {
                     retry.succeeded();
@@ -200,12 +204,14 @@ impl Manager {
         } else if !matches!(self.remote.catalog.with(partition.key(), |_| ()), Ok(Some(()))) {
             return Ok(false);
         }
+
         self.remote.catalog.loaded(partition.key()).await?;
         if self.remote.is_read_only() {
             return Ok(false);
         }
-        let epoch = partition.as_leader(|it| it.epoch());
-        if leader.as_ref().map(|it| it.epoch) != epoch {
+
+        let epoch = partition.as_leader(|leading| leading.epoch());
+        if leader.as_ref().map(|leading| leading.epoch) != epoch {
             // The image that elects this broker may also change the topic's settings, which the publisher applies
             // later.
             self.remote.logs.cluster.reached(self.remote.logs.cluster.applying_offset()).await;
@@ -213,9 +219,11 @@ impl Manager {
             // The last leader may have crashed before its receipt.
             self.remote.logs.partitions.store().uploads.stored.notify_one();
         }
+
         if rewind::is_due(partition) {
             return Box::pin(rewind::run(&self.remote, partition, leader.as_ref())).await;
         }
+
         let mut steps = vec![Box::pin(holes::fill(self, partition, hole_check)).await];
         steps.push(Box::pin(local::retain(&self.remote, partition)).await);
         if let Some(leader) = leader {
@@ -229,6 +237,7 @@ impl Manager {
             steps.push(Box::pin(leader.clean()).await);
         }
         steps.push(Box::pin(download::run(&self.remote, partition)).await);
+
         // One kind of work that keeps failing must not slow down the others.
         if steps.iter().any(|step| matches!(step, Ok(true))) {
             return Ok(true);

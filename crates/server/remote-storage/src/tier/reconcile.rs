@@ -29,29 +29,32 @@ impl Leader<'_> {
         if self.is_reconciled() || !self.partition.log().is_tiered() {
             return Ok(false);
         }
+
         let remote = self.remote;
         let key = self.id.key();
         let resets = remote.catalog.reset_count();
         let chain = self.chain()?;
+
         let mut missing: Vec<_> = chain.pieces().iter().collect();
         if !missing.is_empty() {
             let paths = remote.list_paths(&self.id).await?;
-            missing.retain(|it| !paths.contains(&it.segment.path(&self.id)));
+            missing.retain(|piece| !paths.contains(&piece.segment.path(&self.id)));
         }
         if !missing.is_empty() {
             remote.catch_up(key).await?;
-            missing.retain(|it| matches!(remote.catalog.state(key, &it.segment), Ok(Some(State::Finished))));
+            missing.retain(|piece| matches!(remote.catalog.state(key, &piece.segment), Ok(Some(State::Finished))));
         }
         if !missing.is_empty() {
             remote.owner().await?;
             let mut stored = remote.list_segments(&self.id).await?;
-            stored.retain(|it| it.generation > 0 && it.end > chain.pieces()[0].start);
+            stored.retain(|segment| segment.generation > 0 && segment.end > chain.pieces()[0].start);
             self.check()?;
             remote.register(&self.id, &stored).await?;
-            let lost = missing.iter().rfind(|it| it.start < self.partition.local_start());
-            *Tiered::of(self.partition).state().missing.lock() = lost.map(|it| it.start);
+            let lost = missing.iter().rfind(|piece| piece.start < self.partition.local_start());
+            *Tiered::of(self.partition).state().missing.lock() = lost.map(|piece| piece.start);
             self.audit.hasten();
         }
+
         self.reconciled_at = Some(resets);
         Ok(false)
     }
@@ -82,6 +85,7 @@ impl Leader<'_> {
         remote.catch_up(self.id.key()).await?;
         self.reconciled_at = None;
         self.reconcile().await?;
+
         let segments = remote.catalog.segments(self.id.key()).ok_or(RemoteError::Loading)?;
         let paths = remote.list_paths(&self.id).await?;
         let mut lost = Vec::new();
@@ -96,8 +100,11 @@ impl Leader<'_> {
                     checked => checked.is_err(),
                 },
             };
-            lost.extend(is_lost.then_some((segment, Event::DeleteStarted)));
+            if is_lost {
+                lost.push((segment, Event::DeleteStarted));
+            }
         }
+
         self.report_loss(owner, &lost).await?;
         for some in lost.chunks(MAX_SEGMENTS_IN_BATCH) {
             remote.owner().await?;
@@ -107,6 +114,7 @@ impl Leader<'_> {
         if !lost.is_empty() {
             tracing::warn!(partition = %self.partition, segments = lost.len(), "gave up remote segments that the store has lost");
         }
+
         self.next_gap_search = tasks::now();
         Ok(())
     }
@@ -114,11 +122,12 @@ impl Leader<'_> {
     /// Writes down the offsets that only these segments have. The first report stays, because a repeated check no
     /// longer finds the segments that the catalog has dropped.
     async fn report_loss(&self, owner: &Owner, lost: &[(Arc<RemoteSegment>, Event)]) -> Result<(), RemoteError> {
-        let ids: BTreeSet<_> = lost.iter().map(|it| it.0.id).collect();
+        let ids: BTreeSet<_> = lost.iter().map(|(segment, _)| segment.id).collect();
         let chain = self.chain()?;
         let local_start = self.partition.local_start();
         let mut offsets: Vec<Range<Offset>> = Vec::new();
-        for piece in chain.within(chain.log().start..local_start).iter().filter(|it| ids.contains(&it.segment.id)) {
+        for piece in chain.within(chain.log().start..local_start).iter().filter(|piece| ids.contains(&piece.segment.id))
+        {
             let start = offsets.pop_if(|last| last.end == piece.start).map_or(piece.start, |last| last.start);
             offsets.push(start..piece.end.min(local_start));
         }

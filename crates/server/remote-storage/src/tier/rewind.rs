@@ -20,7 +20,7 @@ use super::leader::Leader;
 use crate::remote::{Remote, RemoteError};
 
 pub(super) fn is_due(partition: &Partition) -> bool {
-    partition.log().is_tiered() && Mirrored::of(partition).with(|it| it.truncates()) == Some(true)
+    partition.log().is_tiered() && Mirrored::of(partition).with(|state| state.truncates()) == Some(true)
 }
 
 /// Returns true if there is more to do.
@@ -30,8 +30,8 @@ pub(super) async fn run(
     leader: Option<&Leader<'_>>,
 ) -> Result<bool, RemoteError> {
     let mirrored = Mirrored::of(partition);
-    let epoch = leader.map_or_else(|| partition.leader_epoch(), |it| it.epoch);
-    let Some((step, false)) = mirrored.with(|it| it.store_step(partition.number(), epoch)).flatten() else {
+    let epoch = leader.map_or_else(|| partition.leader_epoch(), |leader| leader.epoch);
+    let Some((step, false)) = mirrored.with(|state| state.store_step(partition.number(), epoch)).flatten() else {
         return Ok(false);
     };
     let has_more = match (step, leader) {
@@ -40,7 +40,7 @@ pub(super) async fn run(
         (StoreStep::Delete(_), None) => false,
     };
     if !has_more {
-        mirrored.with(|it| it.finish_store_step(step, epoch));
+        mirrored.with(|state| state.finish_store_step(step, epoch));
     }
     Ok(has_more)
 }
@@ -79,10 +79,10 @@ async fn first_needed(
     if (partition.local_start()..partition.log_end()).contains(&common_end) {
         let log = partition.log().clone();
         let state = remote.blocking(move || log.start_state(common_end)).await?;
-        needed = state.last_stable_offset().filter(|it| *it < state.offset).unwrap_or(common_end);
+        needed = state.last_stable_offset().filter(|offset| *offset < state.offset).unwrap_or(common_end);
     }
     let deleted = chain.pieces().iter().find(|piece| piece.start < target && piece.segment.end > target);
-    Ok(deleted.map_or(needed, |it| it.start.min(needed)))
+    Ok(deleted.map_or(needed, |segment| segment.start.min(needed)))
 }
 
 impl Leader<'_> {
@@ -92,25 +92,32 @@ impl Leader<'_> {
         remote.owner().await?;
         remote.catch_up(self.id.key()).await?;
         self.check()?;
+
         let name = Cut { leader_epoch: self.epoch, offset }.name(&self.id);
         match remote.store.get(&name, 0).await {
             Err(error) if error.is_not_found() => {
                 // The catalog can have lost segments, which a rebuild would still find.
                 let mut stored = remote.list_segments(&self.id).await?;
-                stored.retain(|it| it.end > offset);
+                stored.retain(|segment| segment.end > offset);
                 remote.register(&self.id, &stored).await?;
                 remote.store.put(&name, Default::default()).await?;
             }
             read => drop(read?),
         }
+
         let truncated = |catalog: &PartitionCatalog| -> Vec<_> {
-            catalog.all().filter(|it| it.end > offset).map(|it| (it.clone(), Event::DeleteStarted)).collect()
+            catalog
+                .all()
+                .filter(|segment| segment.end > offset)
+                .map(|segment| (segment.clone(), Event::DeleteStarted))
+                .collect()
         };
         let segments = remote.catalog.with(self.id.key(), truncated)?.unwrap_or_default();
         self.check()?;
         if !segments.is_empty() {
             return remote.delete_segments(&self.id, self.epoch, segments).await.map(|()| true);
         }
+
         // A deleted segment may have had earlier records too. They are copied again when their local one is closed.
         let log = self.partition.log().clone();
         remote.blocking(move || log.roll().map(drop)).await?;

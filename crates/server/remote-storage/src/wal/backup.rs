@@ -104,7 +104,7 @@ impl Wal {
             let offset = cluster.published_offset();
             self.until_written("metadata", || self.back_up_metadata()).await;
             // A partition becomes diskless before the image that says so is published.
-            if !self.logs.partitions.all().iter().any(|it| Diskless::of(it).awaits_backup()) {
+            if !self.logs.partitions.all().iter().any(|replica| Diskless::of(replica).awaits_backup()) {
                 tasks::timeout(interval, self.uploads().needs_backup.notified()).await;
             }
             tokio::select! {
@@ -119,11 +119,12 @@ impl Wal {
         let mut uploaded = self.backed_up.image.lock().await;
         let (offset, image) = self.logs.cluster.announced();
         let mut waiting = self.logs.partitions.all();
-        waiting.retain(|it| Diskless::of(it).awaits_backup() && is_diskless(&image, it.key()));
+        waiting.retain(|replica| Diskless::of(replica).awaits_backup() && is_diskless(&image, replica.key()));
         let is_due = self.has_backup() && first_active_broker(&image) == Some(self.logs.node) && *uploaded != image;
         if waiting.is_empty() && !is_due {
             return Ok(());
         }
+
         let directory = objects::metadata(self.incarnation(OWNER_LEASE).await?);
         self.mark_deleted_topics(&uploaded, &image).await?;
         if self.has_backup() && !canary::planted("uploads-before-metadata") {
@@ -135,10 +136,11 @@ impl Wal {
                 checkpoint.encode(0, snapshot.metadata_version().level(), now_ms).map_err(Failure::Local)
             };
             self.put_backup(&objects::version(&directory, offset), self.blocking(encode).await?).await?;
-            self.note_backup(|it| it.metadata_offset = Some(offset));
+            self.note_backup(|backups| backups.metadata_offset = Some(offset));
         }
+
         *uploaded = image;
-        for diskless in waiting.iter().map(|it| Diskless::of(it)) {
+        for diskless in waiting.iter().map(|replica| Diskless::of(replica)) {
             diskless.update(|state, _| state.note_backed_up());
             diskless.resume_uploads();
         }
@@ -163,7 +165,7 @@ impl Wal {
             self.logs.cluster.reached(self.logs.cluster.applying_offset()).await;
             let waiting = std::mem::take(&mut *uploads.awaiting_marks.lock());
             self.until_written("marks", || self.back_up_marks()).await;
-            waiting.into_iter().for_each(|it| _ = it.send(()));
+            waiting.into_iter().for_each(|sender| _ = sender.send(()));
             tasks::sleep(MIN_WRITE_INTERVAL / 4).await;
         }
     }
@@ -172,18 +174,20 @@ impl Wal {
         let mut uploaded = self.backed_up.offsets.lock().await;
         let mut waiting = None;
         let topic = self.logs.partitions.topic(CONSUMER_OFFSETS).filter(|_| self.has_backup());
-        for partition in topic.map(|it| it.partitions()).unwrap_or_default() {
+        for partition in topic.map(|topic| topic.partitions()).unwrap_or_default() {
             let number = partition.number();
             let epoch = partition.leader_epoch();
             let end = partition.log_end();
             if end == 0 || !partition.is_leader() {
                 continue;
             }
+
             let Some(shares) = Box::pin(self.share_records(number)).await? else { continue };
             let current = (epoch, end, shares.clone());
             if uploaded.get(&number) == Some(&current) {
                 continue;
             }
+
             let groups = self.groups.clone();
             let now_ms = self.logs.clock.now_ms();
             let Some(offsets) = self.blocking(move || Ok(groups.offset_records(number))).await? else { continue };
@@ -191,9 +195,10 @@ impl Wal {
             let held = Box::pin(self.hold_offsets(number, &mut records, tasks::now() + hold)).await?;
             let encode = move || objects::encode_offsets(&records, epoch, now_ms).map_err(Failure::Local);
             let content = self.blocking(encode).await?;
+
             let directory = objects::offsets(self.incarnation(OWNER_LEASE).await?, number);
             self.put_backup(&objects::version(&directory, epoch.into()), content).await?;
-            self.note_backup(|it| _ = it.offsets.insert(number, epoch));
+            self.note_backup(|backups| _ = backups.offsets.insert(number, epoch));
             if held.is_some() {
                 waiting = held;
             } else if uploaded.insert(number, current).is_none_or(|before| before.0 != epoch) {
@@ -204,7 +209,7 @@ impl Wal {
     }
 
     fn mark_of(&self, partition: &Arc<Partition>) -> Option<Mark> {
-        let (leader_epoch, epoch_start) = partition.as_leader(|it| (it.epoch(), it.start()))?;
+        let (leader_epoch, epoch_start) = partition.as_leader(|leader| (leader.epoch(), leader.start()))?;
         let log_start = partition.log_start();
         let tiered_end = self.remote.stored_tiered_end(partition)?;
         partition.check_leader(leader_epoch).ok()?;
@@ -216,20 +221,20 @@ impl Wal {
     async fn back_up_marks(&self) -> Result<(), Failure> {
         let mut uploaded = self.backed_up.marks.lock().await;
         let name = objects::marks(self.incarnation(Duration::MAX).await?, self.logs.node);
-        let stored = match uploaded.clone().filter(|it| it.0 == name) {
+        let stored = match uploaded.clone().filter(|(uploaded_name, _)| *uploaded_name == name) {
             Some((_, marks)) => marks,
             None => objects::read_marks(&self.store, &name).await?.unwrap_or_default(),
         };
         let mut marks = stored.clone();
         let image = self.logs.cluster.announced().1;
-        for partition in self.logs.partitions.all().iter().filter(|it| it.log().is_tiered()) {
+        for partition in self.logs.partitions.all().iter().filter(|replica| replica.log().is_tiered()) {
             marks.extend(self.mark_of(partition).map(|mark| (partition.key(), mark)));
         }
         marks.retain(|key, _| is_tiered(&image, *key));
         if marks != stored {
             self.incarnation(OWNER_LEASE).await?;
             self.put_backup(&name, encode_marks(&marks)).await?;
-            self.note_backup(|it| it.has_marks = true);
+            self.note_backup(|backups| backups.has_marks = true);
         }
         *uploaded = Some((name, marks));
         Ok(())
@@ -240,11 +245,12 @@ impl Wal {
         if self.remote.is_read_only() {
             return;
         }
-        let mut behind: Vec<_> = self.logs.partitions.all().into_iter().map(|it| (it.log_end(), it)).collect();
+        let mut behind: Vec<_> =
+            self.logs.partitions.all().into_iter().map(|replica| (replica.log_end(), replica)).collect();
         let records = async {
             loop {
-                behind.retain(|(end, it)| {
-                    Diskless::of(it).upload_lag().is_some() && Diskless::of(it).stored_end() < Some(*end)
+                behind.retain(|(end, replica)| {
+                    Diskless::of(replica).upload_lag().is_some() && Diskless::of(replica).stored_end() < Some(*end)
                 });
                 if behind.is_empty() {
                     return;

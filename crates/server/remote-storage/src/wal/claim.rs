@@ -77,7 +77,9 @@ pub enum ClaimError {
 
 pub(super) fn summary(lost: &[LostOffsets]) -> String {
     let mut parts: Vec<String> = lost.iter().take(MAX_NAMED).map(ToString::to_string).collect();
-    parts.extend((lost.len() > MAX_NAMED).then(|| format!("and {} more", lost.len() - MAX_NAMED)));
+    if lost.len() > MAX_NAMED {
+        parts.push(format!("and {} more", lost.len() - MAX_NAMED));
+    }
     parts.join(", ")
 }
 
@@ -86,7 +88,7 @@ impl Claim {
     pub async fn run(&self, store: &Store) -> Result<Claimed, ClaimError> {
         // A number that is too low would abandon the cluster's own objects, or those of its ancestors.
         let mut claim = self.clone();
-        for number in incarnations(store).await?.into_iter().filter(|it| *it > self.incarnation) {
+        for number in incarnations(store).await?.into_iter().filter(|number| *number > self.incarnation) {
             let id = takeover::read_lineage(store, number).await?.and_then(|lineage| lineage.cluster_id);
             if id.as_ref() == Some(&self.cluster_id) {
                 claim.incarnation = number;
@@ -98,9 +100,10 @@ impl Claim {
     async fn take(&self, store: &Store) -> Result<Claimed, ClaimError> {
         let owners = Owners::read(store).await?;
         let lineage = takeover::read_lineage(store, self.incarnation).await?;
-        let lineage = lineage.filter(|it| !it.names_other_than(&self.cluster_id));
+        let lineage = lineage.filter(|lineage| !lineage.names_other_than(&self.cluster_id));
+
         let last = owners.as_ref().map(|owner| &owner.last);
-        let other = last.filter(|it| !it.cluster_id.is_empty() && it.cluster_id != self.cluster_id);
+        let other = last.filter(|owner| !owner.cluster_id.is_empty() && owner.cluster_id != self.cluster_id);
         if let Some(other) = other.filter(|_| !self.take_over) {
             if lineage.is_none() && other.cluster_id != NO_CLUSTER {
                 return Err(ClaimError::Unrelated(other.cluster_id.clone()));
@@ -109,12 +112,14 @@ impl Claim {
                 return Err(ClaimError::Running(other.cluster_id.clone()));
             }
         }
-        let incarnation = owners.as_ref().map_or(0, |it| it.highest).max(self.incarnation).saturating_add(1);
+
+        let incarnation = owners.as_ref().map_or(0, |owners| owners.highest).max(self.incarnation).saturating_add(1);
         let mut abandoned = incarnations(store).await?;
-        abandoned.retain(|it| (self.incarnation + 1..incarnation).contains(it));
+        abandoned.retain(|number| (self.incarnation + 1..incarnation).contains(number));
         if !self.accept_loss && lineage.is_none() {
             return Err(ClaimError::Empty(store.url().to_owned()));
         }
+
         let mut diverged = self.find_accepted(store, &abandoned).await?;
         if other.is_some() && self.take_over {
             store.put(Owner::NAME, Owner::new(NO_CLUSTER, incarnation).encode()).await?;
@@ -123,10 +128,12 @@ impl Claim {
             diverged = self.find_accepted(store, &abandoned).await?;
         }
         diverged.set_aside(store).await?;
+
         // A cluster with another metadata log is not admitted by the copy.
         let lineage = lineage.unwrap_or_else(|| Lineage::new(None, std::iter::empty()));
         store.put(&Lineage::name(incarnation), lineage.of_cluster(&self.cluster_id).encode()).await?;
         self.copy_offsets(store, incarnation).await?;
+
         let owner = Owner::new(&self.cluster_id, incarnation);
         store.put(Owner::NAME, Owner { is_claimed: true, accepts_loss: self.accept_loss, ..owner }.encode()).await?;
         Ok(Claimed { incarnation, abandoned, lost: diverged.lost_offsets() })
@@ -156,7 +163,7 @@ impl Claim {
 
 /// The id of the cluster that owns a store, if any.
 pub async fn owning_cluster(store: &Store) -> Result<Option<String>, StoreError> {
-    Ok(takeover::read_owner(store).await?.map(|it| it.cluster_id))
+    Ok(takeover::read_owner(store).await?.map(|owner| owner.cluster_id))
 }
 
 /// Ends `store-records-lost` for a topic, and lets the brokers delete its kept WAL objects. Returns the number of

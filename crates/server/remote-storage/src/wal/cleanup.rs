@@ -15,8 +15,8 @@ impl Wal {
     /// Precedes the backup of an image.
     pub(super) async fn mark_deleted_topics(&self, before: &ClusterImage, image: &ClusterImage) -> Result<(), Failure> {
         let is_deleted = |id| image.topic_by_id(id).is_none() && is_tiered(before, (id, 0));
-        let deleted = before.topics().filter(|it| is_deleted(it.id));
-        let markers: Vec<String> = deleted.map(|it| format!("{DELETED}/{}-{}", it.name, it.id)).collect();
+        let deleted = before.topics().filter(|topic| is_deleted(topic.id));
+        let markers: Vec<String> = deleted.map(|topic| format!("{DELETED}/{}-{}", topic.name, topic.id)).collect();
         for some in markers.chunks(MAX_REQUESTS_IN_FLIGHT) {
             let writes: Vec<_> = some.iter().map(|name| self.store.put(name, Default::default())).collect();
             tasks::join_all(writes).await.into_iter().collect::<Result<(), _>>()?;
@@ -70,7 +70,7 @@ impl Wal {
     }
 
     async fn delete_directory(&self, directory: &str) -> Result<(), Failure> {
-        let names: Vec<String> = self.store.list(directory).await?.into_iter().map(|it| it.name).collect();
+        let names: Vec<String> = self.store.list(directory).await?.into_iter().map(|object| object.name).collect();
         for some in names.chunks(MAX_REQUESTS_IN_FLIGHT) {
             self.incarnation(OWNER_LEASE).await?;
             delete_all(&self.store, some).await.into_iter().collect::<Result<(), _>>()?;

@@ -123,7 +123,8 @@ impl Collector {
 
         let mut parts = Vec::new();
         for (partition, source) in sources {
-            let added = source.and_then(|it| it.map_or(Ok(()), |it| add_parts(&partition, &it, &slices, &mut parts)));
+            let added = source
+                .and_then(|source| source.map_or(Ok(()), |source| add_parts(&partition, &source, &slices, &mut parts)));
             if let Err(error) = added {
                 let cause = format!("cannot read {partition} ({error}); move its leadership to another replica");
                 self.wal.watched.read_errors.lock().insert(partition.key(), cause);
@@ -140,7 +141,7 @@ impl Collector {
 
         // Sections with the same followers are adjacent, so that each follower needs few ranges.
         parts.sort_by_cached_key(|part| {
-            let mut replicas = part.partition.as_leader(|it| it.view().replicas.clone()).unwrap_or_default();
+            let mut replicas = part.partition.as_leader(|leader| leader.view().replicas.clone()).unwrap_or_default();
             replicas.sort_unstable();
             replicas
         });
@@ -154,6 +155,7 @@ impl Collector {
         let queued = queue.lock().len();
         let mut sources = Vec::new();
         let mut planned = HashSet::new();
+
         for _ in 0..queued {
             let next = queue.lock().pop_front();
             let Some(partition) = next.and_then(|next| next.upgrade()) else { continue };
@@ -167,6 +169,7 @@ impl Collector {
                 break;
             }
         }
+
         sources
     }
 
@@ -221,7 +224,7 @@ impl Collector {
         // Tiering cannot pass an open transaction, so its segment is uploaded here.
         if first == awaits_tiering
             && let Some(open) = partition.producers().iter().filter_map(|producer| producer.transaction_start).min()
-            && let Some(segment) = partition.log().segment_range(open).filter(|it| it.start < first)
+            && let Some(segment) = partition.log().segment_range(open).filter(|segment| segment.start < first)
         {
             first = segment.start.max(partition.local_start());
             diskless.update(|state, _| state.rewind_upload(&run, first));
@@ -246,15 +249,19 @@ impl Collector {
             let slices = Arc::downgrade(slices);
             drop(self.wal.background.blocking(move || {
                 let Some(slices) = slices.upgrade() else { return };
-                slices.iter().skip(thread * each).take(each).for_each(|slice| _ = slice.spans());
+                for slice in slices.iter().skip(thread * each).take(each) {
+                    slice.spans();
+                }
             }));
         }
-        slices.iter().for_each(|slice| _ = slice.spans());
+        for slice in slices.iter() {
+            slice.spans();
+        }
     }
 
     /// What a full object has left behind. A backlog is uploaded at once, and a small rest waits for more records.
     fn queued_bytes(&self) -> usize {
-        let queued: Vec<_> = self.wal.uploads().queue.lock().iter().filter_map(|it| it.upgrade()).collect();
+        let queued: Vec<_> = self.wal.uploads().queue.lock().iter().filter_map(|queued| queued.upgrade()).collect();
         let mut bytes = 0;
         for partition in queued {
             if bytes >= self.object_bytes {
@@ -290,7 +297,7 @@ fn add_parts(
             _ => break,
         };
         for span in spans {
-            let continues = parts[first_part..].last().is_some_and(|it| it.section.batch_epoch == span.epoch);
+            let continues = parts[first_part..].last().is_some_and(|part| part.section.batch_epoch == span.epoch);
             let previous_epoch = if continues { None } else { Some(partition.epoch_before(first)?) };
             let fits = continues || parts.len() < MAX_SECTIONS;
             // After all reads, because a log whose run has ended may have been truncated.
@@ -328,7 +335,7 @@ fn split_by_epoch(records: &Bytes) -> Result<Vec<Span>, Error> {
         batch.check_crc()?;
 
         let epoch = batch.leader_epoch();
-        let start = end - spans.pop_if(|it| it.epoch == epoch).map_or(0, |it| it.records.len());
+        let start = end - spans.pop_if(|span| span.epoch == epoch).map_or(0, |span| span.records.len());
         end += batch.bytes().len();
         spans.push(Span { epoch, next: batch.next_offset(), records: records.slice(start..end) });
     }
@@ -339,7 +346,7 @@ fn split_by_epoch(records: &Bytes) -> Result<Vec<Span>, Error> {
 fn unread_bytes(partition: &Partition, max_bytes: u32) -> u32 {
     match Diskless::of(partition).with(|state, _| state.cursor()) {
         Some(cursor) if cursor < partition.log().closed_end() => max_bytes,
-        Some(cursor) => partition.read_own(cursor, max_bytes).ok().flatten().map_or(0, |it| it.length),
+        Some(cursor) => partition.read_own(cursor, max_bytes).ok().flatten().map_or(0, |slice| slice.length),
         None => 0,
     }
 }

@@ -44,7 +44,7 @@ pub(super) async fn is_restore(store: &Store, incarnation: u64) -> Result<bool, 
 async fn for_each_section(store: &Store, incarnation: u64, mut visit: impl FnMut(Section)) -> Result<(), StoreError> {
     for some in objects::list_wal(store, vec![objects::wal(incarnation)]).await?.chunks(MAX_REQUESTS_IN_FLIGHT) {
         for directory in objects::read_directories(store, some).await {
-            if_readable(directory)?.into_iter().flat_map(|it| it.sections).for_each(&mut visit);
+            if_readable(directory)?.into_iter().flat_map(|directory| directory.sections).for_each(&mut visit);
         }
     }
     Ok(())
@@ -69,16 +69,18 @@ impl Diverged {
         let mut found = Diverged { incarnations: incarnations.to_vec(), ..Diverged::default() };
         let Some(&last) = incarnations.last() else { return Ok(found) };
         let receipts = Receipts::read(store, last).await?;
+
         let mut restored = BTreeSet::new();
         for &incarnation in incarnations {
             let cluster_id = takeover::read_lineage(store, incarnation).await?.and_then(|lineage| lineage.cluster_id);
             // The claim of an earlier cluster has lower epochs than the cluster that continues.
-            if is_restore(store, incarnation).await? || cluster_id.as_ref().is_some_and(|it| restored.contains(it)) {
+            if is_restore(store, incarnation).await? || cluster_id.as_ref().is_some_and(|id| restored.contains(id)) {
                 restored.extend(cluster_id);
                 found.read_epochs(store, incarnation, &receipts).await?;
             }
             found.read_wal(store, incarnation).await?;
         }
+
         for directory in retried(|| store.list_directories("")).await? {
             let Some(id) = objects::topic_id_in(&directory) else { continue };
             let topic = directory.strip_suffix(&format!("-{id}")).unwrap_or_default();
@@ -95,21 +97,25 @@ impl Diverged {
     /// Uses every object that has an epoch, because any can be lost, and release 0.1.0 wrote no `epochs`.
     async fn read_epochs(&mut self, store: &Store, incarnation: u64, receipts: &Receipts) -> Result<(), StoreError> {
         let mut epochs = Vec::new();
-        let mut names: Vec<String> = retried(|| store.list(MARKS)).await?.into_iter().map(|it| it.name).collect();
+        let mut names: Vec<String> =
+            retried(|| store.list(MARKS)).await?.into_iter().map(|object| object.name).collect();
         names.retain(|name| objects::incarnation_in(name) == Some(incarnation));
         names.push(objects::epochs(incarnation));
         for name in names {
             let marks = objects::read_marks(store, &name).await?.unwrap_or_default();
             epochs.extend(marks.iter().map(|(key, mark)| (*key, mark.leader_epoch)));
         }
-        for (_, _, receipt) in receipts.all.iter().filter(|it| it.0 == incarnation) {
+
+        for (_, _, receipt) in receipts.all.iter().filter(|(written_in, ..)| *written_in == incarnation) {
             epochs.extend(receipt.logs.iter().map(|(key, log)| (*key, log.leader_epoch)));
         }
+
         let image = takeover::read_image(store, incarnation).await?.unwrap_or_default();
         for topic in image.topics() {
             self.topics.insert(topic.id, topic.name.to_string());
-            epochs.extend(topic.partitions.iter().map(|(number, it)| ((topic.id, *number), it.leader_epoch)));
+            epochs.extend(topic.partitions.iter().map(|(number, state)| ((topic.id, *number), state.leader_epoch)));
         }
+
         for (key, epoch) in epochs {
             let first = self.first_epochs.entry(key).or_insert(LeaderEpoch::MAX);
             *first = (epoch - epoch % RESTORED_EPOCH_STEP).min(*first);
@@ -134,17 +140,24 @@ impl Diverged {
         receipts: &Receipts,
     ) -> Result<bool, StoreError> {
         let image = takeover::read_image(store, earlier).await?.unwrap_or_default();
-        let later = Vec::from_iter(receipts.all.iter().filter(|it| self.incarnations.contains(&it.0)));
+        let later =
+            Vec::from_iter(receipts.all.iter().filter(|(incarnation, ..)| self.incarnations.contains(incarnation)));
         let is_lacking = |key: Key, end: Offset| {
             let own_start = self.offsets.get(&(key, WRITTEN)).map(|offset| offset.start);
-            let stored_end = || later.iter().filter_map(|it| it.2.logs.get(&key)).map(|it| it.end).max();
+            let stored_end =
+                || later.iter().filter_map(|(.., receipt)| receipt.logs.get(&key)).map(|log| log.end).max();
             let is_newer = !self.first_epochs.contains_key(&key) && image.topic_by_id(key.0).is_some();
             own_start.or_else(stored_end).or(is_newer.then_some(0)).is_some_and(|start| end > start)
         };
-        let mut logs = receipts.all.iter().filter(|it| it.0 == earlier).flat_map(|it| &it.2.logs);
+        let mut logs = receipts
+            .all
+            .iter()
+            .filter(|(incarnation, ..)| *incarnation == earlier)
+            .flat_map(|(.., receipt)| &receipt.logs);
         let mut is_found = logs.any(|(key, log)| is_lacking(*key, log.end));
         // The receipts are up to ten seconds behind.
-        for_each_section(store, earlier, |it| is_found = is_found || is_lacking(it.key, it.next)).await?;
+        for_each_section(store, earlier, |section| is_found = is_found || is_lacking(section.key, section.next))
+            .await?;
         Ok(is_found)
     }
 
@@ -159,15 +172,16 @@ impl Diverged {
         let mut compacted = Vec::new();
         for object in retried(|| store.list(&directory)).await? {
             // Its epoch would void all that the continuing cluster writes to WAL objects.
-            if let Some(cut) = Cut::parse(&object.name).filter(|it| it.leader_epoch >= first) {
+            if let Some(cut) = Cut::parse(&object.name).filter(|cut| cut.leader_epoch >= first) {
                 self.add(id.key(), TRUNCATED, cut.offset..cut.offset.saturating_add(1));
                 self.manifests.push(object.name);
                 continue;
             }
+
             let Some(path) = object.name.strip_suffix(MANIFEST_SUFFIX) else { continue };
             let Some(manifest) = if_readable(read_manifest(store, path).await)? else { continue };
             let segment = manifest.segment;
-            if let Some(&(_, start)) = segment.epochs.iter().find(|it| it.0 >= first) {
+            if let Some(&(_, start)) = segment.epochs.iter().find(|(epoch, _)| *epoch >= first) {
                 self.add(id.key(), WRITTEN, start..segment.end);
                 self.manifests.push(object.name);
             } else if segment.generation >> 32 >= first as u64 {
@@ -175,8 +189,9 @@ impl Diverged {
                 compacted.push(segment);
             }
         }
-        let own_start = self.offsets.get(&(id.key(), WRITTEN)).map_or(Offset::MAX, |it| it.start);
-        for segment in compacted.iter().filter(|it| it.cleaned_to > own_start) {
+
+        let own_start = self.offsets.get(&(id.key(), WRITTEN)).map_or(Offset::MAX, |offsets| offsets.start);
+        for segment in compacted.iter().filter(|segment| segment.cleaned_to > own_start) {
             self.add(id.key(), COMPACTED, segment.start..segment.end);
         }
         Ok(())
@@ -211,7 +226,7 @@ impl Diverged {
             let mut names = Vec::new();
             for directory in [format!("vltava/{incarnation}"), MARKS.to_owned(), receipts::DIRECTORY.to_owned()] {
                 let is_shared = directory == MARKS || directory == receipts::DIRECTORY;
-                let listed = retried(|| store.list(&directory)).await?.into_iter().map(|it| it.name);
+                let listed = retried(|| store.list(&directory)).await?.into_iter().map(|object| object.name);
                 names.extend(listed.filter(|name| !is_shared || objects::incarnation_in(name) == Some(incarnation)));
             }
             // The lineage keeps the number from being used again, and lets that cluster claim the bucket in its turn.

@@ -70,14 +70,17 @@ impl Wal {
 
     async fn leaders_end(&self, image: &ClusterImage, (topic_id, number): Key) -> Result<Offset, Failure> {
         let Some(topic) = image.topic_by_id(topic_id) else { return Ok(0) };
-        let leader = topic.partitions.get(&number).map_or(NO_NODE, |it| it.leader);
+        let leader = topic.partitions.get(&number).map_or(NO_NODE, |state| state.leader);
         let end = if leader == self.logs.node {
-            let replica = self.logs.partitions.topic_by_id(topic_id).and_then(|it| it.partition(number));
-            replica.filter(|it| it.is_leader()).map(|it| it.log_end()).ok_or(ErrorCode::LeaderNotAvailable)
+            let replica = self.logs.partitions.topic_by_id(topic_id).and_then(|local| local.partition(number));
+            replica
+                .filter(|replica| replica.is_leader())
+                .map(|replica| replica.log_end())
+                .ok_or(ErrorCode::LeaderNotAvailable)
         } else {
             let wanted =
                 list_offsets_request::Partition { partition_index: number, timestamp: LATEST, ..Default::default() };
-            self.remote.list_offset(leader, self.logs.node, &topic.name, wanted).await.map(|it| it.offset)
+            self.remote.list_offset(leader, self.logs.node, &topic.name, wanted).await.map(|found| found.offset)
         };
         end.map_err(|code| {
             Failure::Local(format!("the group offsets wait for the leader of {}-{number} ({code})", topic.name))

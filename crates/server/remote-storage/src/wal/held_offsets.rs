@@ -66,9 +66,11 @@ impl Wal {
         let ids: BTreeSet<Str> = records.iter().filter_map(group_of).cloned().collect();
         let mut held = BTreeSet::new();
         let mut failure = None;
+
         for id in ids {
             let names = topics_of_group(&image, &id);
-            let topics = names.iter().filter_map(|name| image.topic(name)).filter(|it| is_diskless(&image, (it.id, 0)));
+            let topics =
+                names.iter().filter_map(|name| image.topic(name)).filter(|topic| is_diskless(&image, (topic.id, 0)));
             let keys: Vec<(Str, i32)> =
                 topics.flat_map(|topic| topic.partitions.keys().map(|number| (topic.name.clone(), *number))).collect();
             let waits: Vec<_> = keys.iter().map(|key| self.await_stored(key, deadline)).collect();
@@ -80,13 +82,14 @@ impl Wal {
                 held.insert(id);
             }
         }
+
         if !held.is_empty() {
             let is_held = |record: &GroupRecord| group_of(record).is_some_and(|id| held.contains(id));
             let stored = objects::read_offsets(&self.store, self.incarnation(OWNER_LEASE).await?, number).await?;
             // Without any start offsets, a share group would skip its backlog.
             let known: BTreeSet<Str> = stored.iter().filter_map(group_of).cloned().collect();
             let is_new_share =
-                |it: &GroupRecord| matches!(it, GroupRecord::Share(it) if !known.contains(it.group_id()));
+                |record: &GroupRecord| matches!(record, GroupRecord::Share(share) if !known.contains(share.group_id()));
             records.retain(|record| !is_held(record) || is_new_share(record));
             records.extend(stored.into_iter().filter(is_held));
         }
@@ -116,7 +119,8 @@ impl Wal {
     async fn ends_of(&self, (topic, number): &(Str, i32)) -> Option<Ends> {
         let leader = self.logs.cluster.image().leader_of(topic, *number)?;
         if leader == self.logs.node {
-            let partition = self.logs.partitions.topic(topic)?.partition(*number).filter(|it| it.is_leader())?;
+            let partition =
+                self.logs.partitions.topic(topic)?.partition(*number).filter(|replica| replica.is_leader())?;
             return Some(Ends::of(&partition).unwrap_or(Ends::NOTHING_TO_AWAIT));
         }
         let mut wanted =
@@ -126,6 +130,6 @@ impl Wal {
         if !found.has_stored_end() {
             return Some(Ends::NOTHING_TO_AWAIT);
         }
-        found.stored_end().map(|it| Ends { stable: it.stable, stored: it.stored, log: found.offset })
+        found.stored_end().map(|ends| Ends { stable: ends.stable, stored: ends.stored, log: found.offset })
     }
 }

@@ -61,10 +61,12 @@ pub async fn reported_losses(store: &Store, incarnation: u64) -> Result<Reported
             None => tasks::sleep(POLL_INTERVAL).await,
         }
     };
+
     let mut awaited = Vec::new();
-    for topic in image.topics().filter(|it| is_tiered(&image, (it.id, 0))) {
+    for topic in image.topics().filter(|topic| is_tiered(&image, (topic.id, 0))) {
         awaited.extend(topic.partitions.keys().map(|number| PartitionId::new(&topic.name, topic.id, *number)));
     }
+
     deadline = tasks::now() + REPORT_TIMEOUT;
     while !awaited.is_empty() && tasks::now() < deadline {
         tasks::sleep(POLL_INTERVAL).await;
@@ -81,6 +83,7 @@ pub async fn reported_losses(store: &Store, incarnation: u64) -> Result<Reported
             }
         }
     }
+
     found.lost.shared_sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
     found.is_complete = awaited.is_empty();
     Ok(found)

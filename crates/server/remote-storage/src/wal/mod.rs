@@ -176,6 +176,7 @@ impl Wal {
         if self.remote.is_read_only() {
             return;
         }
+
         self.background.spawn(self.clone().keep_empty_replicas_listed());
         uploader::start(self);
         watch::start(self);
@@ -263,7 +264,7 @@ impl Wal {
 
     /// The store was claimed, so nothing is known about what it holds.
     fn adopt_claim(&self, has_uploaded: bool) {
-        for partition in self.logs.partitions.all().iter().filter(|it| it.log().is_tiered()) {
+        for partition in self.logs.partitions.all().iter().filter(|replica| replica.log().is_tiered()) {
             Tiered::of(partition).state().changed.notify_one();
             if has_uploaded {
                 let bytes = partition.log().size();
@@ -296,7 +297,9 @@ impl Wal {
             ("vltava_backup_failures_total", &self.counts.backup_failures),
             ("vltava_rebuild_gaps_total", &self.counts.gaps),
         ];
-        counters.into_iter().for_each(|(name, counter)| page.counter(name, &[], counter.value()));
+        for (name, counter) in counters {
+            page.counter(name, &[], counter.value());
+        }
         let serial = Duration::from_nanos(self.counts.serial_nanos.value());
         page.total("vltava_diskless_upload_serial_seconds_total", &[], serial.as_secs_f64());
         let lag =
@@ -319,7 +322,7 @@ fn first_active_broker(image: &ClusterImage) -> Option<NodeId> {
 fn has_enabled(image: &ClusterImage, (topic_id, number): Key, keys: &[&str]) -> bool {
     image
         .topic_by_id(topic_id)
-        .filter(|it| it.partitions.contains_key(&number))
+        .filter(|topic| topic.partitions.contains_key(&number))
         .is_some_and(|topic| keys.iter().any(|key| is_enabled(image, &topic.name, key)))
 }
 

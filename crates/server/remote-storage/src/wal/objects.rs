@@ -70,7 +70,7 @@ pub(super) fn topic_id_in(directory: &str) -> Option<Uuid> {
 pub(super) async fn backup_directories(store: &Store, incarnation: u64) -> Result<Vec<String>, StoreError> {
     let directory = format!("vltava/{incarnation}");
     let mut all = retried(|| store.list_directories(&directory)).await?;
-    all.retain(|it| *it != wal(incarnation));
+    all.retain(|directory| *directory != wal(incarnation));
     Ok(all)
 }
 
@@ -88,7 +88,7 @@ pub(super) async fn list_kept(store: &Store) -> Result<Vec<(Key, LeaderEpoch)>, 
         let mut parts = name.split('/').skip(2);
         Some(((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?), parts.next()?.parse().ok()?))
     };
-    Ok(store.list(KEEP).await?.iter().filter_map(|it| parse(&it.name)).collect())
+    Ok(store.list(KEEP).await?.iter().filter_map(|object| parse(&object.name)).collect())
 }
 
 pub(super) fn corrupt(name: &str, reason: impl Display) -> StoreError {
@@ -132,7 +132,7 @@ pub(super) async fn read<T, E: Display>(
 
 /// The name of the newest version in a directory.
 pub(super) async fn newest(store: &Store, directory: &str) -> Result<Option<String>, StoreError> {
-    Ok(retried(|| store.list(directory)).await?.pop().map(|it| it.name))
+    Ok(retried(|| store.list(directory)).await?.pop().map(|object| object.name))
 }
 
 /// Deletes all but the two newest versions.
@@ -148,7 +148,7 @@ pub(super) async fn list_wal(store: &Store, directories: Vec<String>) -> Result<
     let mut all = Vec::new();
     for directory in directories {
         let listed = retried(|| store.list(&directory)).await?;
-        all.extend(listed.iter().filter_map(|it| Some((ObjectId::parse(&it.name)?, it.size))));
+        all.extend(listed.iter().filter_map(|object| Some((ObjectId::parse(&object.name)?, object.size))));
     }
     all.sort_unstable();
     Ok(all)
@@ -184,7 +184,7 @@ pub(super) async fn read_directories(store: &Store, objects: &[(ObjectId, u64)])
 }
 
 pub(super) async fn read_marks(store: &Store, name: &str) -> Result<Option<Marks>, StoreError> {
-    if_readable(read(store, name, MAX_BACKUP_BYTES, |it| decode_marks(it)).await)
+    if_readable(read(store, name, MAX_BACKUP_BYTES, |bytes| decode_marks(bytes)).await)
 }
 
 /// The latest marks of all brokers up to this incarnation, and the names of the corrupt objects.
@@ -242,7 +242,7 @@ pub(super) async fn read_offsets(
 ) -> Result<Vec<GroupRecord>, StoreError> {
     match newest(store, &offsets(incarnation, partition)).await? {
         Some(name) => {
-            read(store, &name, MAX_BACKUP_BYTES, |it| decode_offsets(it).map_err(|error| error.to_string())).await
+            read(store, &name, MAX_BACKUP_BYTES, |bytes| decode_offsets(bytes).map_err(|error| error.to_string())).await
         }
         None => Ok(Vec::new()),
     }

@@ -30,14 +30,14 @@ pub async fn orphans(store: &Store) -> Result<Vec<Orphan>, RestoreError> {
     let listed = store.list("").await?;
     let owners = takeover::Owners::read(store).await?.ok_or_else(|| RestoreError::NoBackup(store.url().to_owned()))?;
     let (incarnation, image) = newest_image(store, owners.last.incarnation).await?;
-    let names: BTreeSet<&str> = listed.iter().map(|it| it.name.as_str()).collect();
-    let orphan = |it: &bucket_client::Object| {
-        let reason = match it.name.strip_prefix("vltava/") {
-            Some(_) if it.name.starts_with(ABANDONED) => "of an abandoned restore",
+    let names: BTreeSet<&str> = listed.iter().map(|object| object.name.as_str()).collect();
+    let orphan = |object: &bucket_client::Object| {
+        let reason = match object.name.strip_prefix("vltava/") {
+            Some(_) if object.name.starts_with(ABANDONED) => "of an abandoned restore",
             Some(rest) => earlier_backup(rest, incarnation)?,
-            None => unused_segment(&it.name, &names, &image)?,
+            None => unused_segment(&object.name, &names, &image)?,
         };
-        Some(Orphan { name: it.name.clone(), size: it.size, reason })
+        Some(Orphan { name: object.name.clone(), size: object.size, reason })
     };
     Ok(listed.iter().filter_map(orphan).collect())
 }

@@ -23,7 +23,7 @@ pub(super) fn name(incarnation: u64, broker: NodeId) -> String {
 }
 
 async fn read(store: &Store, name: &str) -> Result<Option<Receipt>, StoreError> {
-    objects::if_readable(objects::read(store, name, MAX_BACKUP_BYTES, |it| Receipt::decode(it)).await)
+    objects::if_readable(objects::read(store, name, MAX_BACKUP_BYTES, |bytes| Receipt::decode(bytes)).await)
 }
 
 /// The receipts in a bucket. They must be read before the objects that they describe.
@@ -43,7 +43,10 @@ impl Receipts {
         };
         let mut found = Receipts::default();
         for object in objects::retried(|| store.list(DIRECTORY)).await? {
-            let Some((incarnation, broker)) = parse(&object.name).filter(|it| it.0 <= latest) else { continue };
+            let Some((incarnation, broker)) = parse(&object.name).filter(|(incarnation, _)| *incarnation <= latest)
+            else {
+                continue;
+            };
             match read(store, &object.name).await? {
                 Some(receipt) => found.all.push((incarnation, broker, receipt)),
                 None => found.corrupt.push((incarnation, object.name)),
@@ -54,7 +57,7 @@ impl Receipts {
 
     /// What the latest leader has stored.
     pub(super) fn log(&self, key: Key) -> Option<StoredLog> {
-        self.all.iter().filter_map(|it| it.2.logs.get(&key).copied()).max()
+        self.all.iter().filter_map(|(.., receipt)| receipt.logs.get(&key).copied()).max()
     }
 }
 
@@ -103,18 +106,20 @@ impl Wal {
     pub(super) async fn write_receipt(&self) -> Result<(), Failure> {
         let mut uploaded = self.receipt.uploaded.lock().await;
         let name = name(self.incarnation(Duration::MAX).await?, self.logs.node);
-        let stored = match uploaded.clone().filter(|it| it.0 == name) {
+        let stored = match uploaded.clone().filter(|(uploaded_name, _)| *uploaded_name == name) {
             Some((_, receipt)) => receipt,
             None => read(&self.store, &name).await?.unwrap_or_default(),
         };
+
         let now_ms = self.logs.clock.now_ms();
         let mut receipt = stored.clone();
         let backups = self.receipt.backups();
         receipt.metadata_offset = receipt.metadata_offset.max(backups.metadata_offset);
         receipt.has_marks |= backups.has_marks;
         receipt.offsets.extend(backups.offsets);
-        for partition in self.logs.partitions.all().iter().filter(|it| it.log().is_tiered()) {
-            if let Some(epoch) = partition.as_leader(|it| it.epoch()) {
+
+        for partition in self.logs.partitions.all().iter().filter(|replica| replica.log().is_tiered()) {
+            if let Some(epoch) = partition.as_leader(|leader| leader.epoch()) {
                 Diskless::of(partition).note_stored(epoch, self.remote.stored_tiered_end(partition));
             }
         }
@@ -123,6 +128,7 @@ impl Wal {
         logs.lock().retain(|key, _| is_tiered(&image, *key));
         receipt.logs.extend(logs.lock().iter());
         receipt.logs.retain(|key, _| is_tiered(&image, *key));
+
         if receipt != stored {
             receipt.time_ms = Some(now_ms);
             self.incarnation(OWNER_LEASE).await?;

@@ -15,7 +15,7 @@ use types::{Offset, Uuid};
 use super::objects::{self, MAX_BACKUP_BYTES, corrupt};
 
 pub(super) async fn read_manifest(store: &Store, path: &str) -> Result<Manifest, StoreError> {
-    objects::read(store, &format!("{path}{MANIFEST_SUFFIX}"), MAX_MANIFEST_BYTES, |it| Manifest::decode(it)).await
+    objects::read(store, &format!("{path}{MANIFEST_SUFFIX}"), MAX_MANIFEST_BYTES, |bytes| Manifest::decode(bytes)).await
 }
 
 pub(super) async fn read_indexes(store: &Store, path: &str) -> Result<(Manifest, Sections), StoreError> {
@@ -75,8 +75,8 @@ impl<'r> LogReader<'r> {
         let read = || async {
             let bytes = [&self.incomplete[..], &self.download(self.chunk).await?[..]].concat();
             let checked = check_batches(&bytes, self.next_offset..segment.end, chunks.has_checksums());
-            let checked = checked.filter(|it| it.0 == bytes.len() || self.chunk + 1 < chunks.count());
-            checked.map(|it| (bytes, it)).ok_or_else(|| corrupt(&self.name, "invalid batch"))
+            let checked = checked.filter(|(length, ..)| *length == bytes.len() || self.chunk + 1 < chunks.count());
+            checked.map(|found| (bytes, found)).ok_or_else(|| corrupt(&self.name, "invalid batch"))
         };
         let (mut bytes, (length, next_offset)) = objects::retried(read).await?;
         self.chunk += 1;
@@ -100,7 +100,7 @@ impl<'r> LogReader<'r> {
 /// Returns the length of the complete batches and the next offset, if they are valid and within these offsets.
 fn check_batches(bytes: &[u8], mut offsets: Range<Offset>, is_verified: bool) -> Option<(usize, Offset)> {
     let mut length = 0;
-    for batch in Batches::stored(bytes).take_while(|it| !matches!(it, Err(BatchError::Incomplete { .. }))) {
+    for batch in Batches::stored(bytes).take_while(|batch| !matches!(batch, Err(BatchError::Incomplete { .. }))) {
         let batch = batch.ok()?;
         let is_within = offsets.contains(&batch.base_offset()) && offsets.contains(&batch.last_offset());
         if !(is_verified || is_within && batch.check_crc().is_ok()) {
@@ -114,7 +114,7 @@ fn check_batches(bytes: &[u8], mut offsets: Range<Offset>, is_verified: bool) ->
 
 /// If the object is part of a segment, hides that segment from the brokers by renaming its manifest.
 pub(super) async fn set_aside(store: &Store, object: &str) -> Result<(), StoreError> {
-    let path = [LOG_SUFFIX, INDEXES_SUFFIX, MANIFEST_SUFFIX].into_iter().find_map(|it| object.strip_suffix(it));
+    let path = [LOG_SUFFIX, INDEXES_SUFFIX, MANIFEST_SUFFIX].into_iter().find_map(|suffix| object.strip_suffix(suffix));
     let Some(name) = path.map(|path| format!("{path}{MANIFEST_SUFFIX}")) else { return Ok(()) };
     if let Some(content) = objects::if_readable(store.get(&name, MAX_BACKUP_BYTES).await)? {
         // Aiven's plug-in may be able to read its own manifest, such as an encrypted one.
@@ -138,7 +138,7 @@ pub(super) async fn filler(
     gap: Range<Offset>,
     all_unmarked: &mut Vec<(i64, Range<Offset>)>,
 ) -> Result<Option<Filler>, StoreError> {
-    let rank = |it: &&Arc<RemoteSegment>| (it.last_epoch(), it.generation);
+    let rank = |segment: &&Arc<RemoteSegment>| (segment.last_epoch(), segment.generation);
     let Some(before) = segments.iter().filter(|segment| segment.end == gap.start).max_by_key(rank) else {
         return Ok(None);
     };
@@ -152,7 +152,7 @@ pub(super) async fn filler(
     });
     let Some(GapFiller { batches, indexes, history, unmarked, .. }) = content else { return Ok(None) };
     all_unmarked.extend(unmarked);
-    let [one, other] = [before, after].map(|it| u128::from_be_bytes(it.id.to_bytes()));
+    let [one, other] = [before, after].map(|segment| u128::from_be_bytes(segment.id.to_bytes()));
     let segment = RemoteSegment {
         // Nodes that restore at the same time write the same objects.
         id: Uuid::from_random((one ^ other.rotate_left(1)).to_be_bytes()),

@@ -56,7 +56,7 @@ impl Wal {
     }
 
     fn share_partition_count(&self) -> usize {
-        let count = self.logs.cluster.image().topic(CONSUMER_OFFSETS).map_or(0, |it| it.partitions.len() as i32);
+        let count = self.logs.cluster.image().topic(CONSUMER_OFFSETS).map_or(0, |topic| topic.partitions.len() as i32);
         let groups = (0..count).filter_map(|number| self.groups.share_groups(number)).flatten();
         groups.map(|(_, group)| group.initialized().values().map(|numbers| numbers.len()).sum::<usize>()).sum()
     }

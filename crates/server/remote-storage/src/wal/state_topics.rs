@@ -46,7 +46,7 @@ fn unprotected(image: &ClusterImage) -> Vec<Condition> {
 /// The ordinary topics without any records in the store, although `vltava.backup.all.topics` is on. Without that
 /// setting, a mix of diskless and classic topics is normal. `in_file` is this node's own value of it.
 fn forgotten(image: &ClusterImage, in_file: Option<&str>) -> Vec<Condition> {
-    let setting = image.config(&ConfigResource::cluster(), all_topics::KEY).map(|it| it.as_str()).or(in_file);
+    let setting = image.config(&ConfigResource::cluster(), all_topics::KEY).map(|value| value.as_str()).or(in_file);
     if !setting.is_some_and(|setting| setting.trim().eq_ignore_ascii_case("true")) {
         return Vec::new();
     }
@@ -54,7 +54,7 @@ fn forgotten(image: &ClusterImage, in_file: Option<&str>) -> Vec<Condition> {
     let no_configs = Configs::new();
     let mut names = Vec::new();
     for name in image.topic_names() {
-        let configs = image.configs_of(&ConfigResource::topic(name)).map_or(&no_configs, |it| &**it);
+        let configs = image.configs_of(&ConfigResource::topic(name)).map_or(&no_configs, |configs| &**configs);
         // A state topic becomes diskless by itself, and has its own condition.
         if StateTopic::of(name, configs).is_some() {
             continue;

@@ -33,13 +33,18 @@ impl Inventory {
     pub(super) fn plan(&self) -> Plan {
         let spans: Vec<_> = self.segments.iter().map(|segment| span(segment)).collect();
         let mut plan = rebuild::plan(&spans, &self.sections, self.mark);
-        self.stored.into_iter().for_each(|stored| plan.compare_with(stored, self.mark));
+        for stored in self.stored {
+            plan.compare_with(stored, self.mark);
+        }
         plan
     }
 }
 
 pub(super) fn span(segment: &RemoteSegment) -> Span {
-    Span { offsets: segment.start..segment.end, last_epoch: segment.epochs.last().map_or(NO_EPOCH, |it| it.0) }
+    Span {
+        offsets: segment.start..segment.end,
+        last_epoch: segment.epochs.last().map_or(NO_EPOCH, |(epoch, _)| *epoch),
+    }
 }
 
 #[derive(Default)]
@@ -61,16 +66,19 @@ impl Survey {
                 inventory.segments.iter().filter(|segment| segment.end > start).map(|segment| (index, segment.clone())),
             );
         }
-        all.shared_sort_by_key(|it| std::cmp::Reverse(it.1.max_timestamp));
+
+        all.shared_sort_by_key(|(_, segment)| std::cmp::Reverse(segment.max_timestamp));
         let count = all.len();
-        all.retain(|it| bytes.checked_sub(it.1.size.into()).map(|left| *bytes = left).is_some());
+        all.retain(|(_, segment)| bytes.checked_sub(segment.size.into()).map(|left| *bytes = left).is_some());
+
         for some in all.chunks(MAX_REQUESTS_IN_FLIGHT) {
             let paths = some.iter().map(|(index, segment)| segment.path(&self.partitions[*index].id));
             let checks: Vec<_> = paths.map(|path| segments::verify(store, path)).collect();
             let results = tasks::join_all(checks).await;
             for ((index, segment), result) in some.iter().zip(results) {
-                let (Some(name), inventory) = (result?, &mut self.partitions[*index]) else { continue };
-                inventory.segments.retain(|it| it.id != segment.id);
+                let Some(name) = result? else { continue };
+                let inventory = &mut self.partitions[*index];
+                inventory.segments.retain(|other| other.id != segment.id);
                 self.unreadable.push(name);
                 self.unreadable.extend(check_indexes(store, inventory).await?);
             }
@@ -84,16 +92,19 @@ impl Survey {
             .partitions
             .iter()
             .flat_map(|partition| partition.plan().pieces)
-            .map(|it| it.section.reference)
+            .map(|piece| piece.section.reference)
             .collect();
-        planned.shared_sort_by_key(|it| (it.object, it.position));
+        planned.shared_sort_by_key(|reference| (reference.object, reference.position));
+
         let mut rest = &planned[..];
         while !rest.is_empty() {
             let mut count = 0;
             let mut left = downloads.budget.limit();
             while count < rest.len() && left > 0 {
-                (count, left) = (count + 1, left.saturating_sub(rest[count].length as usize));
+                left = left.saturating_sub(rest[count].length as usize);
+                count += 1;
             }
+
             let bodies = downloads.sections(&rest[..count]).await.0;
             for (reference, body) in rest.iter().zip(bodies) {
                 match if body.is_ok() { body } else { objects::read_section(downloads, *reference).await } {
@@ -101,7 +112,9 @@ impl Survey {
                         self.unreadable.push(reference.object.to_string());
                         // The emptied section still records the high watermark.
                         let all = self.partitions.iter_mut().flat_map(|partition| &mut partition.sections);
-                        all.filter(|it| it.reference == *reference).for_each(|it| it.next = it.first);
+                        for section in all.filter(|section| section.reference == *reference) {
+                            section.next = section.first;
+                        }
                     }
                     // A cluster that still runs has tiered the records of a missing object.
                     result => drop(objects::if_readable(result)?),
@@ -120,15 +133,18 @@ pub(super) async fn survey(
     mut wanted: &[PartitionId],
     max_bytes: usize,
 ) -> Result<Survey, StoreError> {
-    let mut sections: BTreeMap<Key, Vec<Section>> = wanted.iter().map(|it| (it.key(), Vec::new())).collect();
+    let mut sections: BTreeMap<Key, Vec<Section>> = wanted.iter().map(|id| (id.key(), Vec::new())).collect();
     let mut survey = Survey::default();
     let mut count = 0;
+
     let receipts = Receipts::read(store, incarnation).await?;
     let listed = objects::list_wal(store, (0..=incarnation).map(objects::wal).collect()).await?;
     let earlier_marks = objects::read_all_marks(store, incarnation).await?.0;
     let mut is_tight = false;
-    let is_untiered =
-        |it: &Section| !earlier_marks.get(&it.key).is_some_and(|mark| mark.supersedes(it.leader_epoch, it.next));
+    let is_untiered = |section: &Section| {
+        !earlier_marks.get(&section.key).is_some_and(|mark| mark.supersedes(section.leader_epoch, section.next))
+    };
+
     for some in listed.chunks(MAX_DIRECTORIES_IN_FLIGHT) {
         let directories = objects::read_directories(store, some).await;
         for ((id, _), directory) in some.iter().zip(directories) {
@@ -145,18 +161,22 @@ pub(super) async fn survey(
                 }
             }
         }
+
         // Tiered sections only stand in for a missing segment, so they go first.
         if count * size_of::<Section>() > max_bytes && !std::mem::replace(&mut is_tight, true) {
-            sections.values_mut().for_each(|found| found.retain(is_untiered));
+            for found in sections.values_mut() {
+                found.retain(is_untiered);
+            }
             count = sections.values().map(Vec::len).sum();
         }
         while let Some((last, others @ [_, ..])) =
             wanted.split_last().filter(|_| count * size_of::<Section>() > max_bytes)
         {
-            count -= sections.remove(&last.key()).map_or(0, |it| it.len());
+            count -= sections.remove(&last.key()).map_or(0, |dropped| dropped.len());
             wanted = others;
         }
     }
+
     let (marks, corrupt) = objects::read_all_marks(store, incarnation).await?;
     survey.unreadable.extend(corrupt);
     survey.partitions.extend(wanted.iter().map(|id| Inventory {
@@ -166,8 +186,9 @@ pub(super) async fn survey(
         mark: marks.get(&id.key()).copied().unwrap_or_default(),
         stored: receipts.log(id.key()),
     }));
+
     for some in survey.partitions.chunks_mut(MAX_REQUESTS_IN_FLIGHT) {
-        let reads: Vec<_> = some.iter_mut().map(|it| read_segments(store, it)).collect();
+        let reads: Vec<_> = some.iter_mut().map(|inventory| read_segments(store, inventory)).collect();
         for corrupt in tasks::join_all(reads).await {
             survey.unreadable.extend(corrupt?);
         }
@@ -180,18 +201,20 @@ async fn read_segments(store: &Store, inventory: &mut Inventory) -> Result<Vec<S
     let directory = inventory.id.directory();
     let mut corrupt = Vec::new();
     let listed = objects::retried(|| store.list(&directory)).await?;
-    for cut in listed.iter().filter_map(|it| Cut::parse(&it.name)) {
+    for cut in listed.iter().filter_map(|object| Cut::parse(&object.name)) {
         cut.apply(&mut inventory.sections, &mut inventory.mark, inventory.stored.as_mut());
     }
-    let size = |name: String| listed.binary_search_by(|it| it.name.cmp(&name)).ok().map(|index| listed[index].size);
-    let mut paths: Vec<&str> = listed.iter().filter_map(|it| it.name.strip_suffix(MANIFEST_SUFFIX)).collect();
+
+    let size =
+        |name: String| listed.binary_search_by(|object| object.name.cmp(&name)).ok().map(|index| listed[index].size);
+    let mut paths: Vec<&str> = listed.iter().filter_map(|object| object.name.strip_suffix(MANIFEST_SUFFIX)).collect();
     paths.retain(|path| [LOG_SUFFIX, INDEXES_SUFFIX].iter().all(|suffix| size(format!("{path}{suffix}")).is_some()));
     for some in paths.chunks(MAX_MANIFESTS_IN_FLIGHT) {
         let reads: Vec<_> = some.iter().map(|path| read_manifest(store, path)).collect();
         let results = tasks::join_all(reads).await;
         for (path, result) in some.iter().zip(results) {
             let log = format!("{path}{LOG_SUFFIX}");
-            let expected = |it: &Manifest| it.chunks.stored(it.chunks.count().saturating_sub(1)).end;
+            let expected = |manifest: &Manifest| manifest.chunks.stored(manifest.chunks.count().saturating_sub(1)).end;
             match result {
                 Ok(manifest) if size(log.clone()) < Some(expected(&manifest)) => corrupt.push(log),
                 Ok(manifest) => inventory.segments.push(Arc::new(manifest.segment)),
@@ -201,6 +224,7 @@ async fn read_segments(store: &Store, inventory: &mut Inventory) -> Result<Vec<S
             }
         }
     }
+
     corrupt.extend(check_indexes(store, inventory).await?);
     Ok(corrupt)
 }
@@ -213,12 +237,19 @@ async fn check_indexes(store: &Store, inventory: &mut Inventory) -> Result<Vec<S
     loop {
         let plan = inventory.plan();
         let segments = &inventory.segments;
-        let borders = |it: &RemoteSegment| {
-            plan.gaps.iter().any(|gap| gap.start > plan.offsets.start && (it.end == gap.start || it.start == gap.end))
+        let borders = |segment: &RemoteSegment| {
+            plan.gaps
+                .iter()
+                .any(|gap| gap.start > plan.offsets.start && (segment.end == gap.start || segment.start == gap.end))
         };
-        let needed: Vec<_> =
-            plan.last_segment.into_iter().chain((0..segments.len()).filter(|it| borders(&segments[*it]))).collect();
-        let Some(index) = needed.into_iter().find(|it| !intact.contains(&segments[*it].id)) else { return Ok(corrupt) };
+        let needed: Vec<_> = plan
+            .last_segment
+            .into_iter()
+            .chain((0..segments.len()).filter(|index| borders(&segments[*index])))
+            .collect();
+        let Some(index) = needed.into_iter().find(|index| !intact.contains(&segments[*index].id)) else {
+            return Ok(corrupt);
+        };
         let id = segments[index].id;
         let path = segments[index].path(&inventory.id);
         if objects::if_readable(read_indexes(store, &path).await)?.is_some() {

@@ -38,6 +38,7 @@ impl Wal {
         let mut retry = self.logs.conditions.retry(BACKGROUND_BACKOFF);
         let interval = self.interval("vltava.backup.offsets.interval.ms");
         let mut pause = interval;
+
         loop {
             tasks::sleep(pause).await;
             // A remembered object may have records of a topic that is gone now.
@@ -45,6 +46,7 @@ impl Wal {
             if !before.is_subset(&topics) {
                 remembered.clear();
             }
+
             let state = Some((self.counts.objects.value(), self.logs.cluster.image().brokers().clone()));
             let swept = if idle_at == state { Ok(0) } else { self.sweep(&mut remembered).await };
             idle_at = state.filter(|_| matches!(swept, Ok(0)));
@@ -61,13 +63,16 @@ impl Wal {
 
     fn tiered_topics(&self) -> BTreeSet<Uuid> {
         let image = self.logs.cluster.image();
-        image.topics().map(|it| it.id).filter(|id| is_tiered(&image, (*id, 0))).collect()
+        image.topics().map(|topic| topic.id).filter(|id| is_tiered(&image, (*id, 0))).collect()
     }
 
     /// Rolls the segment that has this section, if this broker leads its partition.
     async fn hasten(&self, section: &Needed) -> Result<(), Failure> {
-        let partition = self.logs.partitions.topic_by_id(section.key.0).and_then(|it| it.partition(section.key.1));
-        let Some(partition) = partition.filter(|it| it.is_leader() && it.log().closed_end() < section.next) else {
+        let partition =
+            self.logs.partitions.topic_by_id(section.key.0).and_then(|topic| topic.partition(section.key.1));
+        let Some(partition) =
+            partition.filter(|replica| replica.is_leader() && replica.log().closed_end() < section.next)
+        else {
             return Ok(());
         };
         self.roll(partition).await
@@ -95,12 +100,14 @@ impl Wal {
         .await
     }
 
+    /// Deletes the WAL objects that no partition needs any more.
     /// Returns the number of objects that it has found.
     async fn sweep(&self, remembered: &mut BTreeMap<ObjectId, Needed>) -> Result<usize, Failure> {
         let store = &self.store;
         let node = self.logs.node;
         let incarnation = self.incarnation(OWNER_LEASE).await?;
         let (offset, image) = self.logs.cluster.announced();
+
         let mut directories = vec![format!("{}/{node}", objects::wal(incarnation))];
         if first_active_broker(&image) == Some(node) {
             let brokers = store.list_directories(&objects::wal(incarnation)).await?;
@@ -109,6 +116,7 @@ impl Wal {
             };
             directories.extend(brokers.into_iter().filter(is_absent).chain((0..incarnation).map(objects::wal)));
         }
+
         let mut listed = objects::list_wal(store, directories).await?;
         let found = listed.len();
         let is_own = |id: &&ObjectId| id.broker == node && id.incarnation == incarnation;
@@ -120,22 +128,29 @@ impl Wal {
             remembered.clear();
             return Ok(0);
         }
+
         // A rebuild writes its `keep` object before its first mark.
         let marks = objects::read_all_marks(store, incarnation).await?.0;
         let kept = objects::list_kept(store).await?;
-        let is_dropped = |id: &ObjectId, it: &Needed| {
-            (id.incarnation < incarnation || it.metadata_offset <= offset) && !is_tiered(&image, it.key)
+        let is_dropped = |id: &ObjectId, needed: &Needed| {
+            (id.incarnation < incarnation || needed.metadata_offset <= offset) && !is_tiered(&image, needed.key)
         };
-        let is_needed = |id: &ObjectId, it: &Needed| {
-            let is_dropped = is_dropped(id, it);
-            let is_kept = kept.iter().any(|(key, epoch)| *key == it.key && it.leader_epoch < *epoch);
-            let next = it.next - Offset::from(canary::planted("sweeps-untiered-records"));
-            is_kept || !(is_dropped || marks.get(&it.key).is_some_and(|mark| mark.supersedes(it.leader_epoch, next)))
+        let is_needed = |id: &ObjectId, needed: &Needed| {
+            let is_dropped = is_dropped(id, needed);
+            let is_kept = kept.iter().any(|(key, epoch)| *key == needed.key && needed.leader_epoch < *epoch);
+            let next = needed.next - Offset::from(canary::planted("sweeps-untiered-records"));
+            is_kept
+                || !(is_dropped
+                    || marks.get(&needed.key).is_some_and(|mark| mark.supersedes(needed.leader_epoch, next)))
         };
-        remembered.retain(|id, it| is_needed(id, it) && listed.binary_search_by_key(id, |it| it.0).is_ok());
+
+        remembered.retain(|id, needed| {
+            is_needed(id, needed) && listed.binary_search_by_key(id, |(listed, _)| *listed).is_ok()
+        });
         listed.retain(|(id, _)| !remembered.contains_key(id));
         let capacity = self.downloads.budget.limit() / 2 / REMEMBERED_BYTES;
         let mut failure = None;
+
         for some in listed.chunks(MAX_REQUESTS_IN_FLIGHT) {
             let mut unneeded = Vec::new();
             let directories = objects::read_directories(store, some).await;
@@ -151,7 +166,8 @@ impl Wal {
                     next: section.next,
                     metadata_offset,
                 });
-                let (needed, others): (Vec<_>, Vec<_>) = all.partition(|it| is_needed(id, it));
+
+                let (needed, others): (Vec<_>, Vec<_>) = all.partition(|section| is_needed(id, section));
                 if others.iter().any(|other| is_dropped(id, other)) {
                     for section in &needed {
                         failure = self.hasten(section).await.err().or(failure);
@@ -162,6 +178,7 @@ impl Wal {
                     None => unneeded.push(id.to_string()),
                 }
             }
+
             self.incarnation(OWNER_LEASE).await?;
             let results = delete_all(store, &unneeded).await;
             self.counts.swept.add(results.iter().flatten().count() as u64);

@@ -37,11 +37,13 @@ pub(super) struct Owners {
 }
 
 pub(super) async fn read_owner(store: &Store) -> Result<Option<Owner>, StoreError> {
-    if_readable(objects::read(store, Owner::NAME, MAX_BACKUP_BYTES, |it| Owner::decode(it)).await)
+    if_readable(objects::read(store, Owner::NAME, MAX_BACKUP_BYTES, |bytes| Owner::decode(bytes)).await)
 }
 
 pub(super) async fn read_lineage(store: &Store, incarnation: u64) -> Result<Option<Lineage>, StoreError> {
-    if_readable(objects::read(store, &Lineage::name(incarnation), MAX_BACKUP_BYTES, |it| Lineage::decode(it)).await)
+    if_readable(
+        objects::read(store, &Lineage::name(incarnation), MAX_BACKUP_BYTES, |bytes| Lineage::decode(bytes)).await,
+    )
 }
 
 impl Owners {
@@ -49,22 +51,22 @@ impl Owners {
     pub(super) async fn read(store: &Store) -> Result<Option<Owners>, StoreError> {
         let mut used = retried(|| incarnations(store)).await?;
         let stored = read_owner(store).await?;
-        let named = stored.as_ref().map(|it| it.incarnation);
+        let named = stored.as_ref().map(|owner| owner.incarnation);
         // A `file://` store lists empty directories too.
-        while let Some(&top) = used.last().filter(|it| Some(**it) > named)
+        while let Some(&top) = used.last().filter(|number| Some(**number) > named)
             && read_lineage(store, top).await?.is_none()
             && store.list(&format!("vltava/{top}")).await?.is_empty()
         {
             used.pop();
         }
         let Some(highest) = used.last().copied().max(named) else { return Ok(None) };
-        if let Some(last) = stored.clone().filter(|it| it.incarnation == highest) {
+        if let Some(last) = stored.clone().filter(|owner| owner.incarnation == highest) {
             return Ok(Some(Owners { stored, last, highest }));
         }
         // The object is lost or stale, or an earlier cluster was given the bucket again by hand.
-        used.retain(|it| Some(*it) >= named);
+        used.retain(|number| Some(*number) >= named);
         let incarnation = last_incarnation(store, &used, highest).await?.or(named).unwrap_or(highest);
-        let last = match stored.clone().filter(|it| it.incarnation == incarnation) {
+        let last = match stored.clone().filter(|owner| owner.incarnation == incarnation) {
             Some(owner) => owner,
             None => Owner::new(&cluster_id_of(store, incarnation).await?, incarnation),
         };
@@ -98,6 +100,7 @@ async fn last_incarnation(store: &Store, used: &[u64], highest: u64) -> Result<O
             ran.push((incarnation, time_ms));
         }
     }
+
     let Some(mut last) = ran.pop() else { return Ok(None) };
     let mut next = last.0;
     for (earlier, time_ms) in ran.into_iter().rev() {
@@ -126,10 +129,17 @@ async fn last_upload_ms(
     incarnation: u64,
 ) -> Result<Option<TimestampMs>, StoreError> {
     let directory = objects::metadata(incarnation);
-    let mut time_ms = receipts.all.iter().filter(|it| it.0 == incarnation).filter_map(|it| it.2.time_ms).max();
-    if let Some(name) = objects::newest(store, &directory).await?.filter(|it| *it != objects::version(&directory, 0)) {
+    let mut time_ms = receipts
+        .all
+        .iter()
+        .filter(|(written_in, ..)| *written_in == incarnation)
+        .filter_map(|(.., receipt)| receipt.time_ms)
+        .max();
+    if let Some(name) =
+        objects::newest(store, &directory).await?.filter(|name| *name != objects::version(&directory, 0))
+    {
         let snapshot = if_readable(objects::read(store, &name, MAX_BACKUP_BYTES, MetadataSnapshot::decode).await)?;
-        time_ms = time_ms.max(snapshot.map(|it| it.last_contained_ms));
+        time_ms = time_ms.max(snapshot.map(|snapshot| snapshot.last_contained_ms));
     }
     Ok(time_ms)
 }
@@ -150,7 +160,7 @@ impl Silence {
 }
 
 fn has_new(listed: &[(ObjectId, u64)], known: &[(ObjectId, u64)]) -> bool {
-    listed.iter().any(|it| known.binary_search(it).is_err())
+    listed.iter().any(|object| known.binary_search(object).is_err())
 }
 
 pub(super) async fn is_running(store: &Store, incarnation: u64, wait: Duration) -> Result<bool, StoreError> {
@@ -168,15 +178,18 @@ pub(super) async fn challenge(store: &Store, incarnation: u64, wait: Duration) -
         Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
         _ => {}
     }
+
     let mut deadline = tasks::now() + wait;
     if responds_by(store, incarnation, tasks::now() + CHALLENGE_INTERVAL).await? {
         return Ok(None);
     }
+
     // These may be the last PUTs of a cluster that has just died. A running one has postponed its response for them.
     let known = list().await?;
     if has_new(&known, &before) {
         deadline = tasks::now() + wait;
     }
+
     loop {
         if responds_by(store, incarnation, deadline.min(tasks::now() + CHALLENGE_INTERVAL)).await? {
             return Ok(None);

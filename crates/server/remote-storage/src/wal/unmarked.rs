@@ -32,7 +32,9 @@ impl Unmarked {
         transactions: Vec<(i64, Range<Offset>)>,
     ) -> Unmarked {
         let mut pieces = Chain::new(segments.iter().cloned(), &history_of(segments), log).pieces().to_vec();
-        pieces.retain(|piece| transactions.iter().any(|(_, it)| it.start < piece.end && piece.start < it.end));
+        pieces.retain(|piece| {
+            transactions.iter().any(|(_, offsets)| offsets.start < piece.end && piece.start < offsets.end)
+        });
         Unmarked { partition, transactions, pieces }
     }
 
@@ -47,7 +49,10 @@ impl Unmarked {
     fn contains(&self, batch: &BatchView<'_>) -> bool {
         batch.is_transactional()
             && !batch.is_control()
-            && self.transactions.iter().any(|it| it.0 == batch.producer_id() && it.1.contains(&batch.last_offset()))
+            && self
+                .transactions
+                .iter()
+                .any(|(producer, offsets)| *producer == batch.producer_id() && offsets.contains(&batch.last_offset()))
     }
 
     async fn rewrite(&self, store: &Store, Piece { segment: old, start, .. }: &Piece) -> Result<(), StoreError> {
@@ -56,6 +61,7 @@ impl Unmarked {
         let mut aborted = AbortedList::new(0..Offset::MAX);
         let old_index = RemoteIndex::decode(old.start, &sections).map_err(|error| corrupt(&source, error))?;
         old_index.collect_aborted(*start..old.end, &mut aborted);
+
         let mut segment = RemoteSegment {
             // Nodes that restore at the same time write the same objects.
             id: Uuid::from_random(
@@ -66,6 +72,7 @@ impl Unmarked {
             generation: old.generation + 1,
             ..RemoteSegment::clone(old)
         };
+
         let path = segment.path(&self.partition);
         let mut reader = LogReader::new(store, &source, &manifest);
         let mut log = store.upload(&format!("{path}{LOG_SUFFIX}"));
@@ -83,6 +90,7 @@ impl Unmarked {
             log.write(kept.into()).await?;
         }
         log.finish().await?;
+
         segment.size = checksums.size() as u32;
         let [_, _, producers, epochs, _] = sections.map(Vec::from);
         let sections = index.finish(StartState { offset: segment.end, epochs, producers }, &aborted);

@@ -84,6 +84,7 @@ impl Uploader {
         let collector = Collector::new(self.wal.clone(), self.object_bytes);
         let mut last = None;
         let mut previous = None::<oneshot::Receiver<()>>;
+
         for sequence in 0..u64::MAX {
             self.due(last).await;
             self.await_capacity().await;
@@ -91,6 +92,7 @@ impl Uploader {
             let logs = &self.wal.logs;
             let object =
                 ObjectId { incarnation, broker_epoch: logs.cluster.broker_epoch(), broker: logs.node, sequence };
+
             last = Some(tasks::now());
             let collector = collector.clone();
             let Ok(mut parts) = self.wal.background.blocking(move || collector.collect()).await else { return };
@@ -120,7 +122,9 @@ impl Uploader {
                 // An error means that the broker is stopping.
                 let _ = done.send(());
 
-                parts.iter().for_each(|part| Diskless::of(&part.partition).note_stored(*part.run, None));
+                for part in parts.iter() {
+                    Diskless::of(&part.partition).note_stored(*part.run, None);
+                }
                 uploader.wal.uploads().stored.notify_one();
                 drop((parts, memory));
             });
@@ -177,6 +181,7 @@ impl Uploader {
         let content: Vec<Bytes> =
             parts.iter().flat_map(|part| part.records.iter().cloned()).chain([directory.encode()]).collect();
         let bytes: usize = content.iter().map(Bytes::len).sum();
+
         let failures = AtomicUsize::new(0);
         let put = async {
             let mut retry = wal.logs.conditions.retry(UPLOAD_BACKOFF);
@@ -197,6 +202,7 @@ impl Uploader {
                 retry_permit.succeeded();
             }
         };
+
         let second_put = async {
             tasks::sleep(HEDGE_AFTER).await;
             while failures.load(Ordering::Relaxed) > 0 || !self.may_hedge(bytes) {
@@ -206,6 +212,7 @@ impl Uploader {
                 std::future::pending::<()>().await;
             }
         };
+
         let hedged = async {
             self.puts_in_flight.fetch_add(1, Ordering::Relaxed);
             tokio::select! {
@@ -221,6 +228,7 @@ impl Uploader {
                 wal.counts.failing.fetch_sub(1, Ordering::Relaxed);
             }
         };
+
         let mut stored = std::pin::pin!(async {
             // The first check runs beside the PUT, so that the second one normally needs no request.
             tokio::join!(biased; hedged, tasks::timeout(HEDGE_AFTER, self.owned(OWNER_LEASE - HEDGE_AFTER)));
@@ -231,6 +239,7 @@ impl Uploader {
             stored.await;
             self.late_uploads.fetch_sub(1, Ordering::Relaxed);
         }
+
         wal.downloads.note_upload(began);
         wal.counts.objects.add(1);
         wal.counts.bytes.add(bytes as u64);
@@ -271,7 +280,7 @@ impl Uploader {
             let uses_bucket = is_cheaper && self.late_uploads.load(Ordering::Relaxed) == 0;
             if uploads.auto_uses_bucket.swap(uses_bucket, Ordering::SeqCst) && !uses_bucket {
                 let all = self.wal.logs.partitions.all();
-                let replicas = all.iter().map(|it| Diskless::of(it));
+                let replicas = all.iter().map(|replica| Diskless::of(replica));
                 replicas.filter(|replica| replica.mode() == Some(DirectMode::Auto)).for_each(Diskless::resume_uploads);
             }
         }

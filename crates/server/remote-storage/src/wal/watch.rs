@@ -131,7 +131,7 @@ impl Wal {
             let mut found = Vec::new();
             // Spares a broker without diskless topics the visit of each partition.
             if self.uploads().has_diskless.load(std::sync::atomic::Ordering::Relaxed) {
-                found.extend(self.logs.partitions.all().iter().filter_map(|it| self.backlog_of(it)));
+                found.extend(self.logs.partitions.all().iter().filter_map(|replica| self.backlog_of(replica)));
             }
             raiser.set(found);
         }
@@ -147,7 +147,11 @@ impl Wal {
         if lag <= limit {
             return None;
         }
-        let error = self.remote.problem().map(|it| it.to_string()).or_else(|| self.watched.upload_error.lock().clone());
+        let error = self
+            .remote
+            .problem()
+            .map(|problem| problem.to_string())
+            .or_else(|| self.watched.upload_error.lock().clone());
         let error = self.watched.read_errors.lock().get(&partition.key()).cloned().or(error);
         let usual = match diskless.awaits_backup() {
             true => "the metadata backup must be written first",
@@ -169,7 +173,7 @@ impl Wal {
             if let Some(kept) = &listed {
                 let image = self.logs.cluster.image();
                 raiser.set(kept.iter().map(|((id, number), epoch)| {
-                    let topic = image.topic_by_id(*id).map_or_else(|| id.to_string(), |it| it.name.to_string());
+                    let topic = image.topic_by_id(*id).map_or_else(|| id.to_string(), |topic| topic.name.to_string());
                     let condition =
                         STORE_RECORDS_LOST.because(STORE_RECORDS_LOST.usual_cause).partition(topic, *number);
                     condition

@@ -45,7 +45,7 @@ impl Directories {
     pub(super) fn choose(&self, is_copy: bool) -> Option<&Arc<LogDirectory>> {
         let fullness = |directory: &LogDirectory| {
             let space = (is_copy && self.all.all().len() > 1).then(|| directory.free_space().ok()).flatten();
-            space.map_or(0, |it| it.total.saturating_sub(it.available) / (it.total / FULLNESS_STEPS).max(1))
+            space.map_or(0, |space| space.total.saturating_sub(space.available) / (space.total / FULLNESS_STEPS).max(1))
         };
         self.all.choose(&|directory| (self.is_cordoned(directory.id()), fullness(directory)))
     }

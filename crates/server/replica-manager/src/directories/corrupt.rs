@@ -97,7 +97,7 @@ impl Directories {
                 self.replaced.add(
                     directory,
                     name,
-                    self.incomplete_end(&name.topic, name.partition).map(|it| it.offset),
+                    self.incomplete_end(&name.topic, name.partition).map(|end| end.offset),
                 )?;
             }
             let kept = directory.rename_as_stray(name)?;

@@ -60,7 +60,7 @@ impl IncompleteEnd {
         IncompleteEnd {
             start_offset: log.local_start_offset(),
             last_epoch: log.latest_epoch().unwrap_or(NO_EPOCH),
-            last_epoch_start: epochs.and_then(|it| Some(it.last()?.start_offset)).unwrap_or(-1),
+            last_epoch_start: epochs.and_then(|starts| Some(starts.last()?.start_offset)).unwrap_or(-1),
             offset,
             high_watermark,
         }

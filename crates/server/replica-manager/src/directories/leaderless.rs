@@ -54,6 +54,7 @@ impl LogReports {
         let state = &mut *self.0.lock();
         let is_first = !std::mem::replace(&mut state.is_started, true);
         let everything = is_first.then(|| Changes::between(&ClusterImage::new(), image));
+
         for change in &everything.as_ref().unwrap_or(changes).topics {
             let Some(topic) = image.topic_by_id(change.id) else { continue };
             for number in &change.partitions {
@@ -75,16 +76,20 @@ impl LogReports {
                 }
             }
         }
+
         if changes.topics.iter().any(|change| change.event == TopicEvent::Deleted) {
             for keys in [&mut state.leaderless, &mut state.unconfirmed] {
                 keys.retain(|(topic_id, _)| image.topic_by_id(*topic_id).is_some());
             }
         }
+
         if let Some(inherited) = &mut state.inherited {
             // An entry for an earlier process of a broker shows that it was down when this one was last in the ISR.
-            inherited.covered.retain(|(id, epoch)| image.broker(*id).is_some_and(|it| it.fenced || it.epoch != *epoch));
+            inherited
+                .covered
+                .retain(|(id, epoch)| image.broker(*id).is_some_and(|broker| broker.fenced || broker.epoch != *epoch));
         }
-        state.own_covered.retain(|(id, _)| image.broker(*id).is_some_and(|it| it.fenced));
+        state.own_covered.retain(|(id, _)| image.broker(*id).is_some_and(|broker| broker.fenced));
     }
 
     pub fn set_own_covered(&self, covered: Vec<(NodeId, i64)>) {

@@ -68,7 +68,9 @@ impl Directories {
         for (index, directory) in all.filter(|(_, directory)| directory.failure().is_none()) {
             match directory.leftovers() {
                 Ok(left) => {
-                    left.removal.into_iter().for_each(|removal| self.later(removal));
+                    for removal in left.removal {
+                        self.later(removal);
+                    }
                     moving.push((index, left.moving));
                 }
                 Err(error) => tracing::warn!(%error, "cannot scan for deleted partitions"),

@@ -120,6 +120,7 @@ impl ConsumerPartitions {
         if std::mem::replace(&mut self.mode, mode) != mode {
             self.activate_all();
         }
+
         let mut named = Vec::new();
         let mut repeated = 0;
         let first_rank = self.next_rank;
@@ -142,7 +143,10 @@ impl ConsumerPartitions {
                             self.active.push(key);
                         }
                         repeated += usize::from(slot.rank >= first_rank);
-                        (slot.wanted, slot.rank) = (wanted, if is_full { rank } else { slot.rank });
+                        slot.wanted = wanted;
+                        if is_full {
+                            slot.rank = rank;
+                        }
                     }
                 }
                 self.next_rank += 1;
@@ -150,6 +154,7 @@ impl ConsumerPartitions {
             }
             self.topics.entry(number).and_modify(|topic| topic.partitions += self.slots.len() - before);
         }
+
         (named, repeated)
     }
 
@@ -182,7 +187,9 @@ impl ConsumerPartitions {
     }
 
     pub fn activate_all(&mut self) {
-        self.slots.values_mut().for_each(|slot| slot.is_active = true);
+        for slot in self.slots.values_mut() {
+            slot.is_active = true;
+        }
         self.active = self.slots.keys().copied().collect();
     }
 

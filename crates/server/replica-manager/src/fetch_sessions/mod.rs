@@ -115,7 +115,11 @@ impl Consumer {
     /// Returns false if the partitions must not be kept.
     fn count_in(&mut self, limit: &Arc<Limit>) -> bool {
         let size = self.partitions.len();
-        if !self.counted.as_ref().is_some_and(|it| Arc::ptr_eq(&it.0, limit) && it.1 == size) {
+        if !self
+            .counted
+            .as_ref()
+            .is_some_and(|(counted_in, counted)| Arc::ptr_eq(counted_in, limit) && *counted == size)
+        {
             self.uncount();
             if !limit.has_room_for(size) {
                 return false;
@@ -222,9 +226,11 @@ impl FetchSessions {
             let known = kept.session.upgrade().filter(|entry| entry.id == request.session_id);
             let entry = known.or_else(|| self.sessions.lock().get(&request.session_id).cloned());
             let entry = entry.ok_or(ErrorCode::FetchSessionIdNotFound)?;
-            (*entry.used.lock(), kept.session) = (now, Arc::downgrade(&entry));
+            *entry.used.lock() = now;
+            kept.session = Arc::downgrade(&entry);
             entry.consumer.clone()
         };
+
         let mut consumer = shared.lock();
         if request.session_epoch != consumer.next_epoch {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
@@ -235,12 +241,14 @@ impl FetchSessions {
         if request.forgotten_topics_data.iter().map(|topic| topic.partitions.len()).sum::<usize>() > MAX_PARTITIONS {
             return Err(ErrorCode::InvalidRequest);
         }
+
         consumer.next_epoch = request.session_epoch.checked_add(1).unwrap_or(1);
         consumer.has_long_name = has_long_name(request);
         consumer.partitions.update(request, version);
         let size = consumer.partitions.len();
         let is_kept = consumer.count_in(&self.in_sessions);
         drop(consumer);
+
         let ended = match size {
             0 => Ok((SharedConsumer::default(), Some(Vec::new()))),
             1..=MAX_PARTITIONS if is_kept => return Ok((shared, None)),
@@ -271,6 +279,7 @@ impl FetchSessions {
         if size == 0 || size > MAX_PARTITIONS || consumer.has_long_name {
             return 0;
         }
+
         let mut sessions = self.sessions.lock();
         while sessions.len() >= self.slots || !consumer.count_in(&self.in_sessions) {
             let is_old = |since: Duration| now.saturating_sub(since) > EVICTABLE_AFTER;
@@ -283,12 +292,14 @@ impl FetchSessions {
             sessions.remove(&id);
             self.evictions.add(1);
         }
+
         let id = loop {
             let id = (self.random.next_u64() & 0x7fff_ffff) as i32;
             if id != 0 && !sessions.contains_key(&id) {
                 break id;
             }
         };
+
         consumer.next_epoch = 1;
         sessions.insert(id, Arc::new(Entry { id, consumer: shared.clone(), size, begun: now, used: now.into() }));
         id

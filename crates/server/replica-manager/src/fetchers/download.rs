@@ -143,9 +143,11 @@ impl Downloads {
 
     async fn download(&self, references: &[Reference], max_gets: usize) -> (Vec<Result<Bytes, StoreError>>, Permit) {
         let mut order: Vec<usize> = (0..references.len()).collect();
-        order.sort_by_key(|it| (references[*it].object, references[*it].position));
+        order.sort_by_key(|index| (references[*index].object, references[*index].position));
         let wanted: u64 = references.iter().map(|reference| u64::from(reference.length)).sum();
         let mut spare = wanted.min((self.budget.limit() as u64).saturating_sub(wanted)).max(SPARE_BYTES);
+
+        // Sections that lie close together in one object share a GET. `spare` limits the unwanted bytes between them.
         let mut gets = Vec::<(String, Range<u64>)>::new();
         let mut get_of = vec![0; references.len()];
         for index in order {
@@ -160,6 +162,7 @@ impl Downloads {
             }
             get_of[index] = gets.len() - 1;
         }
+
         let total: u64 = gets.iter().map(|(_, range)| range.end - range.start).sum();
         let permit = self.budget.acquire((total as usize).min(self.budget.limit())).await;
         let mut bodies = Vec::new();
@@ -167,6 +170,7 @@ impl Downloads {
             let requests: Vec<_> = some.iter().map(|(name, range)| self.store.get_range(name, range.clone())).collect();
             bodies.extend(tasks::join_all(requests).await);
         }
+
         let check = |reference: &Reference, get: usize| {
             let (name, range) = &gets[get];
             let body = bodies[get].clone()?;
@@ -178,6 +182,7 @@ impl Downloads {
             self.bytes.add(bytes.len() as u64);
             Ok(bytes)
         };
+
         let mut sections = Vec::with_capacity(references.len());
         let mut time_slice = TimeSlice::default();
         for (reference, get) in references.iter().zip(get_of) {
@@ -200,7 +205,10 @@ impl Downloads {
         for topic in &mut response.responses {
             for fetched in &mut topic.partitions {
                 let key = (topic.topic_id, fetched.partition_index);
-                let references = referrals.get(&key).map(|referral| &referral.references).filter(|it| !it.is_empty());
+                let references = referrals
+                    .get(&key)
+                    .map(|referral| &referral.references)
+                    .filter(|references| !references.is_empty());
                 if let Some((references, end)) = references.zip(log_end(key)) {
                     targets.push((key, fetched, end, all.len()..all.len() + references.len()));
                     all.extend_from_slice(references);
@@ -210,7 +218,7 @@ impl Downloads {
 
         let began = tasks::now();
         let offered = u64::from(self.offer(state));
-        let bytes: u64 = all.iter().map(|it| u64::from(it.length)).sum();
+        let bytes: u64 = all.iter().map(|reference| u64::from(reference.length)).sum();
         let previous = std::mem::replace(&mut state.caught_up_at, (bytes < offered).then_some(began));
         let Some(last) = all.last() else { return Resolved::default() };
         // The objects of a backlog can have any age.
@@ -246,7 +254,7 @@ fn put_records(
     log_end: Offset,
 ) -> Vec<Bytes> {
     let intact = sections.iter().map_while(|section| section.as_ref().ok());
-    let needed = intact.map(|it| batches_in(it, log_end..Offset::MAX)).filter(|it| !it.is_empty());
+    let needed = intact.map(|body| batches_in(body, log_end..Offset::MAX)).filter(|records| !records.is_empty());
     // Collected first, because `map_while` continues after a failed section if it is advanced again.
     let mut needed: Vec<Bytes> = needed.collect();
     let mut first = if needed.is_empty() { Bytes::new() } else { needed.remove(0) };

@@ -15,15 +15,20 @@ pub(super) fn store(
     for (key, followed) in moved {
         by_directory.entry(followed.0.directory()).or_default().push((key, followed));
     }
+
     let mut results = Vec::new();
     for (index, moved) in by_directory {
         let logs: Vec<_> = moved.iter().map(|(_, (partition, _))| partition.log().clone()).collect();
-        let stored =
-            tasks::block_in_place(|| parts.directories.at(index).map_or(Ok(()), |it| it.store_log_starts(&logs)));
+        let stored = tasks::block_in_place(|| {
+            parts.directories.at(index).map_or(Ok(()), |directory| directory.store_log_starts(&logs))
+        });
         if stored.is_ok() {
-            moved.iter().for_each(|(_, (partition, _))| partition.note_stored_log_start());
+            for (_, (partition, _)) in moved.iter() {
+                partition.note_stored_log_start();
+            }
         }
         results.extend(moved.into_iter().map(|(key, followed)| (key, followed, stored.clone())));
+
         // Also after a failure, because this frees a full disk.
         let directories = parts.directories.clone();
         let now_ms = parts.clock.now_ms();

@@ -252,10 +252,14 @@ impl Table {
 
     /// The fetcher of this leader that has the partition, or has not applied its removal and may still write to it.
     fn current_fetcher(&self, key: &Key, leader: NodeId) -> Option<Arc<Mailbox>> {
-        let assigned =
-            self.assigned.get(key).filter(|it| it.leader == leader && !it.mailbox.is_diskless).map(|it| &it.mailbox);
-        let mut of_leader = self.fetchers.range((leader, 0)..(leader, self.fetchers_per_leader)).map(|(_, it)| it);
-        assigned.or_else(|| of_leader.find(|it| it.changes.lock().contains_key(key))).cloned()
+        let assigned = self
+            .assigned
+            .get(key)
+            .filter(|assigned| assigned.leader == leader && !assigned.mailbox.is_diskless)
+            .map(|assigned| &assigned.mailbox);
+        let mut of_leader =
+            self.fetchers.range((leader, 0)..(leader, self.fetchers_per_leader)).map(|(_, mailbox)| mailbox);
+        assigned.or_else(|| of_leader.find(|mailbox| mailbox.changes.lock().contains_key(key))).cloned()
     }
 }
 
@@ -280,7 +284,7 @@ impl Fetchers {
     pub fn follow(&self, partition: &Arc<Partition>, leader: NodeId, epoch: LeaderEpoch) {
         let key = (partition.topic_id(), partition.number());
         let mut table = self.table.lock();
-        if table.assigned.get(&key).is_some_and(|it| (it.leader, it.followed.1) == (leader, epoch)) {
+        if table.assigned.get(&key).is_some_and(|assigned| (assigned.leader, assigned.followed.1) == (leader, epoch)) {
             return;
         }
         let current = table.current_fetcher(&key, leader).filter(|_| !Diskless::of(partition).is_on());
@@ -334,7 +338,9 @@ impl Fetchers {
         tracing::info!(fetchers_per_leader = count, is_adaptive, "changed the number of replica fetchers");
         table.fetchers_per_leader = count;
         table.is_adaptive = is_adaptive;
-        table.pools.values().for_each(|pool| pool.reset(is_adaptive));
+        for pool in table.pools.values() {
+            pool.reset(is_adaptive);
+        }
         let mut all = std::mem::take(&mut table.assigned);
         for assigned in all.values_mut() {
             assigned.home = self.next_fetcher(&mut table, assigned.leader, &assigned.followed.0);
@@ -342,15 +348,22 @@ impl Fetchers {
         table.assigned = all;
 
         // The fetchers move the partitions themselves, so that the leader does not shrink the ISR.
-        table.pools.values().for_each(|pool| pool.request_handovers());
-        table.fetchers.values().for_each(|mailbox| mailbox.changed.notify_one());
+        for pool in table.pools.values() {
+            pool.request_handovers();
+        }
+        for mailbox in table.fetchers.values() {
+            mailbox.changed.notify_one();
+        }
     }
 
     /// Moves a partition to another fetcher if `diskless.enable` has changed.
     pub fn update_diskless(&self, partition: &Partition) {
         let mut table = self.table.lock();
         let key = partition.key();
-        if table.assigned.get(&key).is_some_and(|it| it.mailbox.is_diskless != Diskless::of(partition).is_on())
+        if table
+            .assigned
+            .get(&key)
+            .is_some_and(|assigned| assigned.mailbox.is_diskless != Diskless::of(partition).is_on())
             && let Some(mut assigned) = table.assigned.remove(&key)
         {
             self.reassign(&mut table, key, &mut assigned);
@@ -385,8 +398,8 @@ impl Fetchers {
     /// The number of fetchers that have a partition of this leader now.
     pub fn in_use(&self, leader: NodeId) -> usize {
         let table = self.table.lock();
-        let of_leader = table.assigned.values().filter(|it| it.leader == leader);
-        of_leader.map(|it| Arc::as_ptr(&it.mailbox)).collect::<BTreeSet<_>>().len()
+        let of_leader = table.assigned.values().filter(|assigned| assigned.leader == leader);
+        of_leader.map(|assigned| Arc::as_ptr(&assigned.mailbox)).collect::<BTreeSet<_>>().len()
     }
 
     /// The number of times that a fetcher has handed over a partition to another one.

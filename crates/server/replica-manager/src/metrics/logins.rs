@@ -44,7 +44,9 @@ impl Logins {
         let mut total = |name: &str, count: u64| {
             page.counter(&format!("kafka_server_socket_server_metrics_{name}_total"), &[], count);
         };
-        self.named().into_iter().for_each(|(name, count)| total(name, count));
+        for (name, count) in self.named() {
+            total(name, count);
+        }
         total("successful_authentication_no_reauth", self.for_good.value());
     }
 }

@@ -223,6 +223,7 @@ impl OfApi {
             let labels = [("request", request), ("version", version.as_str())];
             page.counter(&format!("{GROUP}_requests_total"), &labels, count.value());
         }
+
         let labels = [("request", request)];
         page.sizes(&format!("{GROUP}_requestbytes"), &labels, &self.bytes);
         let [all, local, remote] = &self.waited;
@@ -232,6 +233,7 @@ impl OfApi {
             zeros.record_often(0, total.count().saturating_sub(some.count()));
             together(some, &zeros)
         };
+
         let mut times = |name: &str, times: &Summary| page.times(&format!("{GROUP}_{name}"), &labels, times);
         times("totaltimems", &total);
         times("localtimems", &together(&self.at_once, local));

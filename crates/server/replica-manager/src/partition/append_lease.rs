@@ -60,7 +60,7 @@ impl Partition {
     /// The replicas that the controller could elect instead of this one.
     pub(super) fn successors<'l>(&self, leader: &'l Leader) -> impl Iterator<Item = &'l Follower> + use<'l> {
         let any_can_lead = self.can_elect_outside_isr();
-        leader.followers().iter().filter(move |it| any_can_lead || leader.awaits(it.node))
+        leader.followers().iter().filter(move |follower| any_can_lead || leader.awaits(follower.node))
     }
 
     /// May the leader take a producer's write? One that a follower must confirm needs no lease.

@@ -14,7 +14,7 @@ use super::Partition;
 
 /// What the leader of this epoch has purged above the fetch offset.
 pub(super) fn from_field(field: Option<PurgedOffsetField>, epoch: LeaderEpoch) -> Purged {
-    let offset = field.map_or(0, |it| it.offset);
+    let offset = field.map_or(0, |field| field.offset);
     let cleaned = field.and_then(|field| field.cleaned_to).unwrap_or(0);
     Purged { offset, copied_in: epoch, cleaned: cleaned.max(offset) }
 }
@@ -76,10 +76,12 @@ impl Partition {
         if self.log_end() <= leader_start || self.log.size() == 0 {
             return self.log.update_purged(|purged| *purged = leader);
         }
+
         // A member of the ISR could be elected. It makes no progress, so the leader removes it.
         if self.is_in_isr() {
             return Ok(());
         }
+
         // Earlier versions stored no such offset. A log is compacted at least as far as it is purged.
         let cleaned = if own.cleaned == 0 { own.offset } else { own.cleaned };
         let is_copy = own.copied_in != NO_EPOCH && self.log_end() < cleaned;
@@ -97,6 +99,7 @@ impl Partition {
             let merged = Purged { cleaned: cleaned.min(leader.cleaned), ..leader };
             return self.log.update_purged(|purged| *purged = merged);
         }
+
         if is_copy && self.log_end() < own.offset {
             tracing::info!(target: "replication", partition = %self, copied = self.log_end(), purged = leader.offset,
                 "restarting the copy of a compacted log, because this leader has removed more tombstones than the last");

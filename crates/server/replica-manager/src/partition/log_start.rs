@@ -29,8 +29,8 @@ impl LogStart {
     pub fn to_field(self) -> LogStartField {
         LogStartField {
             offset: self.offset,
-            deletion_offset: self.deletion.map(|it| it.offset),
-            deletion_epoch: self.deletion.map(|it| it.epoch),
+            deletion_offset: self.deletion.map(|deletion| deletion.offset),
+            deletion_epoch: self.deletion.map(|deletion| deletion.epoch),
         }
     }
 
@@ -186,7 +186,7 @@ impl Partition {
     /// The high watermark is no limit here: it may wait for this follower, and only committed records are ever deleted.
     fn delete_like(&self, follower: LogStart) -> Result<(), StorageError> {
         let is_ahead = |offset: Offset| (self.log_start() + 1..=self.log_end()).contains(&offset);
-        if let Some(deletion) = follower.deletion.filter(|it| is_ahead(it.offset))
+        if let Some(deletion) = follower.deletion.filter(|deletion| is_ahead(deletion.offset))
             && self.epoch_before(deletion.offset)? <= deletion.epoch
         {
             self.log.advance_log_start(deletion.offset)?;

@@ -61,7 +61,7 @@ impl Partition {
     pub fn with_epoch(&self, offset: Offset) -> (Offset, LeaderEpoch) {
         let current = self.as_leader(|leader| (leader.epoch(), leader.start()));
         let current =
-            current.filter(|&(epoch, start)| self.start_of_own_records(epoch, start) <= offset).map(|it| it.0);
+            current.filter(|&(epoch, start)| self.start_of_own_records(epoch, start) <= offset).map(|(epoch, _)| epoch);
         (offset, current.or_else(|| self.log.epoch_of(offset).ok().flatten()).unwrap_or(NO_EPOCH))
     }
 

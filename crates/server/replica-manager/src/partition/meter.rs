@@ -92,10 +92,12 @@ impl Meter {
         };
 
         let mut means = history.since_last(reading, is_observing);
-        history.buckets.iter().for_each(|(_, bucket)| add(&mut means, *bucket));
+        for (_, bucket) in history.buckets.iter() {
+            add(&mut means, *bucket);
+        }
         let time = now.saturating_sub(history.before_last.at).as_secs_f32().max(1.0);
-        let recent =
-            [WRITTEN, SERVED].map(|it| reading.bytes[it].saturating_sub(history.before_last.bytes[it]) as f32 / time);
+        let recent = [WRITTEN, SERVED]
+            .map(|kind| reading.bytes[kind].saturating_sub(history.before_last.bytes[kind]) as f32 / time);
         Measured { recent, means }
     }
 }
@@ -111,7 +113,8 @@ impl History {
         let mut start = now.saturating_sub(window).max(opened);
         while start < last.at {
             let end = (start + (window / BUCKETS).max(History::INTERVAL)).min(last.at);
-            buckets.push_back((start.as_secs() as u32, is_observing.map(|it| observed(0, end - start, it))));
+            buckets
+                .push_back((start.as_secs() as u32, is_observing.map(|observes| observed(0, end - start, observes))));
             start = end;
         }
         History { last, before_last: last, buckets }
@@ -120,7 +123,7 @@ impl History {
     fn since_last(&self, reading: Reading, is_observing: [bool; 2]) -> [Mean; 2] {
         let time = reading.at.saturating_sub(self.last.at);
         [WRITTEN, SERVED]
-            .map(|it| observed(reading.bytes[it].saturating_sub(self.last.bytes[it]), time, is_observing[it]))
+            .map(|kind| observed(reading.bytes[kind].saturating_sub(self.last.bytes[kind]), time, is_observing[kind]))
     }
 }
 
@@ -133,7 +136,9 @@ fn observed(bytes: u64, time: Duration, is_observing: bool) -> Mean {
 }
 
 fn add(sums: &mut [Mean; 2], more: [Mean; 2]) {
-    sums.iter_mut().zip(more).for_each(|(sum, more)| sum.add(more));
+    for (sum, more) in sums.iter_mut().zip(more) {
+        sum.add(more);
+    }
 }
 
 impl Partition {

@@ -46,7 +46,9 @@ impl Partition {
             registration.is_some_and(|registration| !registration.eligible_leader_replicas.is_empty()),
             Ordering::Relaxed,
         );
-        self.placement.clean_since.store(registration.map_or(LeaderEpoch::MAX, |it| it.clean_since), Ordering::Relaxed);
+        self.placement
+            .clean_since
+            .store(registration.map_or(LeaderEpoch::MAX, |registration| registration.clean_since), Ordering::Relaxed);
         self.placement
             .has_doubtful_election
             .store(registration.is_some_and(|registration| registration.has_doubtful_election), Ordering::Relaxed);
@@ -55,7 +57,7 @@ impl Partition {
             registration.is_some_and(|registration| !registration.adding_replicas.is_empty()),
             Ordering::Relaxed,
         );
-        self.set_balancer_move(node, registration.filter(|it| it.balancer_reason.is_some()));
+        self.set_balancer_move(node, registration.filter(|registration| registration.balancer_reason.is_some()));
     }
 
     fn set_balancer_move(&self, node: NodeId, registration: Option<&PartitionRegistration>) {
@@ -63,7 +65,7 @@ impl Partition {
         let before = moving
             .take()
             .zip(registration)
-            .filter(|(before, it)| before.leader_epoch == it.leader_epoch && before.adding == it.adding_replicas);
+            .filter(|(before, now)| before.leader_epoch == now.leader_epoch && before.adding == now.adding_replicas);
         *moving = before.map(|(before, _)| before).or_else(|| {
             let it = registration?;
             let adding = it.adding_replicas.clone();
@@ -87,25 +89,26 @@ impl Partition {
     /// Does the balancer add this follower?
     #[inline]
     pub fn is_balanced_to(&self, follower: NodeId) -> bool {
-        self.with_balancer_move(|it| it.adding.contains(&follower)).unwrap_or(false)
+        self.with_balancer_move(|moving| moving.adding.contains(&follower)).unwrap_or(false)
     }
 
     /// Does the balancer add this replica?
     pub(crate) fn is_balanced_here(&self) -> bool {
-        self.with_balancer_move(|it| it.is_added_here).unwrap_or(false)
+        self.with_balancer_move(|moving| moving.is_added_here).unwrap_or(false)
     }
 
     /// The part of the bytes sent to a new replica that counts towards the balancer's throttle.
     pub fn backlog_in_sent(&self, bytes: usize) -> usize {
         let written = self.written_bytes();
-        let backlog =
-            self.with_balancer_move(|it| it.credit.spend(written.saturating_mul(it.adding.len() as u64), bytes as u64));
+        let backlog = self.with_balancer_move(|moving| {
+            moving.credit.spend(written.saturating_mul(moving.adding.len() as u64), bytes as u64)
+        });
         backlog.map_or(bytes, |it| it as usize)
     }
 
     /// An estimate of the same on the new replica, which knows the leader's new records only by their offsets.
     pub(crate) fn backlog_in_fetched(&self, bytes: usize, offsets: u64, high_watermark: u64) -> usize {
-        let backlog = self.with_balancer_move(|it| it.credit.spend(high_watermark, offsets)).unwrap_or(offsets);
+        let backlog = self.with_balancer_move(|moving| moving.credit.spend(high_watermark, offsets)).unwrap_or(offsets);
         (bytes as u128 * u128::from(backlog) / u128::from(offsets.max(1))) as usize
     }
 

@@ -149,6 +149,7 @@ impl Partition {
         corrupt.retain(|&base, _| base < read.next_offset && ends_after_offset(base));
         // A hole that other replicas have shown must not be skipped either.
         let Some(gaps) = corrupt.into_values().max() else { return Ok(read) };
+
         let reason = loop {
             match self.log.read_verified(offset..read.next_offset, slice.length as usize, gaps)? {
                 Verified::Intact { records, next_offset } if records.is_empty() && next_offset < read.next_offset => {
@@ -166,6 +167,7 @@ impl Partition {
                 Verified::Corrupt { reason, .. } => break reason,
             }
         };
+
         let base = self.log.segment_range(offset).map_or(offset, |segment| segment.start);
         let path = self.log.path().join(format!("{base:020}.log"));
         Err(StorageError::Corrupt { path, position: slice.position, reason })

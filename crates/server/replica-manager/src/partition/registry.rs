@@ -146,7 +146,9 @@ impl Partitions {
         let _changing = self.changing.lock();
         let index = self.index.load();
         all.add(&self.elsewhere);
-        index.by_id.values().for_each(|topic| all.add(&topic.counts));
+        for topic in index.by_id.values() {
+            all.add(&topic.counts);
+        }
         all
     }
 
@@ -165,6 +167,7 @@ impl Partitions {
                 topic
             }
         };
+
         let mut all = Vec::clone(&topic.partitions.load());
         for partition in partitions {
             let place = partition.number().max(0) as usize;
@@ -173,6 +176,7 @@ impl Partitions {
             }
             all[place] = Some(partition);
         }
+
         topic.partitions.store(Arc::new(all));
         self.publish(index);
     }

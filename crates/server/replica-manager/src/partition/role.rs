@@ -66,12 +66,14 @@ impl Partition {
             self.update_isr_and_high_watermark(|leader| leader.update(view, now));
             return None;
         }
+
         let gate = self.write_gate.lock();
         self.log.write_queued();
         self.finish_following();
         self.forget_later_start();
         self.log.set_follows_leader(false);
         self.forget_epochs_above(view.epoch);
+
         let mut role = self.role.lock();
         let end = self.log.log_end_offset();
         let committed = self.log.high_watermark();
@@ -82,8 +84,10 @@ impl Partition {
         let leader = Leader::withholding(view, released..end, committed, self.rules.load().min_in_sync, now);
         *role = Role::Leader(term, Box::new(leader));
         drop(role);
+
         let has_grown = self.append_opening_batches(epoch);
         drop(gate);
+
         self.update_isr_and_high_watermark(|leader| Some(leader.high_watermark()));
         if has_grown {
             self.log_has_grown(&Precedence::default());
@@ -114,6 +118,7 @@ impl Partition {
         if epoch != self.leader_epoch() {
             self.forget_later_start();
         }
+
         let mut role = self.role.lock();
         let (was_leader, last_term) = match &*role {
             Role::Leader(term, led) => {
@@ -126,6 +131,7 @@ impl Partition {
         *role = Role::Follower { leader, epoch, last_term };
         self.before_following();
         drop((role, gate));
+
         self.commits.wake_up_to(Offset::MAX);
         self.waiters.wake();
         self.replica_fetches.mark();
@@ -144,6 +150,7 @@ impl Partition {
         if let Some(offset) = committed {
             self.log.advance_high_watermark(offset);
         }
+
         if leader.take_unsent() {
             // The receiver ends with the broker.
             let _ = self.context.isr_changes.send(self.clone());
@@ -157,6 +164,7 @@ impl Partition {
             self.waiters.wake();
         }
         drop(role);
+
         if let Some(offset) = committed {
             self.commits.wake_up_to(offset);
             self.context.activity.high_watermarks.raise();
@@ -171,7 +179,7 @@ impl Partition {
         self.replica_fetches.mark();
         // Records that were acknowledged on two replicas must not stay in the memory of the last one. A new leader does
         // not know yet how many of its records were acknowledged, so this covers the whole log.
-        let is_last_copy = self.replicas().is_some_and(|it| it.all > 1 && it.in_sync == 1);
+        let is_last_copy = self.replicas().is_some_and(|replicas| replicas.all > 1 && replicas.in_sync == 1);
         if is_last_copy && self.context.durability.needs_sync(1) && !canary::planted("no-fsync-at-isr-shrink") {
             self.begin_sync_up_to(self.log_end());
         }
@@ -240,10 +248,10 @@ impl Partition {
 
     /// The replica counts; `None` if another broker leads.
     pub fn replicas(&self) -> Option<Replicas> {
-        self.as_leader(|it| Replicas {
-            all: it.view().replicas.len(),
-            in_sync: it.in_sync().len(),
-            required: it.required_in_sync(),
+        self.as_leader(|leader| Replicas {
+            all: leader.view().replicas.len(),
+            in_sync: leader.in_sync().len(),
+            required: leader.required_in_sync(),
         })
     }
 

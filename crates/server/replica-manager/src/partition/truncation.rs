@@ -48,6 +48,7 @@ impl Partition {
                 return self.restart_log(directory, self.log_start());
             }
         }
+
         let result = self.log.truncate_to(offset);
         self.report_lost_acks(from);
         if self.log_end() < from {
@@ -158,7 +159,9 @@ impl Partition {
     /// Completes the follower's work before this replica leads.
     pub(super) fn finish_following(&self) {
         if let Err(error) = self.checkpoint_truncation() {
-            self.truncations.pending.lock().iter().for_each(|directory| directory.fail(&error));
+            for directory in self.truncations.pending.lock().iter() {
+                directory.fail(&error);
+            }
         }
         if self.log.options().compact
             && self.log_end() > 0

@@ -38,7 +38,7 @@ impl BrokerClient {
     /// Sends one request. Gives up after `request.timeout.ms`, or as soon as the broker is fenced.
     pub async fn ask<R: Request>(&self, broker: NodeId, request: &R) -> Result<R::Response, PeerError> {
         let address = Address::of_broker(&self.cluster.image(), broker, &self.listener)?;
-        let fenced = self.cluster.wait_for(|image| image.broker(broker).is_none_or(|it| it.fenced));
+        let fenced = self.cluster.wait_for(|image| image.broker(broker).is_none_or(|known| known.fenced));
         tokio::select! {
             biased;
             response = self.pool.ask(&address, request) => response,

@@ -136,11 +136,13 @@ impl Connections {
         let bounds = rules.listeners.get(&**listener).copied().unwrap_or(rules.node);
         let per_address = rules.of_address.get(&address).copied().unwrap_or(rules.per_address);
         let counts_for_node = !for_controllers && !self.is_protected(listener);
+
         let mut open = shared.open.lock();
         let Open { node, listeners, addresses, rejection } = &mut *open;
         let on_listener = listeners.entry(listener.clone()).or_default();
         let from_address = addresses.get(&address).copied().unwrap_or(0);
         let rejected = |key, limit, listener| Some(Rejection { key, limit, listener, address, at: now });
+
         if from_address >= per_address {
             // An override, or a limit of zero beside overrides, is meant to keep this address out.
             if per_address > 0 && !rules.of_address.contains_key(&address) {
@@ -154,16 +156,19 @@ impl Connections {
             *rejection = rejected(key!("max.connections"), bounds.at_once, Some(listener.clone()));
             return AcceptDecision::Reject("of the listener");
         }
+
         on_listener.open += 1;
         on_listener.created += 1;
         node.open += usize::from(counts_for_node);
         *addresses.entry(address).or_default() += 1;
         let place = ConnectionSlot { shared: shared.clone(), listener: listener.clone(), counts_for_node, address };
+
         let too_fast = shared.pause_of(address, now);
         on_listener.waits_for_address = too_fast;
         if !too_fast.is_zero() {
             return AcceptDecision::Throttle(place, too_fast);
         }
+
         let mut pause = on_listener.record_arrival(bounds.per_second, now, shared.windows);
         if counts_for_node {
             pause = pause.max(node.record_arrival(rules.node.per_second, now, shared.windows));
@@ -188,6 +193,7 @@ impl Connections {
         let windows = self.0.windows;
         let rate = open.node.rate.per_second(now, windows);
         page.gauge(&format!("{GROUP}_broker_connection_accept_rate"), &[], rate);
+
         for (listener, count) in &mut open.listeners {
             let labels = [("listener", &**listener)];
             let ended = count.created - count.open as u64;

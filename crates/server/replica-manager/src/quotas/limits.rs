@@ -61,7 +61,7 @@ impl Limits {
     }
 
     fn set_address(&mut self, text: &Str, limit: Option<f64>) {
-        let Ok(address) = text.parse::<IpAddr>().map(|it| it.to_canonical()) else { return };
+        let Ok(address) = text.parse::<IpAddr>().map(|address| address.to_canonical()) else { return };
         let spellings = self.addresses.entry(address).or_default();
         match limit {
             Some(limit) => spellings.insert(text.clone(), limit),

@@ -109,7 +109,8 @@ impl Throttle {
         if tokens >= 1.0 {
             return Ok(tokens as usize);
         }
-        Err(Duration::try_from_secs_f64((1.0 - tokens) / rate).map_or(MAX_DELAY, |it| it.clamp(MIN_DELAY, MAX_DELAY)))
+        Err(Duration::try_from_secs_f64((1.0 - tokens) / rate)
+            .map_or(MAX_DELAY, |delay| delay.clamp(MIN_DELAY, MAX_DELAY)))
     }
 
     /// Counts the bytes of a throttled replica. Nothing slows an in-sync replica down, so its debt is capped.

@@ -93,7 +93,9 @@ impl<K: Clone + Eq + Hash> Usage<K> {
     pub(super) fn each(&self, now: Duration, mut show: impl FnMut(&K, &mut Used, Windows)) {
         self.forget_idle(now, IDLE);
         for shard in &self.shards {
-            shard.0.lock().iter_mut().for_each(|(client, used)| show(client, used, self.windows));
+            for (client, used) in shard.0.lock().iter_mut() {
+                show(client, used, self.windows);
+            }
         }
     }
 

@@ -173,7 +173,8 @@ impl Context {
         // Each request has its own client id, although clients keep it.
         if cache.quotas.as_ref().is_none_or(|quotas| quotas.client_id.as_str() != self.client_id()) {
             let quotas = self.look_up_quotas();
-            let id_bytes = |quotas: &Option<Arc<ClientQuotas>>| quotas.as_ref().map_or(0, |it| it.client_id.len());
+            let id_bytes =
+                |quotas: &Option<Arc<ClientQuotas>>| quotas.as_ref().map_or(0, |quotas| quotas.client_id.len());
             cache.bytes = cache.bytes - id_bytes(&cache.quotas) + id_bytes(&quotas);
             cache.quotas = quotas;
         }

@@ -118,7 +118,7 @@ impl Context {
         change.at_ms = self.node.clock.now_ms();
 
         let host = self.host().to_canonical();
-        let claimed = change.address.parse::<IpAddr>().map(|it| it.to_canonical());
+        let claimed = change.address.parse::<IpAddr>().map(|address| address.to_canonical());
         change.address = match claimed {
             Ok(claimed) if claimed != host => format!("{claimed} via {host}"),
             _ => host.to_string(),

@@ -40,8 +40,10 @@ impl Forwarded {
         let host =
             <[u8; 4]>::try_from(address).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(address).map(IpAddr::from));
         let versions = [PRINCIPAL_VERSION, PRINCIPAL_VERSION_WITH_DENIALS];
-        let versioned =
-            envelope.request_principal.as_ref().filter(|it| versions.iter().any(|known| it.starts_with(known)));
+        let versioned = envelope
+            .request_principal
+            .as_ref()
+            .filter(|principal| versions.iter().any(|known| principal.starts_with(known)));
         let data = versioned.and_then(|bytes| DefaultPrincipalData::from_bytes(bytes.slice(2..), 0).ok());
         let data = data.ok_or(ErrorCode::PrincipalDeserializationFailure)?;
         let principal = Principal::new(&data.type_, &data.name);

@@ -32,14 +32,14 @@ pub(crate) fn note_batch(node: &Node, topic: &str, error: &AppendError) {
 /// Notes the entries of a command that the controller has rejected at one of its limits.
 pub(crate) fn note_controller(node: &Node, answer: &Answer) {
     let refusals: Vec<&Refusal> = match answer {
-        Answer::CreateTopics(all) => all.iter().filter_map(|it| it.result.as_ref().err()).collect(),
-        Answer::CreatePartitions(all) => all.iter().filter_map(|it| it.result.as_ref().err()).collect(),
+        Answer::CreateTopics(all) => all.iter().filter_map(|topic| topic.result.as_ref().err()).collect(),
+        Answer::CreatePartitions(all) => all.iter().filter_map(|topic| topic.result.as_ref().err()).collect(),
         Answer::AlterConfigs(all) | Answer::IncrementalAlterConfigs(all) => {
-            all.iter().filter_map(|it| it.result.as_ref().err()).collect()
+            all.iter().filter_map(|entry| entry.result.as_ref().err()).collect()
         }
-        Answer::CreateAcls(all) => all.iter().filter_map(|it| it.as_ref().err()).collect(),
-        Answer::AlterScramCredentials(all) => all.iter().filter_map(|it| it.result.as_ref().err()).collect(),
-        Answer::AlterClientQuotas(all) => all.iter().filter_map(|it| it.result.as_ref().err()).collect(),
+        Answer::CreateAcls(all) => all.iter().filter_map(|result| result.as_ref().err()).collect(),
+        Answer::AlterScramCredentials(all) => all.iter().filter_map(|user| user.result.as_ref().err()).collect(),
+        Answer::AlterClientQuotas(all) => all.iter().filter_map(|entity| entity.result.as_ref().err()).collect(),
         Answer::CreateDelegationToken(Err(refusal)) => vec![refusal],
         _ => return,
     };

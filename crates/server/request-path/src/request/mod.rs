@@ -204,13 +204,13 @@ impl Context {
     /// Returns true if the principal may perform this operation on any resource of a type.
     pub fn allows_any(&self, operation: Operation, kind: ResourceType) -> bool {
         let authorizer = self.node.authorization.now();
-        self.principal().is_some_and(|it| authorizer.allows_any(it, self.host(), operation, kind))
+        self.principal().is_some_and(|principal| authorizer.allows_any(principal, self.host(), operation, kind))
     }
 
     /// The principal's authorized operations, as the bit field that responses carry.
     pub fn allowed_bits(&self, resource: Resource<'_>) -> i32 {
         let authorizer = self.node.authorization.now();
-        self.principal().map_or(0, |it| authorizer.allowed_bits(it, self.host(), resource))
+        self.principal().map_or(0, |principal| authorizer.allowed_bits(principal, self.host(), resource))
     }
 
     /// The client's principal; `None` before it has authenticated.
@@ -226,7 +226,9 @@ impl Context {
         self.forwarding_error.map_or(Ok(()), Err)?;
         let memory = Arc::new(self.node.memory.controller.acquire(self.memory).await);
         let decided = self.node.controller.ask_here(command, Some(memory.clone())).await;
-        self.forwarded.iter().for_each(|client| client.note(&decided));
+        for client in self.forwarded.iter() {
+            client.note(&decided);
+        }
         if let Ok((answer, _)) = &decided {
             limits::note_controller(&self.node, answer);
         }

@@ -40,7 +40,7 @@ impl Sequence {
     /// `None` unless the records start with an idempotent batch.
     #[inline]
     pub fn of(records: &[u8]) -> Option<Sequence> {
-        let batch = BatchView::parse(records).ok().filter(|it| it.has_producer_id())?;
+        let batch = BatchView::parse(records).ok().filter(|batch| batch.has_producer_id())?;
         Some(Sequence { producer_id: batch.producer_id(), epoch: batch.producer_epoch(), base: batch.base_sequence() })
     }
 

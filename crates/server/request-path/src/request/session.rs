@@ -257,7 +257,7 @@ impl Session {
     }
 
     pub fn software_version(&self) -> Option<&str> {
-        self.software.get().map(|it| it.version().as_str())
+        self.software.get().map(|software| software.version().as_str())
     }
 
     /// True for `vltava-client`.

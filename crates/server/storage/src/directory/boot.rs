@@ -48,7 +48,7 @@ impl LogDirectory {
         // `chown` also updates the change time, so a new change time alone indicates a copy only if the file lacks the
         // identity.
         let is_unchanged = changed_ns == current_ns;
-        let is_copy = !is_unchanged && identity.first().is_none_or(|it| it.parse() != Ok(current_identity));
+        let is_copy = !is_unchanged && identity.first().is_none_or(|line| line.parse() != Ok(current_identity));
         if is_copy {
             Segments::Copied
         } else if is_unchanged && self.is_current_cache(cache) {

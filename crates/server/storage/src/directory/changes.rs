@@ -84,7 +84,7 @@ pub(super) fn remove_stale_gap_limits(disk: &Disk, path: &Path, before: &Summary
 }
 
 pub(super) fn remove_gap_limits(disk: &Disk, path: &Path) -> io::Result<()> {
-    for marker in disk.list(path)?.iter().filter(|it| is_gap_marker(&it.name)) {
+    for marker in disk.list(path)?.iter().filter(|entry| is_gap_marker(&entry.name)) {
         disk.remove_file(&path.join(&marker.name))?;
     }
     disk.sync_dir(path)

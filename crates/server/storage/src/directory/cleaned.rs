@@ -61,7 +61,7 @@ impl LogDirectory {
 
     /// Writes the file if it is out of date.
     pub fn write_cleaned_offsets(&self) -> Result<(), StorageError> {
-        if let Some(cleaned) = self.cleaned.lock().as_mut().filter(|it| it.unwritten > 0) {
+        if let Some(cleaned) = self.cleaned.lock().as_mut().filter(|cleaned| cleaned.unwritten > 0) {
             self.write_cleaned(&cleaned.offsets)?;
             cleaned.unwritten = 0;
         }

@@ -112,8 +112,9 @@ impl LogDirectory {
             let partition = names::parse_renamed_partition(&entry.name)?;
             // The operator may be removing it.
             let files = self.disk.list(&path).ok().filter(|files| !files.is_empty())?;
-            let truncation =
-                Truncation::ALL.into_iter().find(|it| files.iter().any(|file| file.name == it.marker_name()));
+            let truncation = Truncation::ALL
+                .into_iter()
+                .find(|truncation| files.iter().any(|file| file.name == truncation.marker_name()));
             let bytes = files.iter().filter(|file| file.name.ends_with(".log")).map(|file| file.length).sum();
             let is_from_failback =
                 files.iter().any(|file| file.name == SavedCopy::FAILBACK || file.name == SavedCopy::SPLIT);
@@ -208,7 +209,8 @@ impl LogDirectory {
             return Ok(false);
         }
 
-        for file in self.disk.list(&stray.path).map_err(unreadable)?.iter().filter(|it| it.name.ends_with(".log")) {
+        for file in self.disk.list(&stray.path).map_err(unreadable)?.iter().filter(|entry| entry.name.ends_with(".log"))
+        {
             if !self.is_in_log(&stray.path.join(&file.name), log)? {
                 self.copies.lock().different.insert(stray.path.clone());
                 return Ok(false);
@@ -384,7 +386,8 @@ fn has_batch(log: &Log, batch: &BatchView<'_>) -> Result<bool, StorageError> {
     }
 
     let slice = log.read(offset, 1, true, Isolation::HighWatermark)?.slice;
-    let bytes = slice.map(|it| it.read()).transpose().map_err(|error| StorageError::io("read", &log.path(), error))?;
+    let bytes =
+        slice.map(|slice| slice.read()).transpose().map_err(|error| StorageError::io("read", &log.path(), error))?;
     let found = bytes.as_ref().and_then(|bytes| BatchView::parse_stored(bytes).ok());
 
     // A missing batch counts as different: the gap may come from compaction, but also from recovery.

@@ -49,7 +49,11 @@ impl LogDirectory {
 
     /// The corrupt journal files that were kept at startup. The logs may lack acknowledged records.
     pub fn corrupt_journals(&self) -> Vec<PathBuf> {
-        names::CORRUPT_JOURNALS.into_iter().map(|name| self.path.join(name)).filter(|it| self.disk.exists(it)).collect()
+        names::CORRUPT_JOURNALS
+            .into_iter()
+            .map(|name| self.path.join(name))
+            .filter(|path| self.disk.exists(path))
+            .collect()
     }
 
     /// The length of the journal's files, and how often they were fsynced for acknowledgements.
@@ -213,7 +217,8 @@ impl LogDirectory {
             file.each_entry(&self.disk, |token, entry| {
                 let Some((target, batches)) = unapplied.get_mut(&token) else { return Ok(()) };
                 // The checkpoint lines do not apply to the records of an earlier topic, or of a removed directory.
-                let lines = [&cleaned_to, &log_starts].into_iter().filter_map(|it| it.get(&target.name.partition));
+                let lines =
+                    [&cleaned_to, &log_starts].into_iter().filter_map(|offsets| offsets.get(&target.name.partition));
                 let kept_from = lines.filter(|_| target.has_log).copied().fold(target.first_offset, Offset::max);
                 let is_obsolete = offsets_of(entry.bytes).is_none_or(|offsets| offsets.end <= kept_from);
                 if !is_obsolete && !replays.get(&token).is_some_and(|(_, replay)| entry.is_in(&replay.file)) {

@@ -160,7 +160,8 @@ impl LogDirectory {
             // Only the summary has a checksum. A leader with a log start offset that is too high would make its
             // followers delete records.
             let start = last.closed(partition).map(|closed| closed.summary.log_start);
-            let missing = missing.or(start.filter(|it| *it < hints.log_start && *partition.topic != *CLUSTER_METADATA));
+            let missing =
+                missing.or(start.filter(|start| *start < hints.log_start && *partition.topic != *CLUSTER_METADATA));
             Some((partition.clone(), missing?))
         });
         let missing: Offsets = missing.collect();
@@ -188,7 +189,10 @@ impl LogDirectory {
         let mut high_watermarks = self.offsets(names::HIGH_WATERMARKS)?;
         let mut loaded = self.load_partitions(&partitions, &sources, &last, options, threads);
         // A restore over the original files cannot be distinguished from `chown -R` or a slow fsync.
-        if !is_closed && !is_copy && loaded.failed.iter().any(|it| matches!(it.error, StorageError::Corrupt { .. })) {
+        if !is_closed
+            && !is_copy
+            && loaded.failed.iter().any(|failed| matches!(failed.error, StorageError::Corrupt { .. }))
+        {
             tracing::warn!(
                 directory = %self.path.display(),
                 "if a backup of a running node was restored over this directory, stop the node, restore it again, and \
@@ -228,11 +232,13 @@ impl LogDirectory {
         let mut recovery_points = last.recovery_points.clone();
         let listed =
             high_watermarks.keys().chain(recovery_points.keys()).chain(run.iter().flat_map(RunFile::partitions));
-        let absent = listed.filter(|it| partitions.binary_search(it).is_err()).cloned().collect();
+        let absent = listed.filter(|partition| partitions.binary_search(partition).is_err()).cloned().collect();
         for partition in self.deleted_among(absent, &epochs)? {
             high_watermarks.remove(&partition);
             recovery_points.remove(&partition);
-            run.iter_mut().for_each(|run| run.remove_log(&partition));
+            for run in run.iter_mut() {
+                run.remove_log(&partition);
+            }
         }
 
         let is_short = self
@@ -384,7 +390,7 @@ impl LogDirectory {
 
         let progress = Progress::new(&self.path, &self.clock, from_files.len());
         let results = on_threads(threads, &from_files, |&(partition, hints)| {
-            let closed = last.closed(partition).map_or(&[][..], |it| &it.summary.segments);
+            let closed = last.closed(partition).map_or(&[][..], |closed| &closed.summary.segments);
             let loaded = self.load_one(partition, hints, closed, &options(partition));
             progress.advance();
             loaded

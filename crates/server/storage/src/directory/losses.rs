@@ -96,7 +96,7 @@ impl LogDirectory {
 
     /// Returns true if this log lacks its first segments and it is still unknown whether the partition has lost them.
     pub fn has_missing_start(&self, log: &Log) -> bool {
-        let is_own = |it: &Loss| it.partition == *log.partition() && it.topic_id == log.topic_id();
+        let is_own = |loss: &Loss| loss.partition == *log.partition() && loss.topic_id == log.topic_id();
         self.losses.lock().iter().any(|loss| loss.state == LossState::Start && is_own(loss))
     }
 
@@ -109,7 +109,7 @@ impl LogDirectory {
 
         let _guard = self.losses_update.lock();
         let mut losses = self.losses();
-        let mut known: Vec<_> = losses.iter_mut().filter(|it| it.partition == loss.partition).collect();
+        let mut known: Vec<_> = losses.iter_mut().filter(|known| known.partition == loss.partition).collect();
         let is_full = known.len() >= MAX_LOSSES_PER_PARTITION;
         match known.pop() {
             // An interrupted startup may already have recorded this loss.
@@ -152,7 +152,7 @@ impl LogDirectory {
         if !absent.is_empty() {
             let listing = self.disk.list(&self.path).map_err(|error| DirectoryError::io("list", &self.path, error))?;
             let deleted = deleted_logs(&self.disk, &self.path, &listing);
-            absent.retain(|partition| was_deleted(&deleted, partition, epochs.get(partition).map(|it| it.0)));
+            absent.retain(|partition| was_deleted(&deleted, partition, epochs.get(partition).map(|(id, _)| *id)));
         }
         Ok(absent)
     }
@@ -177,12 +177,13 @@ impl LogDirectory {
         losses.sort_by(|one, other| one.partition.cmp(&other.partition));
         let mut added = Vec::new();
         for loss in found {
-            let start = losses.partition_point(|it| it.partition < loss.partition);
-            let end = losses.partition_point(|it| it.partition <= loss.partition);
+            let start = losses.partition_point(|known| known.partition < loss.partition);
+            let end = losses.partition_point(|known| known.partition <= loss.partition);
             let known = &mut losses[start..end];
 
             // An interrupted startup may have recorded this loss, and may have lowered the checkpointed epoch since.
-            let is_same = |it: &&mut Loss| it.end == loss.end && discriminant(&it.state) == discriminant(&loss.state);
+            let is_same =
+                |known: &&mut Loss| known.end == loss.end && discriminant(&known.state) == discriminant(&loss.state);
             if let Some(same) = known.iter_mut().find(is_same) {
                 same.first = same.first.min(loss.first);
                 continue;
@@ -244,7 +245,7 @@ fn short_logs(
     log_starts: &Offsets,
     epochs: &CommittedEpochs,
 ) -> Vec<Loss> {
-    let failed: BTreeSet<_> = loaded.failed.iter().map(|it| &it.partition).collect();
+    let failed: BTreeSet<_> = loaded.failed.iter().map(|failed| &failed.partition).collect();
     let mut losses = Vec::new();
     for (partition, &end) in high_watermarks {
         let log = find_log(loaded, partition);

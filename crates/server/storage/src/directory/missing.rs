@@ -95,7 +95,7 @@ impl LogDirectory {
         let last = found.last()?.0;
         let closed = expected.windows(2).filter(|pair| pair[0].0 < last && pair[1].0 > log_start);
         let is_missing = |(base, length): &(Offset, u64)| {
-            found.binary_search_by_key(base, |it| it.0).map_or(true, |index| found[index].1 < *length)
+            found.binary_search_by_key(base, |(base, _)| *base).map_or(true, |index| found[index].1 < *length)
                 && !self.is_swapped(&path, *base)
         };
         let missing: Vec<Offset> = closed.map(|pair| pair[0]).filter(is_missing).map(|(base, _)| base).collect();

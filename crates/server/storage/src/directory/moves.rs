@@ -83,6 +83,7 @@ pub fn resolve_duplicates(loaded: &mut [(Arc<LogDirectory>, LoadedLogs)]) -> Res
             locations.entry((log.partition().clone(), log.topic_id())).or_default().push(index);
         }
     }
+
     let mut duplicates: Vec<_> = locations.into_iter().filter(|(_, indexes)| indexes.len() > 1).collect();
     duplicates.sort_unstable();
 
@@ -91,6 +92,7 @@ pub fn resolve_duplicates(loaded: &mut [(Arc<LogDirectory>, LoadedLogs)]) -> Res
         // The reversed index makes the first log win a tie.
         let best = logs.max_by_key(|(index, log)| (log.latest_epoch(), log.log_end_offset(), Reverse(*index)));
         let Some((best, used)) = best.map(|(index, log)| (index, log.path())) else { continue };
+
         for index in indexes.into_iter().filter(|&index| index != best) {
             let (directory, found) = &mut loaded[index];
             let Some(log) = find(found, &partition).cloned() else { continue };
@@ -100,6 +102,7 @@ pub fn resolve_duplicates(loaded: &mut [(Arc<LogDirectory>, LoadedLogs)]) -> Res
                 drop(log.delete()?);
                 continue;
             }
+
             let kept = log.rename_as_stray()?;
             directory.remove_checkpoints(std::slice::from_ref(&partition))?;
             tracing::warn!(

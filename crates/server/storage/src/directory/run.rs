@@ -86,7 +86,11 @@ impl RunFile {
         let segments = self.logs.segments.get(partition).map_or(&[][..], Vec::as_slice);
         let is_durable =
             |index: usize| self.is_same_boot || segments.get(index + 1).is_some_and(|next| next.0 <= recovery_point);
-        segments.iter().enumerate().map(|(index, it)| if is_durable(index) { *it } else { (it.0, 0) }).collect()
+        segments
+            .iter()
+            .enumerate()
+            .map(|(index, segment)| if is_durable(index) { *segment } else { (segment.0, 0) })
+            .collect()
     }
 }
 

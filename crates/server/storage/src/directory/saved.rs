@@ -58,7 +58,9 @@ impl SavedCopy {
     pub fn open(disk: &Disk, path: &Path) -> io::Result<Option<SavedCopy>> {
         let files = disk.list(path)?;
         let has = |name: &str| files.iter().any(|file| file.name == name);
-        let truncation = Truncation::ALL.into_iter().find(|it| *it != Truncation::Refetched && has(it.marker_name()));
+        let truncation = Truncation::ALL
+            .into_iter()
+            .find(|truncation| *truncation != Truncation::Refetched && has(truncation.marker_name()));
         let Some(truncation) = truncation else { return Ok(None) };
 
         let partition = path.file_name().and_then(|name| names::parse_renamed_partition(name.to_str()?));
@@ -66,11 +68,11 @@ impl SavedCopy {
             partition.ok_or_else(|| io::Error::other("the directory must keep its name, TOPIC-PARTITION.ID-stray"))?;
 
         // The names are sorted and have the same length, so they are in offset order.
-        let is_segment = |name: &str| names::parse_file_name(name).is_some_and(|it| it.1 == names::LOG);
+        let is_segment = |name: &str| names::parse_file_name(name).is_some_and(|(_, kind)| kind == names::LOG);
         let segments: Vec<PathBuf> =
             files.iter().filter(|file| is_segment(&file.name)).map(|file| path.join(&file.name)).collect();
 
-        let text = |name: &str| disk.read(&path.join(name)).map(|it| String::from_utf8_lossy(&it).into_owned());
+        let text = |name: &str| disk.read(&path.join(name)).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
         let mut note = text(truncation.marker_name())?;
         if has(names::PARTITION_METADATA)
             && let Ok(id) = partition_metadata::decode(text(names::PARTITION_METADATA)?.as_bytes())
@@ -131,7 +133,7 @@ impl SavedCopy {
 impl LogDirectory {
     /// Opens a copy in this directory. Returns `None` for any other path, so `path` may safely come from a client.
     pub fn saved_copy(&self, path: &Path) -> io::Result<Option<SavedCopy>> {
-        let name = path.file_name().and_then(|it| it.to_str()).unwrap_or_default();
+        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         if path != self.path.join(name) || names::parse_directory(name) != DirectoryName::Stray {
             return Ok(None);
         }

@@ -309,14 +309,14 @@ impl Frames {
     pub(crate) fn next(&mut self) -> io::Result<Option<Frame>> {
         let expected = self.position;
         while self.pass != FREE_PASS && self.position < self.length {
-            if let Some(header) = self.header_at(self.position)?.filter(|it| it.pass == self.pass)
+            if let Some(header) = self.header_at(self.position)?.filter(|header| header.pass == self.pass)
                 && let Some(frame) = self.frame_at(self.position, header)?
             {
                 self.hole = self.hole.or((self.position > expected).then_some(expected));
                 self.position += frame.size();
                 return Ok(Some(frame));
             }
-            self.position = self.find_header(self.position + ALIGNMENT, |it| it.pass == self.pass)?;
+            self.position = self.find_header(self.position + ALIGNMENT, |header| header.pass == self.pass)?;
         }
         Ok(None)
     }
@@ -340,7 +340,7 @@ impl Frames {
     fn pass_of_later_frame(&self) -> io::Result<u64> {
         let mut position = 0;
         for _ in 0..MAX_CANDIDATES {
-            position = self.find_header(position + ALIGNMENT, |it| it.is_known())?;
+            position = self.find_header(position + ALIGNMENT, |header| header.is_known())?;
             let Some(header) = self.header_at(position)? else { break };
             if self.frame_at(position, header)?.is_some() {
                 return Ok(header.pass);

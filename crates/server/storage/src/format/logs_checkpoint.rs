@@ -91,12 +91,14 @@ fn decode_line(line: &str) -> Option<ClosedLog> {
     let mut words = line.split(' ');
     let partition = TopicPartition::new(words.next()?, words.next()?.parse().ok()?);
     let topic_id = words.next()?.parse().ok()?;
+
     let mut number = || words.next()?.parse::<i64>().ok();
     let log_start = number()?;
     let log_end = number()?;
     let recovery_point = number()?;
     let first_open_transaction = Some(number()?).filter(|&offset| offset >= 0);
     let latest_epoch = Some(number()? as LeaderEpoch).filter(|&epoch| epoch >= 0);
+
     let segments = words
         .next()?
         .split(',')
@@ -106,6 +108,7 @@ fn decode_line(line: &str) -> Option<ClosedLog> {
             Some((base.parse().ok()?, size.parse().ok()?))
         })
         .collect::<Option<Vec<_>>>()?;
+
     let summary =
         Summary { topic_id, log_start, log_end, recovery_point, first_open_transaction, latest_epoch, segments };
     let fingerprint = words.next().map(|word| u64::from_str_radix(word, 16)).transpose().ok()?;

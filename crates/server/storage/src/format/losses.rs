@@ -51,7 +51,7 @@ pub enum LossState {
 }
 
 pub(crate) fn encode_epochs(epochs: &CommittedEpochs) -> Vec<u8> {
-    encode(epochs.iter().map(|(it, (id, epoch))| format!("{} {} {id} {epoch}\n", it.topic, it.partition)))
+    encode(epochs.iter().map(|(key, (id, epoch))| format!("{} {} {id} {epoch}\n", key.topic, key.partition)))
 }
 
 pub(crate) fn decode_epochs(content: &[u8]) -> Result<CommittedEpochs, String> {

@@ -26,8 +26,10 @@ pub(crate) struct SnapshotEntry {
 pub(crate) fn encode(entries: impl ExactSizeIterator<Item = SnapshotEntry>) -> Vec<u8> {
     let mut output = Vec::with_capacity(PREFIX_LENGTH + 4 + entries.len() * ENTRY_LENGTH);
     output.extend_from_slice(&VERSION.to_be_bytes());
+    // The CRC is filled in at the end.
     output.extend_from_slice(&[0; 4]);
     output.extend_from_slice(&(entries.len() as i32).to_be_bytes());
+
     for entry in entries {
         output.extend_from_slice(&entry.producer_id.to_be_bytes());
         output.extend_from_slice(&entry.epoch.to_be_bytes());
@@ -38,6 +40,7 @@ pub(crate) fn encode(entries: impl ExactSizeIterator<Item = SnapshotEntry>) -> V
         output.extend_from_slice(&entry.coordinator_epoch.to_be_bytes());
         output.extend_from_slice(&entry.transaction_first_offset.to_be_bytes());
     }
+
     let crc = crc_fast::crc32_iscsi(&output[PREFIX_LENGTH..]);
     output[2..PREFIX_LENGTH].copy_from_slice(&crc.to_be_bytes());
     output

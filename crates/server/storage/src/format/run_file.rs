@@ -114,23 +114,26 @@ fn apply_line(line: &str, logs: &mut Logs) -> Option<()> {
     let topic = words.next().filter(|topic| topic.bytes().all(|byte| byte.is_ascii_graphic()))?;
     let partition = TopicPartition::new(topic, words.next()?.parse().ok()?);
     let third = words.next();
+
     if let Some(first) = third.and_then(|word| word.strip_prefix(FIRST)) {
         logs.max_first_segments.insert(partition, first.parse().ok()?);
         return Some(());
     }
+
     if let Some(end) = third.and_then(|word| word.strip_prefix(MORE)) {
         let more: Vec<(Offset, u64)> = words.map(pair).collect::<Option<_>>()?;
         logs.ends.insert(partition.clone(), end.parse().ok()?);
         // After a torn line, the list stays as it was: incomplete, but correct.
         let segments = logs.segments.get_mut(&partition)?;
         let first = more.first()?.0;
-        segments.truncate(segments.binary_search_by_key(&first, |it| it.0).ok()?);
+        segments.truncate(segments.binary_search_by_key(&first, |(base, _)| *base).ok()?);
         segments.extend(more);
         return Some(());
     }
+
     let end: Option<Offset> = third.map(str::parse).transpose().ok()?;
     let segments: Vec<(Offset, u64)> = words.map(pair).collect::<Option<_>>()?;
-    let first = segments.first().map(|it| it.0).or(end);
+    let first = segments.first().map(|(base, _)| *base).or(end);
     logs.max_first_segments.insert(partition.clone(), first.unwrap_or(Offset::MAX));
     logs.ends.extend(end.map(|end| (partition.clone(), end)));
     logs.segments.insert(partition, segments);

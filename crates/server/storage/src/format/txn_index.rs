@@ -26,7 +26,9 @@ impl AbortedTransaction {
 /// The content of a file with these entries.
 pub(crate) fn encode(aborted: &[AbortedTransaction]) -> Vec<u8> {
     let mut content = Vec::with_capacity(aborted.len() * ENTRY_LENGTH);
-    aborted.iter().for_each(|transaction| transaction.encode(&mut content));
+    for transaction in aborted.iter() {
+        transaction.encode(&mut content);
+    }
     content
 }
 
@@ -42,7 +44,7 @@ pub(crate) fn decode_remote(content: &[u8], mut base_offset: i64) -> Result<Vec<
     let mut entries = Vec::with_capacity(content.len() / ENTRY_LENGTH);
     for bytes in content.chunks_exact(ENTRY_LENGTH) {
         entries.extend(decode(bytes, base_offset)?);
-        base_offset = entries.last().map_or(base_offset, |it: &AbortedTransaction| it.last_offset);
+        base_offset = entries.last().map_or(base_offset, |entry: &AbortedTransaction| entry.last_offset);
     }
     Ok(entries)
 }

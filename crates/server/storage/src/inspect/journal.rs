@@ -42,10 +42,11 @@ pub fn relies_on_journal(disk: &Disk, partition: &Path) -> bool {
 
 /// Checks the journal files of a log directory, and the corrupt ones that were kept at startup.
 pub fn verify_journals(disk: &Disk, directory: &Path) -> Vec<JournalReport> {
-    let present = |names: [&str; 2]| names.map(|name| directory.join(name)).into_iter().filter(|it| disk.exists(it));
+    let present =
+        |names: [&str; 2]| names.map(|name| directory.join(name)).into_iter().filter(|path| disk.exists(path));
     let mut reports: Vec<_> = present(names::JOURNALS).map(|path| verify(disk, directory, path)).collect();
     for path in present(names::CORRUPT_JOURNALS) {
-        let position = read(disk, directory, &path).ok().and_then(|it| it.hole).unwrap_or(0);
+        let position = read(disk, directory, &path).ok().and_then(|contents| contents.hole).unwrap_or(0);
         let reason = "the journal was corrupt or missing at a start, so the logs may lack acknowledged records; check \
                       the disk, then remove this file";
         reports.push(JournalReport {

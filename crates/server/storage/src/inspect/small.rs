@@ -133,6 +133,7 @@ fn index<E: IndexEntry>(content: &[u8]) -> (Vec<E>, Vec<Corruption>) {
     let mut corruption = Vec::new();
     let mut highest: Option<E> = None;
     let mut is_increasing = true;
+
     for (number, bytes) in content.chunks(E::LENGTH).enumerate() {
         let start = number * E::LENGTH;
         let position = start as u64;
@@ -144,6 +145,7 @@ fn index<E: IndexEntry>(content: &[u8]) -> (Vec<E>, Vec<Corruption>) {
                 .push(Corruption { position, reason: format!("{} bytes do not form a complete entry", bytes.len()) });
             break;
         }
+
         let entry = E::decode(bytes);
         entries.push(entry);
         let was_increasing = std::mem::replace(&mut is_increasing, highest.is_none_or(|before| entry.follows(before)));

@@ -184,7 +184,8 @@ impl Target {
 
 /// Returns the logs that were deleted or moved to another directory, but still have files that await removal.
 pub(crate) fn deleted_logs(disk: &Disk, directory: &Path, listing: &[runtime::Entry]) -> BTreeSet<(i32, Uuid, String)> {
-    let deleted = listing.iter().filter(|it| it.is_dir && names::parse_directory(&it.name) == DirectoryName::Deleted);
+    let deleted =
+        listing.iter().filter(|entry| entry.is_dir && names::parse_directory(&entry.name) == DirectoryName::Deleted);
     let identify = |entry: &runtime::Entry| {
         let name = names::parse_renamed_partition(&entry.name)?;
         Some((name.partition, topic_id_in(disk, &directory.join(&entry.name)), name.topic.to_string()))
@@ -200,10 +201,12 @@ pub(crate) fn was_deleted(
     topic_id: Option<Uuid>,
 ) -> bool {
     let from = (partition.partition, topic_id.unwrap_or(Uuid::ZERO), String::new());
-    let mut candidates = deleted.range(from..).take_while(|it| it.0 == partition.partition);
+    let mut candidates = deleted.range(from..).take_while(|(number, ..)| *number == partition.partition);
     match topic_id {
-        Some(id) => candidates.take_while(|it| it.1 == id).any(|it| !id.is_zero() || *it.2 == *partition.topic),
-        None => candidates.any(|it| *it.2 == *partition.topic),
+        Some(id) => candidates
+            .take_while(|(_, topic_id, _)| *topic_id == id)
+            .any(|(.., topic)| !id.is_zero() || **topic == *partition.topic),
+        None => candidates.any(|(.., topic)| **topic == *partition.topic),
     }
 }
 

@@ -335,7 +335,10 @@ impl Files {
     }
 
     fn lost_file(&self) -> Option<PathBuf> {
-        [&self.current, &self.spare].into_iter().find(|it| it.is_lost(&self.disk)).map(|it| it.path().to_owned())
+        [&self.current, &self.spare]
+            .into_iter()
+            .find(|pass| pass.is_lost(&self.disk))
+            .map(|pass| pass.path().to_owned())
     }
 
     /// Removes the files. No log may depend on them any more.
@@ -366,7 +369,9 @@ impl Files {
         // The frame may exceed the file's limit: a truncation cannot wait for space, and each token is withdrawn once.
         health.with_reserve_retry(StorageError::is_full, || {
             let mut frame = Frame::with_capacity(tokens.len(), 0);
-            tokens.iter().for_each(|token| frame.add_withdrawal(*token));
+            for token in tokens.iter() {
+                frame.add_withdrawal(*token);
+            }
             self.current.write(&self.disk, health, frame, self.max_length)
         })?;
 
@@ -400,6 +405,7 @@ impl Files {
             if included.is_empty() {
                 continue;
             }
+
             if self.current.position() + frame.size() > self.max_length {
                 if self.is_spare_in_use {
                     return Ok(());

@@ -132,16 +132,19 @@ impl Pass {
         if self.position == 0 {
             self.number = u64::from_be_bytes(runtime::random_bytes()).max(1);
         }
+
         let bytes = frame.finish(self.number);
         let end = self.position + bytes.len() as u64;
         let is_padded = end > self.length && bytes.len() as u64 <= MAX_PADDED_FRAME;
         let padded_end = if is_padded { end.next_multiple_of(STEP_BYTES).min(max_length).max(end) } else { end };
         self.length = self.length.max(padded_end);
+
         let mut pieces = vec![IoSlice::new(&bytes)];
         pieces.extend(padding::zeros(padded_end - end));
         let written = file.write_all_at(&pieces, self.position);
         written.map_err(|error| self.failed(health, "write", error))?;
         self.sync(health, file.sync_data())?;
+
         self.position = end;
         debug_assert!(self.position.is_multiple_of(ALIGNMENT), "the next frame would share a sector with this one");
         debug_assert!(self.position <= self.length, "a frame ends beyond the journal file");

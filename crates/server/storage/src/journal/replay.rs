@@ -101,7 +101,7 @@ pub(crate) fn offsets_of(bytes: &[u8]) -> Option<std::ops::Range<Offset>> {
     for batch in Batches::stored(bytes) {
         let batch = batch.ok()?;
         length += batch.size();
-        offsets = Some(offsets.map_or(batch.base_offset(), |it| it.start)..batch.next_offset());
+        offsets = Some(offsets.map_or(batch.base_offset(), |earlier| earlier.start)..batch.next_offset());
     }
     offsets.filter(|_| length == bytes.len())
 }

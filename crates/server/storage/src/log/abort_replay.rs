@@ -55,6 +55,7 @@ impl AbortReplay {
         if !batch.has_producer_id() {
             return Ok(());
         }
+
         if let Some((marker, _)) = end_marker(batch.header(), batch.body())? {
             let seen = ProducerHistory { last_marker: Some(offset), first_record: None };
             let before = self.producers.insert(producer_id, seen).unwrap_or_default();

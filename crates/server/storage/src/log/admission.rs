@@ -71,7 +71,7 @@ impl Log {
 
         let now = self.clock.monotonic();
         let recent = self.rejections.recent.lock();
-        let own = recent.tracked.iter().find(|it| it.producer_id == producer_id && now < it.until);
+        let own = recent.tracked.iter().find(|tracked| tracked.producer_id == producer_id && now < tracked.until);
         own.map_or(now < recent.untracked_until, |rejected| sequence > rejected.sequence)
     }
 
@@ -98,8 +98,8 @@ impl Log {
         let mut recent = self.rejections.recent.lock();
         let until = now + IN_FLIGHT_WINDOW;
         self.rejections.until.store(until.as_nanos() as u64, Ordering::Relaxed);
-        recent.tracked.retain(|it| now < it.until);
-        if let Some(earlier) = recent.tracked.iter_mut().find(|it| it.producer_id == producer_id) {
+        recent.tracked.retain(|tracked| now < tracked.until);
+        if let Some(earlier) = recent.tracked.iter_mut().find(|tracked| tracked.producer_id == producer_id) {
             earlier.sequence = earlier.sequence.min(sequence);
             earlier.until = until;
         } else if recent.tracked.len() < MAX_TRACKED_PRODUCERS && recent.untracked_until <= now {

@@ -94,6 +94,7 @@ impl Log {
             let producers = &open.producers;
             Ok((self.truncation_count(), open.active.segment.clone(), producers.end(), producers.to_snapshot()))
         })?;
+
         self.sync_up_to(end)?;
         self.unless_truncated(truncations, || active.write_index())?;
         let state = self.state.load();
@@ -104,6 +105,7 @@ impl Log {
                 self.dir.sync_file(&segment.name(names::SNAPSHOT))?;
             }
         }
+
         self.write_epochs(true)?;
         let is_valid = || self.truncation_count() == truncations;
         if !self.install_snapshot(end, &snapshot, &is_valid)? {
@@ -119,6 +121,7 @@ impl Log {
             }
             Ok(self.stray_snapshots(open))
         })?;
+
         self.unless_truncated(truncations, || self.remove_snapshots(&stray))?;
         self.with_writer(|open| {
             if is_valid() {
@@ -176,7 +179,8 @@ impl Log {
     /// Snapshots that are neither the newest nor at the base offset of a segment.
     pub(super) fn stray_snapshots(&self, open: &OpenLog) -> Vec<Offset> {
         let state = self.state.load();
-        let is_stray = |offset: &Offset| state.segments.binary_search_by_key(offset, |it| it.base_offset).is_err();
+        let is_stray =
+            |offset: &Offset| state.segments.binary_search_by_key(offset, |segment| segment.base_offset).is_err();
         open.producers.snapshots.iter().rev().skip(1).copied().filter(is_stray).collect()
     }
 

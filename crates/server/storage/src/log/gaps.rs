@@ -76,7 +76,7 @@ impl GapLimits {
     fn parse(name: &str) -> Option<GapLimits> {
         let (known, inherited) =
             name.strip_prefix(names::GAPS_PREFIX)?.strip_suffix(names::DELETED)?.split_once('-')?;
-        Some(GapLimits { known: known.parse().ok()?, inherited: inherited.parse().ok().filter(|it| *it >= 0)? })
+        Some(GapLimits { known: known.parse().ok()?, inherited: inherited.parse().ok().filter(|offset| *offset >= 0)? })
     }
 
     /// The limits that a partition directory records. A crash during a change leaves two files.
@@ -176,7 +176,7 @@ impl Log {
     #[inline]
     pub fn take_passed_gap(&self) -> Option<Offset> {
         let passed = &self.gaps.passed;
-        (passed.load(Ordering::Relaxed) >= 0).then(|| passed.swap(-1, Ordering::Relaxed)).filter(|it| *it >= 0)
+        (passed.load(Ordering::Relaxed) >= 0).then(|| passed.swap(-1, Ordering::Relaxed)).filter(|offset| *offset >= 0)
     }
 
     fn recorded_gap_limits(&self) -> Result<GapLimits, StorageError> {
@@ -189,7 +189,7 @@ impl Log {
             if files.is_none() {
                 let entries = self.dir.list()?;
                 self.gaps.set(GapLimits::in_files(&entries).unwrap_or(GapLimits { known: 0, ..limits }));
-                *files = Some(entries.into_iter().map(|entry| entry.name).filter(|it| is_gap_marker(it)).collect());
+                *files = Some(entries.into_iter().map(|entry| entry.name).filter(|name| is_gap_marker(name)).collect());
             }
             Ok(self.gaps.get())
         })
@@ -229,7 +229,7 @@ impl Log {
             self.dir.sync_directory()?;
             self.gaps.set(raised);
             let former = self.gaps.files.lock().replace(vec![name.clone()]).unwrap_or_default();
-            former.iter().filter(|it| **it != name).try_for_each(|it| self.dir.remove(it))
+            former.iter().filter(|marker| **marker != name).try_for_each(|marker| self.dir.remove(marker))
         })
     }
 }

@@ -85,6 +85,7 @@ impl Log {
         let span_end = span.position + u64::from(span.length);
         let mut headers = Headers::new(file.clone(), span.position, size);
         headers.read_at_once(HEADER_LENGTH);
+
         let mut epochs = EpochCheck::default();
         let mut expected = offsets.start;
         let mut version = None;
@@ -94,7 +95,8 @@ impl Log {
                 Step::End => (size, None),
                 Step::Broken(..) => return Ok(None),
             };
-            let base = header.map_or(segment_end, |it| it.base_offset());
+
+            let base = header.map_or(segment_end, |header| header.base_offset());
             let is_first = position == span.position;
             let continues = match base.cmp(&expected) {
                 Ordering::Equal => true,
@@ -108,6 +110,7 @@ impl Log {
             if !continues || epochs.follows_isolated_mismatch(self, header.as_ref())? {
                 return Ok(None);
             }
+
             // The header after the span confirms the offsets and the length of its last batch.
             if position >= span_end {
                 // The base offset of the next batch is not confirmed yet, so the next read must not skip to it.
@@ -118,8 +121,9 @@ impl Log {
                 }
                 return Ok(is_valid.then_some(Span { next_offset, ..span }));
             }
+
             // One flipped bit in the magic byte makes a batch look like a message of format 0.
-            let Some(header) = header.filter(|it| !it.is_legacy() && it.next_offset() > expected) else {
+            let Some(header) = header.filter(|header| !header.is_legacy() && header.next_offset() > expected) else {
                 return Ok(None);
             };
             expected = header.next_offset();
@@ -130,6 +134,7 @@ impl Log {
                 }
                 prefetch(FileSlice { file: file.clone(), position, length: span.length, bytes: None });
             }
+
             let remaining = (span_end - position) as usize;
             let wanted = if header.size() < SMALL_BATCH { header.size() * BATCHES_PER_READ } else { 0 };
             headers.read_at_once(wanted.min(MAX_READ_BYTES).min(remaining).max(HEADER_LENGTH));
@@ -152,6 +157,7 @@ impl Log {
                 Err(StorageError::OffsetOutOfRange { .. }) => break,
                 read => read?,
             };
+
             let records = match read.verified {
                 Verified::Corrupt { reason, .. } => {
                     // The error already includes the position.
@@ -164,6 +170,7 @@ impl Log {
                 }
                 Verified::Intact { records, .. } => records,
             };
+
             let mut span = Span { index: read.index, position: read.position, length: 0, next_offset: offsets.start };
             for batch in Batches::stored(&records).map_while(Result::ok) {
                 let length = span.length + batch.size() as u32;

@@ -69,11 +69,11 @@ impl Prefix {
     fn rename_all(&self) -> Result<(), StorageError> {
         // Recovery discards the `.swap` files while the first segment is `.cleaned`. So that segment is the first to
         // get this suffix and the last to lose it.
-        self.finished.iter().try_for_each(|it| it.rename(&self.dir, names::TEMPORARY, names::CLEANED))?;
+        self.finished.iter().try_for_each(|segment| segment.rename(&self.dir, names::TEMPORARY, names::CLEANED))?;
         self.dir.sync_directory()?;
-        self.finished.iter().rev().try_for_each(|it| it.rename(&self.dir, names::CLEANED, names::SWAP))?;
+        self.finished.iter().rev().try_for_each(|segment| segment.rename(&self.dir, names::CLEANED, names::SWAP))?;
         self.dir.sync_directory()?;
-        self.finished.iter().try_for_each(|it| it.rename(&self.dir, names::SWAP, ""))?;
+        self.finished.iter().try_for_each(|segment| segment.rename(&self.dir, names::SWAP, ""))?;
         self.dir.sync_directory()
     }
 }
@@ -116,13 +116,15 @@ impl Log {
         before: impl FnOnce() -> Result<(), StorageError>,
     ) -> Result<bool, StorageError> {
         let Some(_maintenance_guard) = self.maintenance.try_lock() else { return Ok(false) };
-        let Some(first) = prefix.finished.first().map(|it| it.base_offset) else { return Ok(false) };
+        let Some(first) = prefix.finished.first().map(|segment| segment.base_offset) else { return Ok(false) };
         before()?;
+
         // The store's compaction may have removed batches and tombstones anywhere in the prefix.
         self.allow_gaps(GapLimits { known: prefix.end, inherited: 0 })?;
         if self.options.load().compact {
             self.update_purged(|purged| purged.offset = purged.offset.max(prefix.end))?;
         }
+
         self.with_writer(|open| {
             let is_unchanged = self.is_tiered()
                 && self.truncation_count() == prefix.truncations
@@ -132,6 +134,7 @@ impl Log {
             if !is_unchanged || self.dir.open_if_exists(&name, Open::Read)?.is_none() {
                 return Ok(false);
             }
+
             if let Some(snapshot) = &prefix.producers {
                 self.dir.write(&names::file_name(first, names::SNAPSHOT), snapshot, true)?;
                 open.producers.snapshots.insert(first);
@@ -139,14 +142,17 @@ impl Log {
             self.leave_journal(prefix.end)?;
             // After a partial rename, only the next startup can complete or undo it.
             prefix.rename_all().inspect_err(|error| self.dir.health().fail(error))?;
-            let segment = |it: &FinishedSegment| Arc::new(Segment::new(self.dir.clone(), it.base_offset, it.size));
+
+            let segment = |finished: &FinishedSegment| {
+                Arc::new(Segment::new(self.dir.clone(), finished.base_offset, finished.size))
+            };
             let added: Vec<_> = prefix.finished.iter().map(segment).collect();
             self.publish(|state, _| state.segments = [&added[..], &state.segments[..]].concat().into());
             self.dir.record_first_segment(first);
             self.record_segments();
             self.count_memory(open);
             // The background scan writes a missing checksum.
-            added.iter().try_for_each(|it| it.record_aborted_checksum().or_else(|_| self.dir.check()))?;
+            added.iter().try_for_each(|segment| segment.record_aborted_checksum().or_else(|_| self.dir.check()))?;
             Ok(true)
         })
     }

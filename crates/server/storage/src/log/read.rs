@@ -394,7 +394,7 @@ impl LogState {
         'segments: for segment in &self.segments[first..] {
             let all = segment.aborted()?;
             // They are in the order of their markers.
-            for transaction in &all[all.partition_point(|it| it.last_offset < from)..] {
+            for transaction in &all[all.partition_point(|entry| entry.last_offset < from)..] {
                 if transaction.first_offset < to {
                     aborted.push((transaction.producer_id, transaction.first_offset));
                 }

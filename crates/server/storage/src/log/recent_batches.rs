@@ -31,15 +31,16 @@ pub(super) fn restore_recent_batches(state: &LogState, producers: &mut Producers
 fn look_back(state: &LogState, producers: &mut Producers, bytes: u64) -> Result<bool, StorageError> {
     let end = producers.end();
     let Some(last) = state.floor(end - 1).filter(|_| !producers.is_empty()) else { return Ok(true) };
+
     let mut walks = Vec::new();
-    let mut left = bytes;
+    let mut bytes_left = bytes;
     for index in (0..=last).rev() {
         let segment = &state.segments[index];
         let size = if index == last { segment.position_before(end)? } else { state.size_of(index) };
-        let start = segment.indexed_position(size.saturating_sub(left))?.min(size);
+        let start = segment.indexed_position(size.saturating_sub(bytes_left))?.min(size);
         walks.push((index, start));
-        left = left.saturating_sub(size - start);
-        if left == 0 {
+        bytes_left = bytes_left.saturating_sub(size - start);
+        if bytes_left == 0 {
             break;
         }
     }
@@ -63,6 +64,7 @@ fn look_back(state: &LogState, producers: &mut Producers, bytes: u64) -> Result<
             }
         }
     }
+
     producers.restore_recent_batches(&known);
-    Ok(left > 0 || seen >= MIN_BATCHES)
+    Ok(bytes_left > 0 || seen >= MIN_BATCHES)
 }

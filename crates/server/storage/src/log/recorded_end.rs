@@ -59,11 +59,14 @@ impl Log {
         let is_invalidated = self.dir.first_recorded.load(Ordering::Relaxed) == i64::MAX;
         self.recorded_end.store(state.end.offset, Ordering::Relaxed);
         self.recorded_segments.store(state.segments.as_ptr().addr(), Ordering::Relaxed);
-        self.dir.first_recorded.store(state.segments.first().map_or(i64::MAX, |it| it.base_offset), Ordering::Relaxed);
-        let first = state.segments.first().map_or(state.end.offset, |it| it.base_offset);
+        self.dir
+            .first_recorded
+            .store(state.segments.first().map_or(i64::MAX, |segment| segment.base_offset), Ordering::Relaxed);
+        let first = state.segments.first().map_or(state.end.offset, |segment| segment.base_offset);
         self.dir.max_first_segment.fetch_max(first, Ordering::Relaxed);
 
-        let segments = || state.segments.iter().enumerate().map(|(index, it)| (it.base_offset, state.size_of(index)));
+        let segments =
+            || state.segments.iter().enumerate().map(|(index, segment)| (segment.base_offset, state.size_of(index)));
         let list_hash = SegmentListHash::of(segments());
         let before = std::mem::replace(&mut *self.listed.lock(), list_hash);
         let continues = may_continue && !is_invalidated && before.count > MAX_REPEATED_SEGMENTS;

@@ -266,6 +266,7 @@ impl Recovery<'_> {
                 producers.set_end(self.end);
                 return Ok(producers);
             }
+
             // The disk has lost fsynced data: the snapshot is ahead of the log.
             let partition = &self.dir.partition;
             let log_end = self.end;
@@ -283,6 +284,7 @@ impl Recovery<'_> {
         self.end = from;
         self.epoch = NO_EPOCH;
         let first = self.segments.partition_point(|segment| segment.base_offset <= from).saturating_sub(1);
+
         for index in first..self.segments.len() {
             let segment = self.segments[index].clone();
             if index > first && segment.base_offset < self.end {
@@ -297,6 +299,7 @@ impl Recovery<'_> {
             if index > first {
                 snapshots.push((segment.base_offset, producers.to_snapshot()));
             }
+
             let end = self.scan_segment(&segment, from, producers)?;
             if end.position > 0 {
                 self.write_snapshots(std::mem::take(&mut snapshots), producers)?;
@@ -339,6 +342,7 @@ impl Recovery<'_> {
         let mut position = start;
         let mut expected = segment.base_offset;
         let mut epoch = self.epoch;
+
         let broken = loop {
             let batch = match batches.next().map_err(|error| segment.failed("read", error))? {
                 Step::Batch(_, batch) => batch,
@@ -350,6 +354,7 @@ impl Recovery<'_> {
                 }
                 Step::Broken(_, reason) => break Some(reason),
             };
+
             let header = *batch.header();
             let location = (&**segment, position);
             // The first batch after an index entry has no known predecessor.
@@ -362,6 +367,7 @@ impl Recovery<'_> {
                     break Some(reason);
                 }
             }
+
             // Epochs can decrease in a partition that was copied into a recreated topic, and Kafka keeps such batches.
             let min_epoch = if *self.dir.partition.topic == *CLUSTER_METADATA { epoch } else { LeaderEpoch::MIN };
             if let Err(reason) = check(&batch, segment.base_offset, expected, min_epoch) {
@@ -371,6 +377,7 @@ impl Recovery<'_> {
                 }
                 break Some(reason);
             }
+
             index.add(segment.base_offset, position, &batch, self.options.index_interval_bytes);
             position += batch.size() as u64;
             expected = batch.next_offset();
@@ -387,6 +394,7 @@ impl Recovery<'_> {
                 apply_batch(producers, &batch, &mut aborted)?;
             }
         };
+
         self.end = expected;
         self.epoch = epoch;
         index.add_largest();
@@ -412,6 +420,7 @@ impl Recovery<'_> {
         if self.end < log_start {
             return self.restart(topic_id, log_start);
         }
+
         self.epochs.truncate_start(log_start);
         self.epochs.truncate_end(self.end);
         let state = self.state(log_start);
@@ -437,6 +446,7 @@ impl Recovery<'_> {
                 super::replay::load_producers(self.dir, &state, self.options.max_producers)?
             }
         };
+
         Ok(Summary {
             topic_id,
             log_start,

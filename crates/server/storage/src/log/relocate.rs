@@ -174,9 +174,12 @@ impl Log {
         } else {
             relocation.future.set_future_name(&name);
         }
+
         self.reset_journal_membership();
         let former = self.dir.switch_to(relocation.future);
-        self.state.load().segments.iter().for_each(|segment| segment.reset_cached_state());
+        for segment in self.state.load().segments.iter() {
+            segment.reset_cached_state();
+        }
         let end = self.log_end_offset();
         self.synced.fetch_max(end, Ordering::AcqRel);
         self.raise_max_recovery_point(end);
@@ -186,6 +189,7 @@ impl Log {
         if let EpochsOnDemand::Loaded { changed, .. } = &mut *self.epochs.write() {
             *changed = true;
         }
+
         (relocation.how.on_moved)();
         if !former.disk.exists(&former.path()) {
             return Ok(None);
@@ -285,12 +289,14 @@ impl Copy<'_> {
         if self.was_truncated() {
             return Err(EarlyExit::Restart);
         }
+
         future.create()?;
         open.active.index_largest_timestamp();
         open.producers.set_end(log.log_end_offset());
         let state = log.state.load();
         self.drop_deleted(&state)?;
         self.round(&state, true)?;
+
         self.write(&names::file_name(state.end.offset, names::SNAPSHOT), &open.producers.to_snapshot())?;
         self.write(names::PARTITION_METADATA, &partition_metadata::encode(log.topic_id()))?;
         if let Some(purged) = log.dir.read_if_exists(names::PURGED)? {
@@ -300,6 +306,7 @@ impl Copy<'_> {
         for marker in log.gap_markers()? {
             self.write(&marker, &[])?;
         }
+
         self.write(names::EPOCHS, &log.with_epochs(|epochs| epochs.encode())?)?;
         future.sync_directory()?;
         Ok(log.finish_move(self.relocation, true)?)
@@ -338,7 +345,7 @@ impl Copy<'_> {
     fn drop_deleted(&mut self, state: &LogState) -> Result<(), EarlyExit> {
         let is_in_log = |copied: &Copied| state.segments.iter().any(|segment| Arc::ptr_eq(segment, &copied.segment));
         let gone: Vec<Offset> =
-            self.copied.iter().filter(|(_, it)| !is_in_log(it)).map(|(&offset, _)| offset).collect();
+            self.copied.iter().filter(|(_, segment)| !is_in_log(segment)).map(|(&offset, _)| offset).collect();
         for offset in gone {
             self.copied.remove(&offset);
             for kind in [names::LOG].into_iter().chain(AUXILIARY_FILES) {
@@ -381,6 +388,7 @@ impl Copy<'_> {
         let chunk_bytes = self.relocation.how.chunk_bytes.max(1);
         let mut buffer = vec![0; chunk_bytes.min(to - from) as usize];
         let mut position = from;
+
         while position < to {
             let chunk = chunk_bytes.min(to - position) as usize;
             self.read(segment, &source, &mut buffer[..chunk], position)?;
@@ -392,6 +400,7 @@ impl Copy<'_> {
                 throttle(self.relocation, chunk as u64)?;
             }
         }
+
         target.sync_data().map_err(|error| future.failed("sync", &future.file(&name), error))?;
         if closed {
             for kind in AUXILIARY_FILES {

@@ -52,7 +52,8 @@ impl Log {
             batch::set_leader_epoch(&mut bytes, epoch);
         }
 
-        let is_intact = BatchView::parse(&bytes).is_ok_and(|it| it.crc_is_valid() && it.next_offset() == range.end);
+        let is_intact =
+            BatchView::parse(&bytes).is_ok_and(|batch| batch.crc_is_valid() && batch.next_offset() == range.end);
         Ok(is_intact.then_some(bytes))
     }
 
@@ -92,6 +93,7 @@ impl Log {
         let mut offset = range.start;
         let mut end = range.start;
         let mut may_resize = gaps == Gaps::Rejected;
+
         while offset < range.end {
             let verified = self.read_verified(offset..range.end, IO_BYTES, gaps)?;
             let (records, next_offset, is_patch) = match &verified {
@@ -101,6 +103,7 @@ impl Log {
                     _ => return reject(reason),
                 },
             };
+
             for batch in Batches::stored(records) {
                 let batch = batch?;
                 if batch.base_offset() < end || batch.next_offset() > next_offset {

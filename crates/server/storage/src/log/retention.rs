@@ -108,6 +108,7 @@ impl Log {
             .zip(state.segments.iter().skip(1))
             .take_while(|(_, next)| next.base_offset <= keep_from)
             .count();
+
         // A power failure may keep only some of the deletions. The snapshot at the resulting first segment is then the
         // only record of earlier producers, so fsync each of them.
         for index in 1..=count {
@@ -116,6 +117,7 @@ impl Log {
         self.dir.sync_directory()?;
         self.dir.record_first_segment(state.segments[count].base_offset);
         self.move_start(open, state.segments[count].base_offset);
+
         // Rename before updating the list. Otherwise an fsync in between would skip segments that a power failure can
         // bring back, perhaps with an incomplete last batch.
         let marked = state.segments[..count].iter().map(|segment| {
@@ -125,6 +127,7 @@ impl Log {
         let marked: Result<Vec<_>, _> = marked.collect();
         self.publish(|state, _| state.segments = state.segments[count..].to_vec().into());
         let paths = marked?.iter().flatten().map(|name| self.dir.file(name)).collect();
+
         self.record_segments();
         tracing::info!(partition = %self.dir.partition, segments = count, log_start = self.log_start_offset(), "deleted old segments");
         Ok(Removal::new(self.dir.disk.clone(), self.dir.health(), paths, options.file_delete_delay_ms))
@@ -260,7 +263,8 @@ fn deletable(
 
 /// If a segment's files were removed, its age is unknown, so it expires with the next segment that has records.
 fn has_expired(state: &LogState, index: usize, options: &LogOptions, now: TimestampMs) -> Result<bool, StorageError> {
-    let candidates = (index..state.segments.len()).filter(|it| *it == index || state.size_of(*it) > 0);
+    let candidates =
+        (index..state.segments.len()).filter(|candidate| *candidate == index || state.size_of(*candidate) > 0);
     let mut results =
         candidates.map(|candidate| is_too_old(&state.segments[candidate], state.size_of(candidate), options, now));
     results.find(|result| !matches!(result, Err(StorageError::Corrupt { .. }))).unwrap_or(Ok(false))

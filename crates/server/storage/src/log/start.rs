@@ -33,7 +33,7 @@ impl Log {
     pub fn deletion(&self) -> Option<Deletion> {
         let deletion = *self.start.deletion.lock();
         // A truncation can have lowered the log start.
-        deletion.filter(|it| it.offset <= self.log_start_offset())
+        deletion.filter(|deletion| deletion.offset <= self.log_start_offset())
     }
 
     /// Records a deletion that the log start has reached. Returns whether it is new.

@@ -132,6 +132,7 @@ impl Log {
         } else if !writer.is_deleted() {
             self.write_missing_snapshot()?;
         }
+
         if !writer.is_deleted() {
             self.stop_journaling()?;
         }
@@ -185,6 +186,7 @@ impl Log {
         open.active.release_preallocation()?;
         open.producers.set_end(self.log_end_offset());
         self.write_snapshot(open)?;
+
         let segment: Arc<Segment> = open.active.segment.clone();
         // An fsync that began before the padding was truncated does not cover that truncation.
         drop(self.sync_lock.lock());
@@ -195,6 +197,7 @@ impl Log {
         self.sync_up_to(self.log_end_offset())?;
         open.active.index_entries = None;
         segment.close_index()?;
+
         let state = self.state.load();
         let first = state.floor(self.recovery_point()).unwrap_or(0);
         state.segments[first..].iter().try_for_each(|segment| segment.sync_index_files())?;
@@ -202,6 +205,7 @@ impl Log {
             self.remove_snapshots(&[offset])?;
             open.producers.snapshots.remove(&offset);
         }
+
         self.write_epochs(true)?;
         self.stop_journaling()?;
         self.dir.sync_directory()?;

@@ -66,7 +66,7 @@ impl Tail {
         while self.writes.len() >= MAX_WRITES
             || self.writes.len() >= MIN_WRITES && self.writes[COMMITTED_WRITES].end_offset <= high_watermark
         {
-            let evicted = self.writes.pop_front().map_or(0, |it| it.cached_bytes);
+            let evicted = self.writes.pop_front().map_or(0, |write| write.cached_bytes);
             self.ring.drain(..evicted);
         }
 
@@ -118,7 +118,7 @@ impl Tail {
 
     /// The position of an offset at which a tracked write ended.
     pub(super) fn position_of(&self, offset: Offset) -> Option<u64> {
-        self.writes.iter().rfind(|write| write.end_offset == offset).map(|it| it.end_position)
+        self.writes.iter().rfind(|write| write.end_offset == offset).map(|write| write.end_position)
     }
 
     /// The range of the ring buffer with the bytes between two file positions, if they are whole writes and all cached.

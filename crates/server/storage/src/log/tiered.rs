@@ -137,8 +137,9 @@ impl Log {
 
     /// The total size of the segment that contains this offset and all later segments.
     pub fn size_from(&self, offset: Offset) -> u64 {
-        self.state
-            .peek(|state| (state.floor(offset).unwrap_or(0)..state.segments.len()).map(|it| state.size_of(it)).sum())
+        self.state.peek(|state| {
+            (state.floor(offset).unwrap_or(0)..state.segments.len()).map(|index| state.size_of(index)).sum()
+        })
     }
 
     /// The number and total size of the closed segments, starting with the one that contains this offset.
@@ -217,6 +218,7 @@ impl Log {
         if offset < 0 {
             return Err(self.state.load().out_of_range(offset));
         }
+
         self.reopening_after_failure(|open| {
             let log_start = if self.is_tiered() { log_start.clamp(0, offset) } else { offset };
             epochs.truncate_start(log_start);
@@ -226,6 +228,7 @@ impl Log {
             self.dir.record_first_segment(offset);
             self.dir.write(&name, &start.producers, true)?;
             self.dir.write(names::EPOCHS, &epochs.encode(), true)?;
+
             // Nothing is published before the last step that can fail on a full disk.
             let segment = crate::segment::Segment::create(self.dir.clone(), offset)?;
             self.change_epochs(|own| (*own = epochs, true))?;
@@ -235,6 +238,7 @@ impl Log {
                 transactions.reset(producers.open_transactions().map(|(first_offset, _)| first_offset));
             });
             open.active = self.activate(segment, |segments, segment| segments.push(segment))?;
+
             producers.snapshots.insert(offset);
             open.producers = producers;
             self.count_memory(open);
@@ -256,6 +260,7 @@ impl Log {
             if !self.is_tiered() || self.truncation_count() != truncations {
                 return Ok(None);
             }
+
             self.write_epochs(true)?;
             let state = self.state.load();
             let mut paths = Vec::new();
@@ -270,6 +275,7 @@ impl Log {
                 self.publish(|state, _| state.segments = state.segments[1..].into());
                 paths.extend(marked?.iter().map(|name| self.dir.file(name)));
             }
+
             self.count_memory(open);
             let delay_ms = self.options.load().file_delete_delay_ms;
             Ok((!paths.is_empty()).then(|| Removal::new(self.dir.disk.clone(), self.dir.health(), paths, delay_ms)))

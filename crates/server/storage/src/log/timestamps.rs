@@ -58,6 +58,7 @@ impl Log {
             bounds.extend(segment.largest_timestamp()?.map(|(timestamp, offset)| (Reverse(timestamp), index, offset)));
         }
         bounds.sort_unstable();
+
         let mut newest: Option<OffsetAndTimestamp> = None;
         for (Reverse(bound), index, offset) in bounds {
             let segment = &state.segments[index];
@@ -111,7 +112,9 @@ fn newest_in_segment(
     let mut newest: Option<OffsetAndTimestamp> = None;
     for (position, size) in first.into_iter().chain(highest) {
         visit_batch(segment, position, size, max_unpacked_bytes, |record| {
-            if record.offset >= state.log_start && record.timestamp > newest.map_or(NO_TIMESTAMP, |it| it.timestamp) {
+            if record.offset >= state.log_start
+                && record.timestamp > newest.map_or(NO_TIMESTAMP, |newest| newest.timestamp)
+            {
                 newest = Some(record);
             }
             ControlFlow::Continue(())
@@ -140,7 +143,8 @@ fn first_record(
             {
                 let mut found = None;
                 visit_batch(segment, position, header.size() as u64, max_unpacked_bytes, |record| {
-                    found = Some(record).filter(|it| it.timestamp >= timestamp && it.offset >= state.log_start);
+                    found =
+                        Some(record).filter(|record| record.timestamp >= timestamp && record.offset >= state.log_start);
                     if found.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
                 })?;
                 if found.is_some() {

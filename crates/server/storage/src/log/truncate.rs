@@ -53,6 +53,7 @@ impl Log {
             self.change_epochs(|epochs| ((), epochs.truncate_end(log_end)))?;
             return Ok(Truncated { log_end, changed: false });
         }
+
         self.reopening_after_failure(|open| {
             let state = self.state.load();
             if offset >= state.end.offset {
@@ -120,6 +121,7 @@ impl Log {
         let size = state.size_of(index);
         let position = find_batch(&segment, offset, size)?.map_or(size, |(position, _)| position);
         let log_end = end_before(&segment, position)?;
+
         let sync_guard = self.sync_lock.lock();
         self.leave_journal_locked(Offset::MAX)?;
         self.lower_durable_offsets(log_end);
@@ -137,6 +139,7 @@ impl Log {
             };
         });
         drop(sync_guard);
+
         for later in state.segments[index + 1..].iter().rev() {
             later.remove_files()?;
         }
@@ -144,6 +147,7 @@ impl Log {
             // The removed segments must not reappear after new appends.
             self.dir.sync_directory()?;
         }
+
         segment.truncate(log_end, position)?;
         // Otherwise a power loss could bring truncated batches back after new ones, and recovery would keep them.
         segment.sync()?;
@@ -151,6 +155,7 @@ impl Log {
         // `leader-epoch-checkpoint` is written later. If it were written now, a power failure could restore records
         // below the old recovery point, and the file would lack their epochs.
         self.rebuild_producers(open, log_end)?;
+
         let file = segment.file()?;
         open.active.first_timestamp = if index + 1 == state.segments.len() && position > 0 {
             open.active.first_timestamp
@@ -201,6 +206,7 @@ impl Log {
             transactions.reset(std::iter::empty());
         });
         drop(sync_guard);
+
         for segment in state.segments.iter().rev() {
             segment.remove_files()?;
             // If only a later segment came back, the records before it would count as remote.

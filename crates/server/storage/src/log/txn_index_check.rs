@@ -70,6 +70,7 @@ impl Log {
         let start = replay_at(&self.dir, segment)?;
         let has_start = start.is_some();
         let mut replay = walked(start.unwrap_or_default())?;
+
         let is_exact = has_start && self.gap_limits()?.known <= segment.base_offset;
         let content = segment.read_index_file(names::TXN_INDEX)?.unwrap_or_default();
         let fits = txn_index::decode(&content, segment.base_offset).is_ok_and(|mut found| {
@@ -80,14 +81,16 @@ impl Log {
         if fits && segment.aborted_match_checksum()? {
             return segment.record_aborted_checksum().map(|()| false);
         }
+
         if !has_start {
             replay = walked(replay_before(&self.dir, &state.segments[..=index])?)?;
         }
         self.with_writer(|_| {
-            let is_current = self.state.peek(|now| now.segments.iter().any(|it| Arc::ptr_eq(it, segment)));
+            let is_current = self.state.peek(|now| now.segments.iter().any(|current| Arc::ptr_eq(current, segment)));
             if !is_current || self.truncations.load(Ordering::Acquire) != truncations {
                 return Ok(false);
             }
+
             let mut entries = replay.entries();
             let appended = end..self.segment_range(segment.base_offset).map_or(end, |range| range.end);
             entries.extend(segment.readable_aborted()?.0.iter().filter(|entry| appended.contains(&entry.last_offset)));

@@ -48,7 +48,10 @@ impl Log {
                 let has_records = !header.is_control() && header.count() > 0;
                 let is_aborted = has_records
                     && header.is_transactional()
-                    && state.aborted(index, offset, offset + 1)?.iter().any(|it| it.0 == header.producer_id());
+                    && state
+                        .aborted(index, offset, offset + 1)?
+                        .iter()
+                        .any(|(producer_id, _)| *producer_id == header.producer_id());
                 if has_records && !is_aborted {
                     return Ok((offset, Some(header.max_timestamp())));
                 }

@@ -278,6 +278,7 @@ impl Walk<'_> {
             if fault.is_some() && checked.bytes > 0 {
                 break;
             }
+
             let base = header.map_or(self.limit, |header| header.base_offset());
             let is_lost = |limits: GapLimits| limits.judge(base, self.state.log_start) == GapVerdict::Lost;
             // A compressed message of format 0 or 1 stores only its last offset.
@@ -296,6 +297,7 @@ impl Walk<'_> {
                 });
                 return Ok(Checked { corruption: Some(reason), next_offset: end.min(range.end), ..Checked::default() });
             }
+
             let Some(header) = header.filter(|_| base < range.end) else {
                 offset = range.end;
                 break;

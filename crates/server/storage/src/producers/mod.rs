@@ -124,7 +124,8 @@ impl Producers {
         let mut producers = Producers::new(end, limit);
         let entries = producer_snapshot::decode(content)?.into_iter();
         producers.entries.extend(entries.map(|entry| (entry.producer_id, ProducerEntry::from_snapshot(&entry))));
-        producers.open = producers.entries.iter().filter_map(|(&id, it)| Some((it.transaction_start?, id))).collect();
+        producers.open =
+            producers.entries.iter().filter_map(|(&id, entry)| Some((entry.transaction_start?, id))).collect();
         Ok(producers)
     }
 
@@ -363,7 +364,8 @@ impl Producers {
 
     /// Evicts the oldest tenth of the pending verifications. Their guards become invalid, and the producers retry.
     fn evict_oldest_verifications(&mut self) {
-        let mut pending: Vec<(TimestampMs, i64)> = self.verifications.iter().map(|(&id, it)| (it.since, id)).collect();
+        let mut pending: Vec<(TimestampMs, i64)> =
+            self.verifications.iter().map(|(&id, verification)| (verification.since, id)).collect();
         let count = (self.limit / 10).clamp(1, pending.len());
         if count < pending.len() {
             pending.select_nth_unstable(count);

@@ -20,7 +20,7 @@ impl Segment {
     pub(crate) fn aborted_match_checksum(&self) -> Result<bool, StorageError> {
         let stored = self.dir.read_if_exists(&self.name(names::TXN_CHECKSUM))?.unwrap_or_default();
         let stored = String::from_utf8_lossy(&stored);
-        let length = stored.strip_suffix('\n').and_then(|it| it.split_once(' ')?.0.parse::<usize>().ok());
+        let length = stored.strip_suffix('\n').and_then(|line| line.split_once(' ')?.0.parse::<usize>().ok());
         let Some(length) = length else { return Ok(true) };
         let content = self.read_index_file(names::TXN_INDEX)?.unwrap_or_default();
         Ok(content.get(..length).is_some_and(|flushed| line(flushed) == stored))

@@ -22,7 +22,8 @@ pub(crate) struct FileVersion {
 impl FileVersion {
     /// Returns `None` if a later write could go unnoticed.
     pub(crate) fn of(file: &File, clock: &Clock) -> Option<FileVersion> {
-        let modified_ms = file.modified_ms().ok()?.filter(|it| *it < clock.now_ms() - MIN_FILE_AGE_MS)?;
+        let modified_ms =
+            file.modified_ms().ok()?.filter(|modified_ms| *modified_ms < clock.now_ms() - MIN_FILE_AGE_MS)?;
         Some(FileVersion { modified_ms, seen_at: clock.monotonic() })
     }
 

@@ -16,8 +16,10 @@ impl Segment {
     /// Appends the new entries to the files. Appends and reads continue meanwhile; truncations must not.
     pub(crate) fn write_index(&self) -> Result<(), StorageError> {
         let _writing = self.index_files.lock();
-        self.append_entries(names::OFFSET_INDEX, |it| (&it.offsets, it.offsets_evicted, &mut it.offsets_written))?;
-        self.append_entries(names::TIME_INDEX, |it| (&it.times, it.times_evicted, &mut it.times_written))
+        self.append_entries(names::OFFSET_INDEX, |index| {
+            (&index.offsets, index.offsets_evicted, &mut index.offsets_written)
+        })?;
+        self.append_entries(names::TIME_INDEX, |index| (&index.times, index.times_evicted, &mut index.times_written))
     }
 
     fn append_entries<E: IndexEntry>(
@@ -56,9 +58,9 @@ impl Segment {
             *written -= count;
         }
         let _writing = self.index_files.lock();
-        self.with_index(|it| {
-            evict(&mut it.offsets, &mut it.offsets_evicted, &mut it.offsets_written);
-            evict(&mut it.times, &mut it.times_evicted, &mut it.times_written);
+        self.with_index(|index| {
+            evict(&mut index.offsets, &mut index.offsets_evicted, &mut index.offsets_written);
+            evict(&mut index.times, &mut index.times_evicted, &mut index.times_written);
         });
     }
 

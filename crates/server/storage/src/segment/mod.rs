@@ -75,7 +75,7 @@ struct Parts {
 impl Parts {
     fn memory(&self) -> usize {
         self.index.as_ref().map_or(0, |index| index.bytes())
-            + self.aborted.as_ref().map_or(0, |it| it.capacity() * size_of::<AbortedTransaction>())
+            + self.aborted.as_ref().map_or(0, |entries| entries.capacity() * size_of::<AbortedTransaction>())
     }
 
     /// The current name of a file. The caller holds the lock while it opens the file, so that the name stays valid.
@@ -134,6 +134,7 @@ impl Segment {
         if let Some(file) = &self.parts.read().file {
             return Ok(file.clone());
         }
+
         let mut parts = self.parts.write();
         if let Some(file) = &parts.file {
             return Ok(file.clone());
@@ -150,6 +151,7 @@ impl Segment {
             }
             return Err(self.dir.failed("open", &self.dir.file(&name), std::io::ErrorKind::NotFound.into()));
         };
+
         if parts.index.is_some() || self.dir.disk.descriptors() == Descriptors::Plenty {
             parts.file = Some(file.clone());
         }
@@ -171,7 +173,7 @@ impl Segment {
     pub(crate) fn file_if_ready(&self, committed_from: Option<Offset>) -> Option<File> {
         let parts = self.parts.try_read()?;
         match committed_from {
-            Some(from) if parts.aborted.as_ref()?.last().is_some_and(|it| it.last_offset >= from) => None,
+            Some(from) if parts.aborted.as_ref()?.last().is_some_and(|entry| entry.last_offset >= from) => None,
             _ => parts.file.clone(),
         }
     }
@@ -509,8 +511,9 @@ impl Segment {
     pub(crate) fn sync_index_files(&self) -> Result<(), StorageError> {
         self.sync_aborted()?;
         if std::mem::take(&mut self.parts.write().indexes_unsynced) {
-            let synced =
-                [names::OFFSET_INDEX, names::TIME_INDEX].iter().try_for_each(|it| self.dir.sync_file(&self.name(it)));
+            let synced = [names::OFFSET_INDEX, names::TIME_INDEX]
+                .iter()
+                .try_for_each(|kind| self.dir.sync_file(&self.name(kind)));
             synced.inspect_err(|_| self.parts.write().indexes_unsynced = true)?;
         }
         Ok(())

@@ -73,7 +73,7 @@ impl ConnectorTopics {
             let knows_end = partition.knows_high_watermark();
             let end = partition.high_watermark();
             let is_current =
-                |it: &Scan| it.is_foreign() || (now_ms - it.read_ms < MAX_PAUSE_MS && it.next_offset <= end);
+                |scan: &Scan| scan.is_foreign() || (now_ms - scan.read_ms < MAX_PAUSE_MS && scan.next_offset <= end);
             let mut scan = earlier.remove(&id).filter(is_current).unwrap_or_default();
             scan.next_offset = scan.next_offset.max(partition.local_start());
             scan.read_ms = now_ms;
@@ -140,7 +140,9 @@ impl Scan {
         let start = self.next_offset;
 
         // The last batch of a read can be incomplete.
-        for batch in Batches::stored(&bytes).map_while(Result::ok).take_while(|it| it.header().base_offset() < end) {
+        for batch in
+            Batches::stored(&bytes).map_while(Result::ok).take_while(|batch| batch.header().base_offset() < end)
+        {
             for record in Records::new(&bytes.slice_ref(batch.bytes())).ok()? {
                 let record = record.ok()?;
                 let key = str::from_utf8(record.key.as_deref().unwrap_or_default()).unwrap_or_default();

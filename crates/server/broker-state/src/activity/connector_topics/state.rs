@@ -46,15 +46,16 @@ struct Named {
 
 /// Whether a worker has written this record.
 pub(super) fn is_of_connect(key: &str, value: &[u8]) -> bool {
-    let is_config = || ["connector-", "task-"].iter().any(|it| key.starts_with(it)) && properties(value).is_some();
+    let is_config =
+        || ["connector-", "task-"].iter().any(|prefix| key.starts_with(prefix)) && properties(value).is_some();
     let is_target_state = || key.starts_with("target-state-") && target_state(value).is_some();
-    key == "session-key" || is_target_state() || STATUS_KEYS.iter().any(|it| key.starts_with(it)) || is_config()
+    key == "session-key" || is_target_state() || STATUS_KEYS.iter().any(|prefix| key.starts_with(prefix)) || is_config()
 }
 
 /// The state that a topic with this record holds, whatever its name is. A worker can write its status topic again.
 pub(super) fn state_of(key: &str, value: &[u8]) -> Option<StateTopic> {
     if is_of_connect(key, value) {
-        return (!STATUS_KEYS.iter().any(|it| key.starts_with(it))).then_some(StateTopic::ConnectConfigs);
+        return (!STATUS_KEYS.iter().any(|prefix| key.starts_with(prefix))).then_some(StateTopic::ConnectConfigs);
     }
     // The key of an offset is the connector's name and its source partition.
     let is_offset = key.starts_with('[')
@@ -103,11 +104,17 @@ impl ConnectState {
 
     /// Visits each topic with a connector. `existing` has the cluster's topics.
     pub(super) fn for_each(&self, existing: &mut dyn Iterator<Item = &str>, visit: &mut dyn FnMut(&str, &str)) {
-        self.tracked.iter().for_each(|(topic, connector)| visit(topic, connector));
+        for (topic, connector) in self.tracked.iter() {
+            visit(topic, connector);
+        }
         let mut selecting = Vec::new();
         for (connector, named) in &self.configs {
-            named.topics.iter().for_each(|topic| visit(topic, connector));
-            selecting.extend((named.prefix.is_some() || named.pattern.is_some()).then_some((connector, named)));
+            for topic in named.topics.iter() {
+                visit(topic, connector);
+            }
+            if named.prefix.is_some() || named.pattern.is_some() {
+                selecting.push((connector, named));
+            }
         }
 
         for topic in existing.take_while(|_| !selecting.is_empty()) {
@@ -147,7 +154,7 @@ impl Named {
     /// Each connector has its own keys, so any key with the word "topic" counts. Other keys can have secrets.
     fn of(value: &[u8]) -> Named {
         let properties = properties(value).unwrap_or_default();
-        let text = |key: &str| properties.get(key)?.as_str().map(str::trim).filter(|it| !it.is_empty());
+        let text = |key: &str| properties.get(key)?.as_str().map(str::trim).filter(|value| !value.is_empty());
 
         let mut topics = Vec::new();
         for key in properties.keys().filter(|key| key.contains("topic") && !key.starts_with("topic.creation.")) {

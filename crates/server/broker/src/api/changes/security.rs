@@ -109,7 +109,7 @@ impl Administrative for AlterClientQuotasRequest {
     fn describe(&self, context: &Context, pending: &mut PendingChanges) {
         let image = context.node.cluster.image();
         for entry in self.entries.iter().filter(|_| !self.validate_only) {
-            let entity = entity(&mut entry.entity.iter().map(|it| (&it.entity_type, &it.entity_name)));
+            let entity = entity(&mut entry.entity.iter().map(|part| (&part.entity_type, &part.entity_name)));
             let key = entity.to_string();
             // A filter by the user's name then finds its quotas too.
             let name = match entity.0.first_key_value() {
@@ -128,7 +128,7 @@ impl Administrative for AlterClientQuotasRequest {
 
     fn settle(response: &Self::Response, pending: &mut PendingChanges) {
         for entry in &response.entries {
-            let entity = entity(&mut entry.entity.iter().map(|it| (&it.entity_type, &it.entity_name)));
+            let entity = entity(&mut entry.entity.iter().map(|part| (&part.entity_type, &part.entity_name)));
             pending.settle(&entity.to_string(), entry.error_code);
         }
     }

@@ -20,7 +20,7 @@ impl Administrative for CreateDelegationTokenRequest {
 
         let renewers =
             self.renewers.iter().map(|renewer| format!("{}:{}", renewer.principal_type, renewer.principal_name));
-        change.set("renewers", None, Some(Vec::from_iter(renewers).join(", ")).filter(|it| !it.is_empty()));
+        change.set("renewers", None, Some(Vec::from_iter(renewers).join(", ")).filter(|names| !names.is_empty()));
     }
 
     fn settle(response: &Self::Response, pending: &mut PendingChanges) {
@@ -29,7 +29,9 @@ impl Administrative for CreateDelegationTokenRequest {
             if let Some(earlier) = pending.get("").cloned().filter(|_| pending.is_repeated()) {
                 pending.record(earlier, ErrorCode::RequestTimedOut.code());
             }
-            pending.get("").into_iter().for_each(|change| change.set(ID, None, Some(response.token_id.to_string())));
+            for change in pending.get("") {
+                change.set(ID, None, Some(response.token_id.to_string()));
+            }
         }
         settle_with_expiry(pending, response.error_code, response.expiry_timestamp_ms);
     }

@@ -78,7 +78,9 @@ impl Administrative for DeleteTopicsRequest {
 
             change.set(PARTITIONS, Some(topic.partitions.len().to_string()), None);
             change.set(REPLICATION_FACTOR, Some(topic.replication_factor().to_string()), None);
-            for (key, value) in image.configs_of(&ConfigResource::topic(name)).into_iter().flat_map(|it| it.iter()) {
+            for (key, value) in
+                image.configs_of(&ConfigResource::topic(name)).into_iter().flat_map(|configs| configs.iter())
+            {
                 set_config(change, key, Some(value), None);
             }
         };
@@ -116,7 +118,7 @@ impl Administrative for CreatePartitionsRequest {
         let image = context.node.cluster.image();
         for topic in self.topics.iter().filter(|_| !self.validate_only) {
             let Some(change) = pending.change(&topic.name, "add-partitions", kind::TOPIC, &topic.name) else { return };
-            let before = image.topic(&topic.name).map(|it| it.partitions.len().to_string());
+            let before = image.topic(&topic.name).map(|stored| stored.partitions.len().to_string());
             change.set_requested(PARTITIONS, before, Some(topic.count.to_string()));
         }
     }
@@ -147,14 +149,14 @@ impl Administrative for DeleteRecordsRequest {
 
             for asked in &topic.partitions {
                 let partition = local.as_ref().and_then(|local| local.partition(asked.partition_index));
-                let before = partition.as_ref().map(|it| it.log_start());
+                let before = partition.as_ref().map(|partition| partition.log_start());
                 let after = match &partition {
                     Some(partition) if asked.offset == -1 => partition.high_watermark(),
                     _ => before.map_or(asked.offset, |before| before.max(asked.offset)),
                 };
                 change.set_requested(
                     &partition_key(asked.partition_index),
-                    before.map(|it| it.to_string()),
+                    before.map(|offset| offset.to_string()),
                     Some(after.to_string()),
                 );
             }
@@ -183,7 +185,7 @@ impl Administrative for AlterPartitionReassignmentsRequest {
         for topic in &self.topics {
             let Some(change) = pending.change(&topic.name, action::REASSIGN, kind::TOPIC, &topic.name) else { return };
             for asked in &topic.partitions {
-                let before = image.partition(&topic.name, asked.partition_index).map(|it| list(&it.replicas));
+                let before = image.partition(&topic.name, asked.partition_index).map(|state| list(&state.replicas));
                 let after = asked.replicas.as_deref().map_or_else(|| "cancelled".to_owned(), list);
                 change.set_requested(&partition_key(asked.partition_index), before, Some(after));
             }
@@ -214,7 +216,7 @@ impl Administrative for AlterReplicaLogDirsRequest {
                 for &number in &topic.partitions {
                     let partition = local.as_ref().and_then(|local| local.partition(number));
                     let present = partition.and_then(|partition| node.directories.at(partition.directory()));
-                    let before = present.map(|it| it.path().display().to_string());
+                    let before = present.map(|directory| directory.path().display().to_string());
                     let after = broker_state::activity::shortened(&directory.path).to_owned();
                     change.set_requested(&partition_key(number), before, Some(after));
                 }
@@ -244,8 +246,8 @@ impl Administrative for ElectLeadersRequest {
         let mut code = response.error_code;
 
         for topic in &response.replica_election_results {
-            let elected = topic.partition_result.iter().filter(|it| it.error_code == 0);
-            let elected: Vec<i32> = elected.map(|it| it.partition_id).collect();
+            let elected = topic.partition_result.iter().filter(|result| result.error_code == 0);
+            let elected: Vec<i32> = elected.map(|result| result.partition_id).collect();
             change.set(&topic.topic, None, (!elected.is_empty()).then(|| list(&elected)));
         }
         if code == 0 && change.after.is_empty() {

@@ -29,6 +29,9 @@ impl Administrative for InitProducerIdRequest {
 fn open_producer_id(context: &Context, id: &str) -> Option<i64> {
     let partitions = context.node.cluster.image().topic(TRANSACTION_STATE)?.partitions.len();
     context.node.broker().transactions.look_at(id, partitions, |ledger, _| {
-        ledger.transaction(id).filter(|it| it.state == TransactionState::Ongoing).map(|it| it.producer.id)
+        ledger
+            .transaction(id)
+            .filter(|transaction| transaction.state == TransactionState::Ongoing)
+            .map(|transaction| transaction.producer.id)
     })
 }

@@ -42,7 +42,7 @@ fn move_replica(context: &Context, target: Option<usize>, topic: &str, number: i
     let Some(target) = target else { return ErrorCode::LogDirNotFound };
     let partition = context.node.broker().partitions.topic(topic).and_then(|topic| topic.partition(number));
     let directories = &context.node.directories;
-    let is_cordoned = directories.at(target).is_some_and(|it| directories.is_cordoned(it.id()));
+    let is_cordoned = directories.at(target).is_some_and(|directory| directories.is_cordoned(directory.id()));
     match partition {
         None => match context.node.why_missing(topic, number) {
             // Kafka's reassignment tool retries only this code while it waits for a new replica.

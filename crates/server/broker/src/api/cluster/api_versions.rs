@@ -23,6 +23,7 @@ pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> Api
     if request.has_fitness() {
         return super::fitness::handle(&context, &request);
     }
+
     let version = context.version();
     if version >= 3 && !(is_plain(&request.client_software_name) && is_plain(&request.client_software_version)) {
         let error_code = ErrorCode::InvalidRequest.code();
@@ -31,11 +32,15 @@ pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> Api
     if let Err(code) = check_destination(&context, &request) {
         return ApiVersionsResponse { error_code: code.code(), ..ApiVersionsResponse::default() };
     }
+
     if version >= 3 {
         let clients = &context.node.metrics.software;
         context.session.introduce(clients, &request.client_software_name, &request.client_software_version);
-        request.caller().into_iter().for_each(|json| context.session.set_caller(json));
+        for json in request.caller() {
+            context.session.set_caller(json);
+        }
     }
+
     let finalized = context.node.cluster.finalized_features().into_iter();
     let supported = context.node.cluster.supported_features();
     let mut response = ApiVersionsResponse {
@@ -66,6 +71,7 @@ pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> Api
             .collect(),
         ..ApiVersionsResponse::default()
     };
+
     response.set_is_vltava(version >= 3 && request.client_software_name == SOFTWARE_NAME);
     response
 }

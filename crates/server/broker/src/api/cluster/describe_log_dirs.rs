@@ -18,6 +18,7 @@ pub(crate) async fn handle(context: Context, request: DescribeLogDirsRequest) ->
         let error_code = if context.version() >= 3 { ErrorCode::ClusterAuthorizationFailed.code() } else { 0 };
         return DescribeLogDirsResponse { error_code, ..DescribeLogDirsResponse::default() };
     }
+
     let wanted: Option<BTreeSet<(Str, i32)>> = request.topics.map(|topics| {
         let topics = topics.into_iter();
         topics.flat_map(|topic| topic.partitions.into_iter().map(move |number| (topic.topic.clone(), number))).collect()
@@ -27,6 +28,7 @@ pub(crate) async fn handle(context: Context, request: DescribeLogDirsRequest) ->
         Some(wanted) => wanted.iter().filter_map(|(topic, number)| local.topic(topic)?.partition(*number)).collect(),
         None => local.all(),
     };
+
     let mut by_directory: BTreeMap<usize, BTreeMap<&str, Vec<Partition>>> = BTreeMap::new();
     for partition in &partitions {
         let described = Partition {
@@ -40,6 +42,7 @@ pub(crate) async fn handle(context: Context, request: DescribeLogDirsRequest) ->
             by_directory.entry(directory).or_default().entry(partition.topic_name()).or_default().push(described);
         };
         add_replica(partition.directory(), described);
+
         if let Some(moving) = context.node.broker().moves.under_way(partition) {
             let future = Partition {
                 partition_index: partition.number(),
@@ -51,6 +54,7 @@ pub(crate) async fn handle(context: Context, request: DescribeLogDirsRequest) ->
             add_replica(moving.target, future);
         }
     }
+
     let results = context.node.directories.iter().enumerate().map(|(index, directory)| {
         let topics = by_directory.remove(&index).unwrap_or_default().into_iter();
         let space = directory.space().ok();
@@ -69,5 +73,6 @@ pub(crate) async fn handle(context: Context, request: DescribeLogDirsRequest) ->
             ..DirectoryResult::default()
         }
     });
+
     DescribeLogDirsResponse { results: results.collect(), ..DescribeLogDirsResponse::default() }
 }

@@ -89,10 +89,12 @@ fn obstacle(context: &Context, update: &FeatureUpdate) -> Option<String> {
     if level < cluster.kraft_version() || update.upgrade_type != UpgradeType::Upgrade {
         return Some("it can only be upgraded".to_owned());
     }
+
     let supports = |range: &FeatureRange| range.name == KRAFT_VERSION && range.contains(level);
     if !cluster.supported_features().any(supports) {
         return Some("this controller does not support that level".to_owned());
     }
+
     let image = cluster.image();
     let brokers = image.brokers().values().map(|broker| (broker.id, &broker.features));
     let mut nodes = brokers.chain(image.controllers().values().map(|controller| (controller.id, &controller.features)));

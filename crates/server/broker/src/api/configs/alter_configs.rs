@@ -16,19 +16,23 @@ use super::refusal::{
 use super::schema_validation::check_schema_validation;
 use super::trial;
 
+/// Checks each resource here, and passes the valid ones to the active controller.
 pub(crate) async fn handle(mut context: Context, request: AlterConfigsRequest) -> AlterConfigsResponse {
     let mut asked = Vec::new();
     let mut to_forward = Vec::new();
     let forwards = context.forwards();
+    // The flag marks a response that the controller's result still has to replace.
     let mut responses: Vec<(Response, bool)> = Vec::with_capacity(request.resources.len());
     // Validate the node's settings only once, even if the request names it repeatedly.
     let mut tried = None;
+
     for resource in request.resources {
         let copy = forwards.then(|| resource.clone());
         let kind = ConfigResourceType(resource.resource_type);
         let name = resource.resource_name;
         let configs = resource.configs.into_iter().map(|config| (config.name, config.value)).collect();
         let whole = ResourceConfigs { resource: ConfigResource { kind, name: name.clone() }, configs };
+
         let mut allowed = authorize(&context, Operation::AlterConfigs, kind, &name)
             .and_then(|()| check_alterable(kind))
             .and_then(|()| check_node(&context, kind, &name));
@@ -37,6 +41,7 @@ pub(crate) async fn handle(mut context: Context, request: AlterConfigsRequest) -
             allowed =
                 allowed.and_then(|()| check_schema_validation(&context.node, &whole.resource, key, value.as_ref()));
         }
+
         if allowed.is_ok() && trial::is_due(&context, &whole.resource) {
             allowed = match tried {
                 Some(before) => before,
@@ -44,25 +49,33 @@ pub(crate) async fn handle(mut context: Context, request: AlterConfigsRequest) -
             };
             tried = Some(allowed.clone());
         }
+
         if allowed.is_ok() {
             let given =
                 whole.configs.iter().filter_map(|(key, value)| Some((key.to_string(), value.as_ref()?.to_string())));
             let given = given.collect();
             allowed = check_tiering(&context, &whole.resource, |set| *set = given).await;
         }
-        let waits = allowed.is_ok();
-        responses.push((to_response(kind, &name, allowed.err()), waits));
-        to_forward.extend(copy.filter(|_| waits));
-        asked.extend(waits.then_some(whole));
+
+        let awaits_controller = allowed.is_ok();
+        responses.push((to_response(kind, &name, allowed.err()), awaits_controller));
+        to_forward.extend(copy.filter(|_| awaits_controller));
+        if awaits_controller {
+            asked.push(whole);
+        }
     }
+
     let remote =
         AlterConfigsRequest { resources: to_forward, validate_only: request.validate_only, ..Default::default() };
     if !remote.resources.is_empty()
         && let Some(mut response) = context.forward(&remote).await
     {
-        response.responses.extend(responses.into_iter().filter(|(_, waits)| !waits).map(|(response, _)| response));
+        response.responses.extend(
+            responses.into_iter().filter(|(_, awaits_controller)| !awaits_controller).map(|(response, _)| response),
+        );
         return response;
     }
+
     let mut results = Vec::new();
     let mut failure = ErrorCode::UnknownServerError;
     if !asked.is_empty() {
@@ -73,9 +86,10 @@ pub(crate) async fn handle(mut context: Context, request: AlterConfigsRequest) -
             Err(code) => failure = code,
         }
     }
+
     let mut results = results.into_iter();
-    let responses = responses.into_iter().map(|(response, waits)| {
-        if !waits {
+    let responses = responses.into_iter().map(|(response, awaits_controller)| {
+        if !awaits_controller {
             return response;
         }
         let rejection = match results.next().map(|result| result.result) {

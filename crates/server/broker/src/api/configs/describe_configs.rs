@@ -32,7 +32,7 @@ pub(crate) async fn handle(context: Context, request: DescribeConfigsRequest) ->
     let mut unset_groups = 0;
     let mut room = context.node.memory.work.large_limit().bytes();
     let lineage = Lineage::default();
-    let resources = once(&request.resources, |it| (it.resource_type, it.resource_name.as_str()));
+    let resources = once(&request.resources, |resource| (resource.resource_type, resource.resource_name.as_str()));
     let results = resources.into_iter().map(|asked| {
         let described = match room {
             0 => {
@@ -77,11 +77,13 @@ fn describe(
     if kind == ConfigResourceType::BROKER_LOGGER {
         return loggers::describe(context, asked);
     }
+
     let node = &context.node;
     let image = node.cluster.image();
     let live = LiveConfig::of(&image, node.id);
     let layers = live.layers(&node.settings);
     let resource = ConfigResource { kind, name: asked.resource_name.clone() };
+
     let wanted = |name: &str| match asked.configuration_keys.as_deref() {
         None | Some([]) => true,
         Some(keys) => keys.iter().any(|key| key == name),
@@ -93,6 +95,7 @@ fn describe(
             .map(|key| key.name)
             .filter(|name| wanted(name))
     };
+
     let resolved: Vec<Resolved> = match kind {
         ConfigResourceType::TOPIC => {
             if types::validate_topic_name(&asked.resource_name).is_err() {
@@ -138,11 +141,13 @@ fn describe(
         ConfigResourceType::CLIENT_METRICS if asked.resource_name.is_empty() => {
             return Err((ErrorCode::InvalidRequest, "a client metrics subscription needs a name".into()));
         }
-        ConfigResourceType::CLIENT_METRICS => {
-            Subscription::describe(&set_for(&image, &resource)).into_iter().filter(|it| wanted(&it.name)).collect()
-        }
+        ConfigResourceType::CLIENT_METRICS => Subscription::describe(&set_for(&image, &resource))
+            .into_iter()
+            .filter(|entry| wanted(&entry.name))
+            .collect(),
         _ => return Err((ErrorCode::InvalidRequest, "this config resource type is not supported".into())),
     };
+
     Ok(resolved.into_iter().map(|resolved| to_config(context, resolved, request)).collect())
 }
 

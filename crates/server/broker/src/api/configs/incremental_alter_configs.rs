@@ -27,26 +27,29 @@ pub(crate) async fn handle(
     mut context: Context,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
-    let mut count: HashMap<(i8, Str), usize> = HashMap::new();
+    let mut occurrences: HashMap<(i8, Str), usize> = HashMap::new();
     for resource in &request.resources {
-        *count.entry((resource.resource_type, resource.resource_name.clone())).or_default() += 1;
+        *occurrences.entry((resource.resource_type, resource.resource_name.clone())).or_default() += 1;
     }
+
     let mut asked = Vec::new();
     let mut to_forward = Vec::new();
     let forwards = context.forwards();
+    // The flag marks a response that the controller's result still has to replace.
     let mut responses: Vec<(Response, bool)> = Vec::with_capacity(request.resources.len());
     for resource in request.resources {
         let kind = resource.resource_type;
         let name = resource.resource_name.clone();
         let copy = forwards.then(|| resource.clone());
-        let twice = count[&(kind, name.clone())] > 1;
-        let result = if twice {
+        let is_repeated = occurrences[&(kind, name.clone())] > 1;
+        let result = if is_repeated {
             Err((ErrorCode::InvalidRequest, "the resource appears more than once in the request".into()))
         } else if kind == ConfigResourceType::BROKER_LOGGER.0 {
             loggers::alter(&context, &resource, request.validate_only).map(|()| None)
         } else {
             changes(&context, resource).await.map(Some)
         };
+
         match result {
             Ok(changes) => {
                 responses.push((to_response(kind, &name, None), changes.is_some()));
@@ -56,6 +59,7 @@ pub(crate) async fn handle(
             Err(rejection) => responses.push((to_response(kind, &name, Some(rejection)), false)),
         }
     }
+
     let remote = IncrementalAlterConfigsRequest {
         resources: to_forward,
         validate_only: request.validate_only,
@@ -64,9 +68,12 @@ pub(crate) async fn handle(
     if !remote.resources.is_empty()
         && let Some(mut response) = context.forward(&remote).await
     {
-        response.responses.extend(responses.into_iter().filter(|(_, waits)| !waits).map(|(response, _)| response));
+        response.responses.extend(
+            responses.into_iter().filter(|(_, awaits_controller)| !awaits_controller).map(|(response, _)| response),
+        );
         return response;
     }
+
     let mut results = Vec::new();
     let mut failure = ErrorCode::UnknownServerError;
     if !asked.is_empty() {
@@ -77,9 +84,10 @@ pub(crate) async fn handle(
             Err(code) => failure = code,
         }
     }
+
     let mut results = results.into_iter();
-    let responses = responses.into_iter().map(|(response, waits)| {
-        if !waits {
+    let responses = responses.into_iter().map(|(response, awaits_controller)| {
+        if !awaits_controller {
             return response;
         }
         let rejection = match results.next().map(|result| result.result) {
@@ -97,6 +105,7 @@ async fn changes(context: &Context, asked: Asked) -> Result<ResourceChanges, Ref
     authorize(context, Operation::AlterConfigs, kind, &asked.resource_name)?;
     check_alterable(kind)?;
     check_node(context, kind, &asked.resource_name)?;
+
     let changes = asked.configs.into_iter().map(|config| {
         let operation = ConfigOperation::from_code(config.config_operation).ok_or((
             ErrorCode::InvalidRequest,
@@ -106,18 +115,21 @@ async fn changes(context: &Context, asked: Asked) -> Result<ResourceChanges, Ref
     });
     let changes: Result<Vec<_>, Refused> = changes.collect();
     let changes = ResourceChanges { resource: ConfigResource { kind, name: asked.resource_name }, changes: changes? };
+
     for change in changes.changes.iter().filter(|change| change.operation == ConfigOperation::Set) {
         check_group_value(context, &changes.resource, &change.name, change.value.as_ref())?;
         check_schema_validation(&context.node, &changes.resource, &change.name, change.value.as_ref())?;
     }
+
     check_tiering(context, &changes.resource, |set| {
         for change in &changes.changes {
             let present = set.remove(change.name.as_str()).unwrap_or_default();
             let value = change.operation.applied(&present, change.value.as_deref().unwrap_or_default());
-            set.extend(value.map(|it| (change.name.to_string(), it)));
+            set.extend(value.map(|value| (change.name.to_string(), value)));
         }
     })
     .await?;
+
     if trial::is_due(context, &changes.resource) {
         trial::of_changes(context, &changes).await?;
     }

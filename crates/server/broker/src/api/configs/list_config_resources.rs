@@ -39,7 +39,12 @@ pub(crate) async fn handle(context: Context, request: ListConfigResourcesRequest
             ConfigResourceType::BROKER | ConfigResourceType::BROKER_LOGGER => {
                 image.brokers().keys().map(|id| Str::from(id.to_string())).collect()
             }
-            _ => image.configs().keys().filter(|it| it.kind == kind).map(|it| it.name.clone()).collect(),
+            _ => image
+                .configs()
+                .keys()
+                .filter(|resource| resource.kind == kind)
+                .map(|resource| resource.name.clone())
+                .collect(),
         };
         let listed = names.into_iter();
         resources.extend(listed.map(|name| Listed { resource_name: name, resource_type: kind.0, ..Listed::default() }));

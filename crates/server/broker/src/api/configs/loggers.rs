@@ -42,6 +42,7 @@ pub(super) fn describe(context: &Context, asked: &Described) -> Result<Vec<Confi
 pub(super) fn alter(context: &Context, asked: &Altered, validate_only: bool) -> Result<(), Refused> {
     authorize(context, Operation::AlterConfigs, ConfigResourceType::BROKER_LOGGER, &asked.resource_name)?;
     check_is_this_node(context, &asked.resource_name)?;
+
     let mut changes: BTreeMap<&str, Option<Level>> = BTreeMap::new();
     for config in &asked.configs {
         let name = config.name.as_str();
@@ -65,18 +66,21 @@ pub(super) fn alter(context: &Context, asked: &Altered, validate_only: bool) -> 
                 ));
             }
         };
+
         if !context.node.loggers.exists(name) {
             let known: Vec<_> = context.node.loggers.levels().into_keys().collect();
             return invalid(format!("logger {name} does not exist; the loggers are {}", known.join(", ")));
         }
         changes.insert(name, level);
     }
+
     if !context.node.loggers.has_room_for(changes.iter().filter(|(_, level)| level.is_some()).map(|(name, _)| *name)) {
         return Err((
             ErrorCode::PolicyViolation,
             "too many loggers have an explicit level: delete some of the levels".into(),
         ));
     }
+
     if !validate_only {
         for (name, level) in changes {
             tracing::info!(logger = name, level = level.map_or("root's", Level::name), "log level changed");

@@ -52,7 +52,8 @@ pub(super) fn check_group_value(
     value: Option<&Str>,
 ) -> Result<(), Refused> {
     let is_checked = resource.kind == ConfigResourceType::GROUP && key == "errors.deadletterqueue.topic.name";
-    let Some(value) = value.filter(|it| is_checked && context.node.broker.is_some() && !it.trim().is_empty()) else {
+    let Some(value) = value.filter(|value| is_checked && context.node.broker.is_some() && !value.trim().is_empty())
+    else {
         return Ok(());
     };
     let image = context.node.cluster.image();
@@ -105,7 +106,7 @@ fn was_checked_by_sender(context: &Context) -> bool {
     let session = &context.session;
     context.is_forwarded()
         && session.software() == Some(SOFTWARE_NAME)
-        && session.software_version().is_some_and(|it| !it.starts_with("0.1."))
+        && session.software_version().is_some_and(|version| !version.starts_with("0.1."))
 }
 
 /// Checks that this type of configuration can be changed through the controller.

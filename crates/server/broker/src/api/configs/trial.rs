@@ -60,7 +60,7 @@ fn check_cordoned(context: &Context, own: &BTreeMap<String, String>) -> Result<(
     const KEY: &str = "cordoned.log.dirs";
     let node = &context.node;
     let image = context.node.cluster.image();
-    let stored = image.config(&ConfigResource::broker(node.id), KEY).map(|it| it.as_str());
+    let stored = image.config(&ConfigResource::broker(node.id), KEY).map(|value| value.as_str());
     let changed = own.get(KEY).filter(|value| stored != Some(value.as_str()));
 
     let Some(path) = changed.and_then(|value| node.directories.unknown_path(value.split(','))) else { return Ok(()) };

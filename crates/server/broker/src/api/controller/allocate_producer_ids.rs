@@ -10,18 +10,21 @@ use types::ErrorCode;
 use wire::{AllocateProducerIdsRequest, AllocateProducerIdsResponse, MirrorReport};
 
 pub(crate) async fn handle(context: Context, request: AllocateProducerIdsRequest) -> AllocateProducerIdsResponse {
+    // Vltava's nodes carry three requests of their own to the controller in tagged fields of this one.
     if request.has_mirror_update() {
         let result = update_mirror(&context, &request).await;
         let error_code = super::code_of(&result);
-        let error_message = result.err().map(|it| it.message).unwrap_or_default();
+        let error_message = result.err().map(|refusal| refusal.message).unwrap_or_default();
         let mut response = AllocateProducerIdsResponse { error_code, ..Default::default() };
         response.set_mirror_report(&MirrorReport { error_code, error_message, ..Default::default() });
         return response;
     }
+
     if let Some(text) = request.store_claim() {
         let error_code = super::code_of(&remember_store(&context, text).await);
         return AllocateProducerIdsResponse { error_code, ..Default::default() };
     }
+
     if let Some(json) = request.balancer_call() {
         let mut response = AllocateProducerIdsResponse::default();
         match call_balancer(&context, json) {
@@ -30,6 +33,7 @@ pub(crate) async fn handle(context: Context, request: AllocateProducerIdsRequest
         }
         return response;
     }
+
     let command = AllocateProducerIds { broker_id: request.broker_id, broker_epoch: request.broker_epoch };
     let pick = |answer| if let Answer::AllocateProducerIds(result) = answer { Some(result) } else { None };
     let result = super::submit(&context, Command::AllocateProducerIds(command), pick).await;

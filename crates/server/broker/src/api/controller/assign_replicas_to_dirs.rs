@@ -20,9 +20,9 @@ pub(crate) async fn handle(context: Context, request: AssignReplicasToDirsReques
     let pick = |answer| if let Answer::AssignReplicasToDirs(result) = answer { Some(result) } else { None };
     let result = super::submit(&context, Command::AssignReplicasToDirs(command), pick).await;
     let error_code = super::code_of(&result);
-    let directories = result.unwrap_or_default().into_iter().map(|it| Directory {
-        id: it.directory,
-        topics: it.topics.iter().map(assigned).collect(),
+    let directories = result.unwrap_or_default().into_iter().map(|reported| Directory {
+        id: reported.directory,
+        topics: reported.topics.iter().map(assigned).collect(),
         ..Default::default()
     });
     AssignReplicasToDirsResponse { error_code, directories: directories.collect(), ..Default::default() }

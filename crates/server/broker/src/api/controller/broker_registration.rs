@@ -24,11 +24,11 @@ pub(crate) async fn handle(context: Context, request: BrokerRegistrationRequest)
     if request.listeners.len().max(request.features.len()).max(request.log_dirs.len()) > MAX_ENTRIES {
         return rejected(ErrorCode::InvalidRegistration);
     }
-    let endpoints = request.listeners.iter().map(|it| Endpoint {
-        listener: it.name.detached(),
-        host: it.host.detached(),
-        port: it.port,
-        security_protocol: it.security_protocol,
+    let endpoints = request.listeners.iter().map(|listener| Endpoint {
+        listener: listener.name.detached(),
+        host: listener.host.detached(),
+        port: listener.port,
+        security_protocol: listener.security_protocol,
     });
     let features = request.features.iter().map(|feature| FeatureRange {
         name: feature.name.detached(),

@@ -17,9 +17,8 @@ use wire::{Api, EnvelopeRequest, EnvelopeResponse};
 pub(crate) async fn handle(context: Context, request: EnvelopeRequest) -> EnvelopeResponse {
     let rejected = |code: ErrorCode| EnvelopeResponse { error_code: code.code(), ..Default::default() };
     match start(&context, request) {
-        Ok((forwarded, reply)) => {
-            inner_response(reply.await).map_or_else(|| rejected(ErrorCode::InvalidRequest), |it| forwarded.respond(it))
-        }
+        Ok((forwarded, reply)) => inner_response(reply.await)
+            .map_or_else(|| rejected(ErrorCode::InvalidRequest), |response| forwarded.respond(response)),
         Err(code) => rejected(code),
     }
 }
@@ -30,6 +29,7 @@ fn start(context: &Context, request: EnvelopeRequest) -> Result<(Arc<Forwarded>,
     let bytes = request.request_data.len();
     let (api, header, body) = frame::split_request(request.request_data).map_err(|_| ErrorCode::InvalidRequest)?;
     let row = crate::api::own_row(api).filter(|_| is_forwardable(api)).ok_or(ErrorCode::InvalidRequest)?;
+
     // A broker of Apache Kafka 3 forwards a request in its client's version.
     let is_removed = removed_versions::is_served(api, header.request_api_version);
     if !is_removed && !api.stable_versions().contains(&header.request_api_version) {
@@ -38,6 +38,7 @@ fn start(context: &Context, request: EnvelopeRequest) -> Result<(Arc<Forwarded>,
     if !context.node.kraft.is_active_here() {
         return Err(ErrorCode::NotController);
     }
+
     let inner =
         Context::new(context.node.share(), context.session.clone(), api, header, bytes, context.node.clock.monotonic());
     let inner = inner.on_behalf_of(forwarded.clone());

@@ -101,6 +101,7 @@ async fn look_up(context: &Context, key_type: i8, key: &str) -> Result<Coordinat
         }
         _ => return Err((ErrorCode::InvalidRequest, "this coordinator type is not supported")),
     };
+
     let node = &context.node;
     if node.cluster.image().topic(topic).is_none() {
         let code = auto_create(context, topic).await;
@@ -116,6 +117,7 @@ async fn look_up(context: &Context, key_type: i8, key: &str) -> Result<Coordinat
             return Err((ErrorCode::CoordinatorNotAvailable, "cannot create the coordinator's internal topic"));
         }
     }
+
     let image = node.cluster.image();
     let partitions = image.topic(topic).map_or(0, |topic| topic.partitions.len());
     let leader = image.leader_of(topic, partition_of(key, partitions));

@@ -14,14 +14,16 @@ pub(crate) async fn handle(context: Context, request: LeaveGroupRequest) -> Leav
     if !context.allows(Operation::Read, Resource::group(&request.group_id)) {
         return rejected(ErrorCode::GroupAuthorizationFailed);
     }
-    let several = context.version() >= 3;
+
+    let has_member_list = context.version() >= 3;
     let reasons: Vec<_> = request.members.iter().map(|member| member.reason.clone()).collect();
-    let members = if several {
+    let members = if has_member_list {
         let members = request.members.into_iter();
         members.map(|each| LeavingMember { member_id: each.member_id, instance_id: each.group_instance_id }).collect()
     } else {
         vec![LeavingMember { member_id: request.member_id, instance_id: None }]
     };
+
     let group_id = request.group_id.clone();
     let command = Command::Leave(LeaveGroup { group_id: request.group_id, members });
     match ask::ask(&context, &group_id, command).await {
@@ -36,7 +38,7 @@ pub(crate) async fn handle(context: Context, request: LeaveGroupRequest) -> Leav
                     log.rebalances.forget_poll_interval(&group_id, &member.member_id);
                 }
             }
-            to_response(answer, several)
+            to_response(answer, has_member_list)
         }
         Ok(_) => rejected(ask::UNEXPECTED),
         Err(code) => rejected(code),

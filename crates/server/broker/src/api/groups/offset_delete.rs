@@ -17,6 +17,7 @@ pub(crate) async fn handle(context: Context, request: OffsetDeleteRequest) -> Of
     if !context.allows(Operation::Delete, Resource::group(&request.group_id)) {
         return rejected(ErrorCode::GroupAuthorizationFailed);
     }
+
     let image = context.node.cluster.image();
     // A mirror would restore these offsets.
     let mut copied: BTreeSet<_> = request.topics.iter().map(|topic| &topic.name).collect();
@@ -32,6 +33,7 @@ pub(crate) async fn handle(context: Context, request: OffsetDeleteRequest) -> Of
             None
         }
     };
+
     let asked = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| partition.partition_index);
         (topic.name.clone(), partitions.filter(|&partition| refusal(topic, partition).is_none()).collect::<Vec<_>>())
@@ -44,6 +46,7 @@ pub(crate) async fn handle(context: Context, request: OffsetDeleteRequest) -> Of
         Ok(_) => return rejected(ask::UNEXPECTED),
         Err(code) => return rejected(code),
     };
+
     let outcome: HashMap<_, _> = answer
         .topics
         .iter()

@@ -42,10 +42,10 @@ pub(crate) async fn handle(context: Context, request: OffsetFetchRequest) -> Off
 
 /// Converts one group of a batched request for the coordinator.
 fn wanted(asked: &AskedGroup) -> FetchGroup {
-    let topic = |it: &AskedTopic| FetchTopic {
-        name: it.name.clone(),
-        topic_id: it.topic_id,
-        partitions: it.partition_indexes.clone(),
+    let topic = |asked: &AskedTopic| FetchTopic {
+        name: asked.name.clone(),
+        topic_id: asked.topic_id,
+        partitions: asked.partition_indexes.clone(),
     };
     FetchGroup {
         group_id: asked.group_id.clone(),
@@ -111,13 +111,14 @@ async fn fetch(context: &Context, mut group: FetchGroup, require_stable: bool) -
     if !context.allows(Operation::Describe, Resource::group(&group_id)) {
         return rejected(group_id, ErrorCode::GroupAuthorizationFailed);
     }
-    let all = group.topics.is_none();
+
     if let Some(mut topics) = group.topics.take() {
         let mut seen = Seen::default();
         for topic in &mut topics {
             let seen = seen.of((topic.name.clone(), topic.topic_id));
             topic.partitions.retain(|number| seen.insert(*number));
         }
+
         let (visible, hidden) = visible(context, topics);
         group.topics = Some(visible);
         let mut fetched = fetch_group(context, group, require_stable).await;
@@ -126,11 +127,11 @@ async fn fetch(context: &Context, mut group: FetchGroup, require_stable: bool) -
         }
         return fetched;
     }
+
+    // The request asks for all topics.
     let mut fetched = fetch_group(context, group, require_stable).await;
-    if all {
-        fetched.topics.retain(|topic| context.allows(Operation::Describe, Resource::topic(&topic.name)));
-        name_by_id(context, &mut fetched);
-    }
+    fetched.topics.retain(|topic| context.allows(Operation::Describe, Resource::topic(&topic.name)));
+    name_by_id(context, &mut fetched);
     fetched
 }
 

@@ -52,9 +52,10 @@ async fn describe(context: &Context, group_id: &Str) -> Result<StreamsGroupDescr
         Ok(_) => return Err((ask::UNEXPECTED, None)),
         Err(code) => return Err((code, None)),
     };
-    let may_describe = |it: &Subtopology| {
-        let internal = it.repartition_source_topics.iter().chain(&it.changelog_topics).map(|topic| &topic.name);
-        let mut topics = it.source_topics.iter().chain(&it.repartition_sink_topics).chain(internal);
+    let may_describe = |subtopology: &Subtopology| {
+        let internal =
+            subtopology.repartition_source_topics.iter().chain(&subtopology.changelog_topics).map(|topic| &topic.name);
+        let mut topics = subtopology.source_topics.iter().chain(&subtopology.repartition_sink_topics).chain(internal);
         topics.all(|topic| context.would_allow(Operation::Describe, Resource::topic(topic)))
     };
     if !group.subtopologies.iter().all(may_describe) {
@@ -127,8 +128,11 @@ macro_rules! tasks {
 
 fn to_member(member: StreamsMemberDescription) -> response::Member {
     let metadata = member.metadata;
-    let endpoint =
-        metadata.user_endpoint.map(|it| response::UserEndpoint { host: it.host, port: it.port, ..Default::default() });
+    let endpoint = metadata.user_endpoint.map(|endpoint| response::UserEndpoint {
+        host: endpoint.host,
+        port: endpoint.port,
+        ..Default::default()
+    });
     let tags = metadata.client_tags.into_iter();
     response::Member {
         member_id: member.member_id,

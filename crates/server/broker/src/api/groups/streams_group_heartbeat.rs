@@ -48,7 +48,9 @@ pub(crate) async fn handle(context: Context, request: StreamsGroupHeartbeatReque
     };
     if let Some(failure) = create_topics(&context, std::mem::take(&mut answer.missing_topics)).await {
         let missing = answer.statuses.iter_mut().filter(|(status, _)| *status == StreamsStatus::MissingInternalTopics);
-        missing.for_each(|(_, detail)| *detail = format!("{detail} {failure}"));
+        for (_, detail) in missing {
+            *detail = format!("{detail} {failure}");
+        }
         answer.heartbeat_interval_ms = answer.heartbeat_interval_ms.max(CREATE_RETRY_MS);
     }
     let mut response = to_response(answer);
@@ -73,7 +75,9 @@ fn missing_tags(context: &Context, group_id: &Str, member_id: &str) -> Option<re
     }
     let groups = &node.broker().groups;
     let partitions = image.topic(CONSUMER_OFFSETS)?.partitions.len();
-    for key in groups.look_at(group_id, partitions, |it, _| it.streams_group(group_id)?.client_tag_keys(member_id))? {
+    for key in
+        groups.look_at(group_id, partitions, |ledger, _| ledger.streams_group(group_id)?.client_tag_keys(member_id))?
+    {
         tags.remove(key.as_str());
     }
     let list = Vec::from_iter(tags).join(", ");
@@ -96,6 +100,7 @@ fn check(context: &Context, request: &StreamsGroupHeartbeatRequest) -> Result<()
     if !context.allows(Operation::Read, Resource::group(&request.group_id)) {
         return Err((ErrorCode::GroupAuthorizationFailed, None));
     }
+
     let subtopologies = || request.topology.iter().flat_map(|topology| &topology.subtopologies);
     let mut topics = subtopologies().flat_map(|subtopology| {
         let repartitioned = subtopology.repartition_source_topics.iter().map(|topic| &topic.name);
@@ -110,9 +115,10 @@ fn check(context: &Context, request: &StreamsGroupHeartbeatRequest) -> Result<()
     if topics.any(|name| !context.allows(Operation::Describe, Resource::topic(name))) {
         return Err((ErrorCode::TopicAuthorizationFailed, None));
     }
+
     let lists = [request.active_tasks.is_some(), request.standby_tasks.is_some(), request.warmup_tasks.is_some()];
-    let active: usize = request.active_tasks.iter().flatten().map(|it| it.partitions.len()).sum();
-    let standby: usize = request.standby_tasks.iter().flatten().map(|it| it.partitions.len()).sum();
+    let active: usize = request.active_tasks.iter().flatten().map(|tasks| tasks.partitions.len()).sum();
+    let standby: usize = request.standby_tasks.iter().flatten().map(|tasks| tasks.partitions.len()).sum();
     let violations = [
         (request.warmup_tasks.iter().flatten().next().is_some(), "Warm-up tasks are not supported."),
         (
@@ -131,8 +137,8 @@ fn check(context: &Context, request: &StreamsGroupHeartbeatRequest) -> Result<()
 async fn submit(context: &Context, request: StreamsGroupHeartbeatRequest) -> StreamsHeartbeatAnswer {
     let tasks = |id: Str, partitions: Vec<i32>| partitions.into_iter().map(move |partition| (id.clone(), partition));
     let owned = request.active_tasks.zip(request.standby_tasks).map(|(active, standby)| TaskSets {
-        active: active.into_iter().flat_map(|it| tasks(it.subtopology_id, it.partitions)).collect(),
-        standby: standby.into_iter().flat_map(|it| tasks(it.subtopology_id, it.partitions)).collect(),
+        active: active.into_iter().flat_map(|ids| tasks(ids.subtopology_id, ids.partitions)).collect(),
+        standby: standby.into_iter().flat_map(|ids| tasks(ids.subtopology_id, ids.partitions)).collect(),
     });
     let heartbeat = StreamsHeartbeat {
         group_id: request.group_id.clone(),
@@ -169,7 +175,7 @@ macro_rules! stored_topics {
                 partitions: topic.partitions,
                 replication_factor: topic.replication_factor,
                 topic_configs: (topic.topic_configs.into_iter())
-                    .map(|it| stored::$config { key: it.key, value: it.value, ..Default::default() })
+                    .map(|setting| stored::$config { key: setting.key, value: setting.value, ..Default::default() })
                     .collect(),
                 ..Default::default()
             })

@@ -21,6 +21,7 @@ use wire::{DeleteRecordsRequest, DeleteRecordsResponse};
 pub(crate) async fn handle(context: Context, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
     let mut changed = Vec::new();
     let deadline = context.node.deadline_in(request.timeout_ms);
+
     let topics = request.topics.into_iter().map(|topic| {
         let allowed = context.allows(Operation::Delete, Resource::topic(&topic.name));
         let found = context.node.broker().partitions.topic(&topic.name);
@@ -50,6 +51,7 @@ pub(crate) async fn handle(context: Context, request: DeleteRecordsRequest) -> D
         Topic { name: topic.name.clone(), partitions: partitions.collect(), ..Topic::default() }
     });
     let mut response = DeleteRecordsResponse { topics: topics.collect(), ..DeleteRecordsResponse::default() };
+
     if !changed.is_empty() {
         let node = context.node.clone();
         let all: Vec<_> = changed.iter().map(|partition| partition.log().partition().clone()).collect();
@@ -65,6 +67,7 @@ pub(crate) async fn handle(context: Context, request: DeleteRecordsRequest) -> D
             }
         }
     }
+
     await_followers(&context.node, &mut response, deadline).await;
     response
 }

@@ -44,6 +44,7 @@ pub(crate) async fn handle(context: Context, request: ListOffsetsRequest) -> Lis
     if is_follower && let Some(response) = crate::lag::respond(&context.node, &request) {
         return response;
     }
+
     let mut seen = Seen::default();
     let mut topics = Vec::with_capacity(request.topics.len());
     let mut searches = Vec::new();
@@ -62,6 +63,7 @@ pub(crate) async fn handle(context: Context, request: ListOffsetsRequest) -> Lis
             } else {
                 partition.ok_or_else(|| context.node.why_unreadable(&topic.name, number))
             };
+
             if number == 0
                 && asked.timestamp == EARLIEST
                 && request.isolation_level == 1
@@ -70,6 +72,7 @@ pub(crate) async fn handle(context: Context, request: ListOffsetsRequest) -> Lis
                 // A table service of any version and with any client id polls its topics so, also idle ones.
                 context.node.activity.polled_by_tables.lock().insert(partition.topic_id());
             }
+
             let is_tiered = partition.as_ref().is_ok_and(|partition| partition.log().is_tiered());
             let response = respond(&context, partition, asked, request.replica_id, is_follower, isolation);
             if is_tiered {
@@ -81,12 +84,14 @@ pub(crate) async fn handle(context: Context, request: ListOffsetsRequest) -> Lis
         }
         topics.push(Topic { name: topic.name, partitions, ..Topic::default() });
     }
+
     // Searches in the object store run together.
     let (positions, searches): (Vec<_>, Vec<_>) = searches.into_iter().unzip();
     let responses = tasks::join_all(searches).await;
     for ((topic, partition), response) in positions.into_iter().zip(responses) {
         topics[topic].partitions[partition] = response;
     }
+
     ListOffsetsResponse { topics, ..ListOffsetsResponse::default() }
 }
 
@@ -141,22 +146,25 @@ pub(super) async fn look_up(
         Err(ErrorCode::NotLeaderOrFollower) if replica_id == DEBUGGING => {}
         checked => checked?,
     }
-    let known = match asked.timestamp {
+
+    let is_supported = match asked.timestamp {
         MAX_TIMESTAMP => context.version() >= 7,
         EARLIEST_LOCAL => context.version() >= 8,
         LATEST_TIERED => context.version() >= 9,
         EARLIEST_PENDING_UPLOAD => context.version() >= 11,
         timestamp => timestamp >= EARLIEST,
     };
-    if !known {
+    if !is_supported {
         return Err(ErrorCode::UnsupportedVersion);
     }
+
     let is_consumer = replica_id == CONSUMER;
     // Checked before the end is read: a high watermark that is known stays known.
     let is_end_known = !is_consumer || partition.knows_high_watermark();
     let end = if is_consumer { partition.readable_end(isolation) } else { partition.log_end() };
     let work = &context.node.memory.work;
     let at = |(offset, epoch): (Offset, LeaderEpoch)| (offset, NO_TIMESTAMP, epoch);
+
     let found = match asked.timestamp {
         LATEST if is_end_known => return Ok(Some((end, NO_TIMESTAMP, partition.leader_epoch()))),
         EARLIEST_LOCAL if partition.log().is_tiered() => {
@@ -174,6 +182,7 @@ pub(super) async fn look_up(
         MAX_TIMESTAMP => partition.search(None, work).await?,
         timestamp => partition.search(Some(timestamp), work).await?,
     };
+
     match found.filter(|&(offset, ..)| offset < end) {
         None if !is_end_known && context.version() >= 5 => Err(ErrorCode::OffsetNotAvailable),
         None if !is_end_known => Err(ErrorCode::LeaderNotAvailable),

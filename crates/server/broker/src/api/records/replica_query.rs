@@ -18,6 +18,7 @@ pub(crate) async fn handle(context: Context, request: ReplicaQuery) -> ReplicaRe
     if !context.allows(Operation::ClusterAction, Resource::CLUSTER) {
         return failed(ErrorCode::ClusterAuthorizationFailed);
     }
+
     let topic = context.node.broker().partitions.topic_by_id(request.topic_id);
     let Some(partition) = topic.and_then(|topic| topic.partition(request.partition)) else {
         return failed(ErrorCode::NotLeaderOrFollower);
@@ -25,6 +26,7 @@ pub(crate) async fn handle(context: Context, request: ReplicaQuery) -> ReplicaRe
     if let Some(start) = request.log_start().map(LogStart::from_field) {
         return adopt_log_start(&context, partition, start).await.unwrap_or_else(failed);
     }
+
     let durability = Durability::named(context.node.settings.get_str(config::key!("vltava.durability")));
     let directory = context.node.directories.at(partition.directory()).cloned();
     let result = tasks::blocking(move || {
@@ -34,6 +36,7 @@ pub(crate) async fn handle(context: Context, request: ReplicaQuery) -> ReplicaRe
         if request.start_offset < 0 {
             return progress(&partition, durability);
         }
+
         let mut report = read(&partition, &request).unwrap_or_else(|error| failed(error.code()));
         // An empty range is the query for the limits.
         if request.start_offset == request.end_offset {
@@ -41,7 +44,9 @@ pub(crate) async fn handle(context: Context, request: ReplicaQuery) -> ReplicaRe
         }
         Ok(report)
     });
-    result.await.map_or(failed(ErrorCode::KafkaStorageError), |it| it.unwrap_or_else(|error| failed(error.code())))
+    result
+        .await
+        .map_or(failed(ErrorCode::KafkaStorageError), |report| report.unwrap_or_else(|error| failed(error.code())))
 }
 
 async fn adopt_log_start(

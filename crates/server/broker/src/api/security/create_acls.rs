@@ -30,6 +30,7 @@ pub(crate) async fn handle(context: Context, request: CreateAclsRequest) -> Crea
         results: request.creations.iter().map(|_| acl_result(code, Some(message.into()))).collect(),
         ..CreateAclsResponse::default()
     };
+
     if !context.allows(Operation::Alter, Resource::CLUSTER) {
         return refuse_all(ErrorCode::ClusterAuthorizationFailed, "Cluster authorization failed.");
     }
@@ -42,6 +43,7 @@ pub(crate) async fn handle(context: Context, request: CreateAclsRequest) -> Crea
             format!("broker {broker} would ignore a denial for a group: run it with {key}, or deny the users by name");
         return refuse_all(ErrorCode::InvalidRequest, &message);
     }
+
     let read: Vec<Result<Acl, &'static str>> = request.creations.into_iter().map(read).collect();
     let acls: Vec<Acl> = read.iter().filter_map(|acl| acl.as_ref().ok().cloned()).collect();
     let mut results = Vec::new();
@@ -54,6 +56,7 @@ pub(crate) async fn handle(context: Context, request: CreateAclsRequest) -> Crea
             Err(code) => failure = code,
         }
     }
+
     let mut results = results.into_iter();
     let results = read.into_iter().map(|read| match read {
         Err(part) => acl_result(ErrorCode::InvalidRequest, Some(format!("the ACL has an invalid {part}").into())),

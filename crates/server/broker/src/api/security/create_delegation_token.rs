@@ -20,7 +20,8 @@ const USER: &str = "User";
 /// A delegation token has no groups, so a member of a group could use one to escape the group's denials.
 pub(crate) fn is_admitted(context: &Context, request: &CreateDelegationTokenRequest) -> bool {
     let is_owner = |requester: &Principal| named_owner(request).is_none_or(|owner| owner == *requester);
-    allows_token_requests(context) && !context.principal().is_some_and(|it| !it.groups().is_empty() && is_owner(it))
+    allows_token_requests(context)
+        && !context.principal().is_some_and(|principal| !principal.groups().is_empty() && is_owner(principal))
 }
 
 fn named_owner(request: &CreateDelegationTokenRequest) -> Option<Principal> {
@@ -44,6 +45,7 @@ pub(crate) async fn handle(context: Context, request: CreateDelegationTokenReque
         max_timestamp_ms: -1,
         ..CreateDelegationTokenResponse::default()
     };
+
     let text = owner.to_string();
     let user = Resource { kind: ResourceType::User, name: &text };
     if !is_admitted(&context, &request) {
@@ -55,6 +57,7 @@ pub(crate) async fn handle(context: Context, request: CreateDelegationTokenReque
     if request.renewers.iter().any(|renewer| renewer.principal_type != USER) {
         return respond(ErrorCode::InvalidPrincipalType);
     }
+
     let token_id = Str::from(Uuid::from_bytes(context.node.random.next_16()).to_string());
     let Some(hmac) = context.node.tokens.hmac(&token_id) else {
         return respond(ErrorCode::DelegationTokenAuthDisabled);
@@ -66,6 +69,7 @@ pub(crate) async fn handle(context: Context, request: CreateDelegationTokenReque
         renewers: request.renewers.iter().map(|renewer| format!("{USER}:{}", renewer.principal_name).into()).collect(),
         max_lifetime_ms: request.max_lifetime_ms,
     };
+
     match context.ask_controller(Command::CreateDelegationToken(command)).await {
         Ok(Answer::CreateDelegationToken(Ok(times))) => CreateDelegationTokenResponse {
             issue_timestamp_ms: times.issued_ms,

@@ -45,7 +45,9 @@ pub(crate) async fn handle(
         known.into_iter().map(|(user, infos)| user_result(user, infos)).collect()
     } else {
         let mut count: BTreeMap<Str, usize> = BTreeMap::new();
-        asked.into_iter().for_each(|user| *count.entry(user).or_default() += 1);
+        for user in asked {
+            *count.entry(user).or_default() += 1;
+        }
         count.into_iter().map(|(user, count)| one(user, count, &mut known)).collect()
     };
     DescribeUserScramCredentialsResponse { results, ..DescribeUserScramCredentialsResponse::default() }

@@ -34,6 +34,7 @@ pub(crate) async fn handle(context: Context, request: SaslAuthenticateRequest) -
     let session = &context.session;
     session.security().prepare_for(&request.auth_bytes).await;
     session.authentication().verify_ticket(session.security(), &request.auth_bytes).await;
+
     let now = context.node.clock.monotonic();
     match process_token(&context.node, session, &request.auth_bytes, now, context.version() > 0) {
         Heard::Challenge(token) | Heard::RefusedByMechanism { token, .. } => Outcome::Respond(answer(token, None)),
@@ -104,6 +105,7 @@ fn process_token(node: &Node, session: &Session, bytes: &[u8], now: Duration, ca
         let (record, valid_for) = token(id)?;
         Some(TokenOwner { principal: Principal::parse(&record.owner).ok()?, valid_for })
     };
+
     let passwords = |hash: ScramHash, name: ScramName<'_>| {
         let user = match name {
             ScramName::User(user) => user,
@@ -118,6 +120,7 @@ fn process_token(node: &Node, session: &Session, bytes: &[u8], now: Duration, ca
         let old = stored.valid_old(node.clock.now_ms()).map(|old| old.credential);
         Some(ScramPasswords { current: stored.current(), old })
     };
+
     let is_renewal = session.authentication().principal().is_some();
     let mut groups = None;
     let mut is_undecided = false;
@@ -135,12 +138,14 @@ fn process_token(node: &Node, session: &Session, bytes: &[u8], now: Duration, ca
         }
         Ok(accepted)
     };
+
     let heard = match session.authentication().hear(session.security(), bytes, now, passwords, owner, judge) {
         Heard::RefusedByMechanism { reason, .. } if is_undecided => {
             Heard::Retry { reason: format!("{reason}; the signing keys cannot be loaded, so the client may retry") }
         }
         heard => heard,
     };
+
     match &heard {
         Heard::Done { .. } => {
             if let Some(groups) = &groups {
@@ -161,6 +166,7 @@ fn process_token(node: &Node, session: &Session, bytes: &[u8], now: Duration, ca
         }
         Heard::Refused { reason: None, .. } | Heard::Challenge(_) | Heard::OutOfPlace | Heard::NotNow => {}
     }
+
     heard
 }
 

@@ -34,10 +34,12 @@ async fn alter(context: &Context, request: &AlterShareGroupOffsetsRequest) -> Re
     if !offsets.is_empty() && !ask::create_state_topic(context).await {
         return Err((ErrorCode::CoordinatorNotAvailable, Some(Str::from_static(NO_STATE_TOPIC))));
     }
+
     let preparation = mirrors::prepare_share_reset(&context.node.cluster.image(), &offsets);
     if let Some(command) = preparation {
         ask::change(context, &request.group_id, command).await?;
     }
+
     let failures = ask::change(context, &request.group_id, ShareCommand::AlterOffsets(offsets)).await?;
     for topic in &mut responses {
         for partition in &mut topic.partitions {
@@ -46,6 +48,7 @@ async fn alter(context: &Context, request: &AlterShareGroupOffsetsRequest) -> Re
             }
         }
     }
+
     Ok(responses)
 }
 
@@ -54,7 +57,7 @@ fn check_topic(context: &Context, topic: &Topic, offsets: &mut BTreeMap<(Uuid, i
     let image = context.node.cluster.image();
     let is_allowed = context.allows(Operation::Read, Resource::topic(&topic.topic_name));
     let found = image.topic(&topic.topic_name).filter(|_| is_allowed);
-    let topic_id = found.map_or(Uuid::ZERO, |it| it.id);
+    let topic_id = found.map_or(Uuid::ZERO, |topic| topic.id);
     let partitions = topic.partitions.iter().map(|partition| {
         let code = if !is_allowed {
             ErrorCode::TopicAuthorizationFailed

@@ -37,7 +37,7 @@ async fn describe(context: &Context, group_id: &Str) -> Result<Group, Error> {
     ask::check(context, Operation::Describe, group_id)?;
     let group = ask::group(context, group_id).await?;
     let image = context.node.cluster.image();
-    let members: Vec<_> = group.members.iter().map(|(id, it)| member(&image, &group, id, it)).collect();
+    let members: Vec<_> = group.members.iter().map(|(id, state)| member(&image, &group, id, state)).collect();
     let assigned = members.iter().flat_map(|member| &member.assignment.topic_partitions).map(|topic| &topic.topic_name);
     let mut read = members.iter().flat_map(|member| &member.subscribed_topic_names).chain(assigned);
     if read.any(|topic| !context.would_allow(Operation::Describe, Resource::topic(topic))) {

@@ -40,7 +40,9 @@ async fn requested(context: &Context, asked: &request::Group) -> Result<Vec<Topi
     ask::check(context, Operation::Describe, &asked.group_id)?;
     if let Some(topics) = &asked.topics {
         let mut named = BTreeMap::<&Str, BTreeSet<i32>>::new();
-        topics.iter().for_each(|topic| named.entry(&topic.topic_name).or_default().extend(&topic.partitions));
+        for topic in topics.iter() {
+            named.entry(&topic.topic_name).or_default().extend(&topic.partitions);
+        }
         return Ok(named.iter().map(|(name, numbers)| topic(context, name, numbers)).collect());
     }
     let group = match ask::group(context, &asked.group_id).await {
@@ -55,7 +57,7 @@ async fn requested(context: &Context, asked: &request::Group) -> Result<Vec<Topi
 
 fn topic(context: &Context, name: &Str, numbers: &BTreeSet<i32>) -> Topic {
     let (topic_id, code) = match context.allows(Operation::Describe, Resource::topic(name)) {
-        true => (context.node.cluster.image().topic(name).map_or(Uuid::ZERO, |it| it.id), ErrorCode::None),
+        true => (context.node.cluster.image().topic(name).map_or(Uuid::ZERO, |topic| topic.id), ErrorCode::None),
         false => (Uuid::ZERO, ErrorCode::TopicAuthorizationFailed),
     };
     let unknown = Partition { start_offset: NO_OFFSET, error_code: code.code(), ..Partition::default() };
@@ -71,7 +73,7 @@ fn existing<'a>(context: &Context, groups: &'a mut [Group]) -> (Vec<ShareKey>, V
     for group in groups {
         for topic in &mut group.topics {
             let Some(found) = image.topic_by_id(topic.topic_id) else { continue };
-            for it in topic
+            for partition in topic
                 .partitions
                 .iter_mut()
                 .filter(|partition| found.partitions.contains_key(&partition.partition_index))
@@ -79,9 +81,9 @@ fn existing<'a>(context: &Context, groups: &'a mut [Group]) -> (Vec<ShareKey>, V
                 keys.push(ShareKey {
                     group: group.group_id.clone(),
                     topic_id: found.id,
-                    partition: it.partition_index,
+                    partition: partition.partition_index,
                 });
-                partitions.push((found.id, it));
+                partitions.push((found.id, partition));
             }
         }
     }
@@ -91,6 +93,7 @@ fn existing<'a>(context: &Context, groups: &'a mut [Group]) -> (Vec<ShareKey>, V
 async fn fill_in(context: &Context, groups: &mut [Group]) {
     let (keys, partitions) = existing(context, groups);
     let summaries = context.node.broker().persister.summaries(keys).await;
+
     let mut lagging = Vec::new();
     for ((topic_id, partition), summary) in partitions.into_iter().zip(summaries) {
         match summary {
@@ -105,7 +108,8 @@ async fn fill_in(context: &Context, groups: &mut [Group]) {
             Err(code) => partition.error_code = code.code(),
         }
     }
-    let wanted = lagging.iter().map(|it| it.0).collect();
+
+    let wanted = lagging.iter().map(|(place, ..)| *place).collect();
     let broker = context.node.broker();
     let list = |end| broker.share_partitions.log_offsets(&broker.coordinators, end, &wanted);
     let (earliest, latest) = tokio::join!(biased; list(LogEnd::Earliest), list(LogEnd::Latest));

@@ -34,10 +34,12 @@ macro_rules! handler {
             let mut states = run_all(&context, &request.group_id, operations).await.into_iter();
             let results = request.topics.iter().map(|topic| {
                 let partitions =
-                    topic.partitions.iter().map(|partition| partition.partition).zip(&mut states).map(|it| match it {
-                        (partition, Ok($state)) => $module::Partition { partition, ..$result },
-                        (partition, Err(code)) => {
-                            $module::Partition { partition, error_code: code.code(), ..Default::default() }
+                    topic.partitions.iter().map(|partition| partition.partition).zip(&mut states).map(|outcome| {
+                        match outcome {
+                            (partition, Ok($state)) => $module::Partition { partition, ..$result },
+                            (partition, Err(code)) => {
+                                $module::Partition { partition, error_code: code.code(), ..Default::default() }
+                            }
                         }
                     });
                 $module::Result { topic_id: topic.topic_id, partitions: partitions.collect(), ..Default::default() }
@@ -49,14 +51,14 @@ macro_rules! handler {
 
 handler! {
     initialize(InitializeShareGroupStateRequest) -> initialized::InitializeShareGroupStateResponse,
-    |it| Some(Operation::Initialize { state_epoch: it.state_epoch, start_offset: it.start_offset }),
-    order: it.share_order().map(OrderId::from_field),
+    |asked| Some(Operation::Initialize { state_epoch: asked.state_epoch, start_offset: asked.start_offset }),
+    order: asked.share_order().map(OrderId::from_field),
     |_| Default::default()
 }
 
 handler! {
     read(ReadShareGroupStateRequest) -> was_read::ReadShareGroupStateResponse,
-    |it| Some(Operation::Read(it.leader_epoch)),
+    |asked| Some(Operation::Read(asked.leader_epoch)),
     order: None,
     |state| read_result(&state)
 }
@@ -75,13 +77,13 @@ fn read_result(state: &ShareState) -> was_read::Partition {
 
 handler! {
     write(WriteShareGroupStateRequest) -> written::WriteShareGroupStateResponse,
-    |it| decode_batches!(it.state_batches).map(|batches| Operation::Write(ShareState {
-        state_epoch: it.state_epoch,
-        leader_epoch: it.leader_epoch,
-        start_offset: it.start_offset,
-        complete_count: it.delivery_complete_count,
-        log_epoch: it.share_log_epoch().and_then(LogEpoch::from_field),
-        deleted: it.share_deleted_records().map(DeletedRecords::from_field),
+    |asked| decode_batches!(asked.state_batches).map(|batches| Operation::Write(ShareState {
+        state_epoch: asked.state_epoch,
+        leader_epoch: asked.leader_epoch,
+        start_offset: asked.start_offset,
+        complete_count: asked.delivery_complete_count,
+        log_epoch: asked.share_log_epoch().and_then(LogEpoch::from_field),
+        deleted: asked.share_deleted_records().map(DeletedRecords::from_field),
         batches,
     })),
     order: None,
@@ -90,14 +92,14 @@ handler! {
 
 handler! {
     delete(DeleteShareGroupStateRequest) -> deleted::DeleteShareGroupStateResponse,
-    |it| Some(Operation::Delete),
-    order: it.share_order().map(OrderId::from_field),
+    |asked| Some(Operation::Delete),
+    order: asked.share_order().map(OrderId::from_field),
     |_| Default::default()
 }
 
 handler! {
     summarize(ReadShareGroupStateSummaryRequest) -> summarized::ReadShareGroupStateSummaryResponse,
-    |it| Some(Operation::Summary),
+    |asked| Some(Operation::Summary),
     order: None,
     |state| summarized::Partition {
         state_epoch: state.state_epoch,
@@ -117,8 +119,8 @@ pub(crate) async fn read_summary(
         return summarize(context, request).await;
     }
     for topic in &request.topics {
-        for it in &topic.partitions {
-            context.node.broker().share_partitions.load(&request.group_id, (topic.topic_id, it.partition));
+        for asked in &topic.partitions {
+            context.node.broker().share_partitions.load(&request.group_id, (topic.topic_id, asked.partition));
         }
     }
     summarized::ReadShareGroupStateSummaryResponse::default()

@@ -71,8 +71,9 @@ pub(crate) async fn create(context: &Context, topic: Topic) -> Result<(ErrorCode
 /// The same as the node's own request.
 pub(crate) async fn create_internal(node: &Node, topic: Topic) -> Result<(ErrorCode, Option<Str>), ErrorCode> {
     let request = request_for(topic);
-    let is_not_controller =
-        |it: &CreateTopicsResponse| it.topics.iter().any(|topic| topic.error_code == ErrorCode::NotController.code());
+    let is_not_controller = |response: &CreateTopicsResponse| {
+        response.topics.iter().any(|topic| topic.error_code == ErrorCode::NotController.code())
+    };
     let remote = match node.controller.send(&request, is_not_controller).await? {
         Routed::Response(response) => Some(response),
         Routed::Here => None,

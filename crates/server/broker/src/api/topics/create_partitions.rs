@@ -20,8 +20,11 @@ use wire::{CreatePartitionsRequest, CreatePartitionsResponse};
 const STRICT_SINCE: i16 = 3;
 
 pub(crate) async fn handle(context: Context, request: CreatePartitionsRequest) -> Outcome<CreatePartitionsResponse> {
-    let mut count: HashMap<Str, usize> = HashMap::new();
-    request.topics.iter().for_each(|topic| *count.entry(topic.name.clone()).or_default() += 1);
+    let mut occurrences: HashMap<Str, usize> = HashMap::new();
+    for topic in request.topics.iter() {
+        *occurrences.entry(topic.name.clone()).or_default() += 1;
+    }
+
     let mut mutations = Mutations::of(&context, STRICT_SINCE);
     let image = context.node.cluster.image();
     let more = |topic: &wire::create_partitions_request::Topic| {
@@ -31,12 +34,13 @@ pub(crate) async fn handle(context: Context, request: CreatePartitionsRequest) -
         if more > MAX_PARTITIONS_PER_REQUEST { 0 } else { more }
     };
     let counts: Vec<usize> = request.topics.iter().map(more).collect();
+
     let refusals: Vec<_> = request
         .topics
         .iter()
         .zip(&counts)
         .map(|(topic, &additional)| {
-            if count[&topic.name] > 1 {
+            if occurrences[&topic.name] > 1 {
                 Some((ErrorCode::InvalidRequest, "the topic appears more than once in the request"))
             } else if types::is_internal(&topic.name) || topic.name == CATALOG_TOPIC {
                 Some((
@@ -53,6 +57,7 @@ pub(crate) async fn handle(context: Context, request: CreatePartitionsRequest) -
             }
         })
         .collect();
+
     let names: Vec<Str> = request.topics.iter().map(|topic| topic.name.clone()).collect();
     let wanted = request.topics.into_iter().zip(&refusals).filter(|(_, refusal)| refusal.is_none());
     let topics: Vec<MorePartitions> = wanted
@@ -62,6 +67,7 @@ pub(crate) async fn handle(context: Context, request: CreatePartitionsRequest) -
             assignments: topic.assignments.map(|each| each.into_iter().map(|one| one.broker_ids).collect()),
         })
         .collect();
+
     let mut failure = ErrorCode::UnknownServerError;
     let mut results = Vec::new();
     if !topics.is_empty() {
@@ -74,6 +80,7 @@ pub(crate) async fn handle(context: Context, request: CreatePartitionsRequest) -
             Err(code) => failure = code,
         }
     }
+
     let mut results = results.into_iter();
     let results = names.into_iter().zip(refusals).zip(counts).map(|((name, refusal), count)| match refusal {
         Some((code, message)) => topic_result(name, code, Some(message.into())),

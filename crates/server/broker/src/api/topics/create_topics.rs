@@ -24,11 +24,14 @@ use crate::api::configs::schema_validation::check_schema_validation;
 const STRICT_SINCE: i16 = 6;
 
 pub(crate) async fn handle(context: Context, request: CreateTopicsRequest) -> Outcome<CreateTopicsResponse> {
-    let mut count: HashMap<Str, usize> = HashMap::new();
-    request.topics.iter().for_each(|topic| *count.entry(topic.name.clone()).or_default() += 1);
+    let mut occurrences: HashMap<Str, usize> = HashMap::new();
+    for topic in request.topics.iter() {
+        *occurrences.entry(topic.name.clone()).or_default() += 1;
+    }
+
     let cluster_allows = context.would_allow(Operation::Create, Resource::CLUSTER);
     let refusal = |topic: &Asked| {
-        if count[&topic.name] > 1 {
+        if occurrences[&topic.name] > 1 {
             Some((ErrorCode::InvalidRequest, "the topic appears more than once in the request"))
         } else if !cluster_allows && !context.allows(Operation::Create, Resource::topic(&topic.name)) {
             Some((ErrorCode::TopicAuthorizationFailed, "not authorized to create the topic"))
@@ -40,6 +43,7 @@ pub(crate) async fn handle(context: Context, request: CreateTopicsRequest) -> Ou
             None
         }
     };
+
     let mut mutations = Mutations::of(&context, STRICT_SINCE);
     let counts: Vec<usize> = request.topics.iter().map(|topic| new_partitions(&context, topic)).collect();
     let asked = request.topics.iter().zip(&counts);
@@ -49,6 +53,7 @@ pub(crate) async fn handle(context: Context, request: CreateTopicsRequest) -> Ou
         refusal.or_else(|| mutations.take(*count).err().map(owned))
     });
     let refusals: Vec<_> = refusals.collect();
+
     let names: Vec<Str> = request.topics.iter().map(|topic| topic.name.clone()).collect();
     let wanted = request.topics.into_iter().zip(&refusals).filter(|(_, refusal)| refusal.is_none());
     let topics: Vec<NewTopic> = wanted.map(|(topic, _)| new_topic(topic)).collect();
@@ -63,6 +68,7 @@ pub(crate) async fn handle(context: Context, request: CreateTopicsRequest) -> Ou
             Err(code) => failure = code,
         }
     }
+
     let mut results = results.into_iter();
     let answers = names.into_iter().zip(refusals).zip(counts).map(|((name, refusal), count)| match refusal {
         Some((code, message)) => rejected(name, code, message),

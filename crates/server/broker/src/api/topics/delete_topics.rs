@@ -27,6 +27,7 @@ pub(crate) async fn handle(context: Context, request: DeleteTopicsRequest) -> Ou
         let names = request.topic_names.into_iter();
         names.map(|name| TopicSelector { name: Some(name), topic_id: Uuid::ZERO }).collect()
     };
+
     let mut responses = Vec::with_capacity(selectors.len());
     let mut asked = Vec::new();
     let mut mutations = Mutations::of(&context, STRICT_SINCE);
@@ -45,6 +46,7 @@ pub(crate) async fn handle(context: Context, request: DeleteTopicsRequest) -> Ou
             }
         });
     }
+
     let counts: Vec<usize> = asked.iter().map(|selector| partitions(&context, selector)).collect();
     let mut failure = ErrorCode::UnknownServerError;
     let mut results = Vec::new();
@@ -56,6 +58,7 @@ pub(crate) async fn handle(context: Context, request: DeleteTopicsRequest) -> Ou
             Err(code) => failure = code,
         }
     }
+
     let mut results = results.into_iter();
     let mut asked = asked.into_iter().zip(counts);
     let responses = responses.into_iter().filter_map(|response| {

@@ -24,13 +24,15 @@ pub(crate) async fn handle(
         let topics = request.topics.into_iter().map(|topic| rejected(topic.name, ErrorCode::InvalidRequest));
         return DescribeTopicPartitionsResponse { topics: topics.collect(), ..Default::default() };
     }
+
     let image = context.node.cluster.image();
-    let all = request.topics.is_empty();
-    let names: BTreeSet<Str> = if all {
+    let lists_all = request.topics.is_empty();
+    let names: BTreeSet<Str> = if lists_all {
         image.topic_names().cloned().collect()
     } else {
         request.topics.iter().map(|topic| topic.name.clone()).collect()
     };
+
     let configured = context.node.settings.get_int("max.request.partition.size.limit").max(1);
     let mut remaining = configured.min(request.response_partition_limit.max(1)) as usize;
     let mut answer = DescribeTopicPartitionsResponse::default();
@@ -41,18 +43,19 @@ pub(crate) async fn handle(
             _ => 0,
         };
         if !context.allows(Operation::Describe, Resource::topic(&name)) {
-            if !all {
+            if !lists_all {
                 answer.topics.push(rejected(name, ErrorCode::TopicAuthorizationFailed));
             }
             continue;
         }
         let Some(topic) = image.topic(&name) else {
-            let invalid = types::validate_topic_name(&name).is_err();
-            let code = if invalid { ErrorCode::InvalidTopicException } else { ErrorCode::UnknownTopicOrPartition };
+            let is_invalid = types::validate_topic_name(&name).is_err();
+            let code = if is_invalid { ErrorCode::InvalidTopicException } else { ErrorCode::UnknownTopicOrPartition };
             let topic_authorized_operations = context.allowed_bits(Resource::topic(&name));
             answer.topics.push(response::Topic { topic_authorized_operations, ..rejected(name, code) });
             continue;
         };
+
         if remaining == 0 {
             answer.next_cursor = Some(cursor(name, first));
             break;
@@ -67,6 +70,7 @@ pub(crate) async fn handle(
             break;
         }
     }
+
     answer
 }
 

@@ -79,12 +79,15 @@ async fn one(context: &Context, asked: &Asked, request: &MetadataRequest, may_cr
         };
         return response::Topic { topic_id: asked.topic_id, ..rejected(None, code) };
     };
+
     if !context.allows(Operation::Describe, Resource::topic(name)) {
         return rejected(Some(name.clone()), ErrorCode::TopicAuthorizationFailed);
     }
     if let Some(topic) = image.topic(name) {
         return describe(context, &image, topic, request);
     }
+
+    // The topic does not exist. The rest decides whether this request creates it.
     if types::validate_topic_name(name).is_err() {
         return rejected(Some(name.clone()), ErrorCode::InvalidTopicException);
     }
@@ -99,12 +102,14 @@ async fn one(context: &Context, asked: &Asked, request: &MetadataRequest, may_cr
     if types::is_internal(name) && name != CONSUMER_OFFSETS || name == CATALOG_TOPIC {
         return rejected(asked.name.clone(), ErrorCode::UnknownTopicOrPartition);
     }
+
     let partitions = context.node.settings.get_int("num.partitions").max(1) as usize;
     let mut mutations = Mutations::of(context, 0);
     // Metadata has no error code for an exceeded quota, so the client retries.
     if mutations.take(partitions).is_err() {
         return rejected(Some(name.clone()), ErrorCode::UnknownTopicOrPartition);
     }
+
     match auto_create(context, name).await {
         ErrorCode::None => {
             let image = context.node.cluster.image();

@@ -34,6 +34,7 @@ pub(crate) async fn handle(context: Context, request: ListTransactionsRequest) -
         Ok(None) => None,
         Err(code) => return rejected(code),
     };
+
     let (known, unknown): (Vec<Str>, Vec<Str>) =
         request.state_filters.into_iter().partition(|name| State::from_name(name).is_some());
     let filtered = !known.is_empty() || !unknown.is_empty();
@@ -43,17 +44,21 @@ pub(crate) async fn handle(context: Context, request: ListTransactionsRequest) -
         producer_ids: request.producer_id_filters.into_iter().collect(),
         longer_than_ms: (request.duration_filter >= 0).then_some(request.duration_filter),
     });
+
     let (answers, loading) = context.node.broker().transactions.ask_all(command).await;
     if loading {
         return rejected(ErrorCode::CoordinatorLoadInProgress);
     }
+
     let listed = answers.into_iter().filter_map(|answer| match answer {
         Answer::Listed(listed) => listed.ok(),
         _ => None,
     });
-    let is_visible =
-        |it: &ListedTransaction| context.allows(Operation::Describe, Resource::transactional_id(&it.transactional_id));
+    let is_visible = |transaction: &ListedTransaction| {
+        context.allows(Operation::Describe, Resource::transactional_id(&transaction.transactional_id))
+    };
     let mut listed: Vec<ListedTransaction> = listed.flatten().filter(is_visible).collect();
+
     if let Some((text, turn)) = pattern {
         let clock = context.node.clock.clone();
         let matched = tasks::blocking(move || {
@@ -67,10 +72,11 @@ pub(crate) async fn handle(context: Context, request: ListTransactionsRequest) -
             Err(_) => return rejected(ErrorCode::UnknownServerError),
         }
     }
-    let transaction_states = listed.into_iter().map(|it| TransactionState {
-        transactional_id: it.transactional_id,
-        producer_id: it.producer_id,
-        transaction_state: Str::from_static(it.state.name()),
+
+    let transaction_states = listed.into_iter().map(|listed| TransactionState {
+        transactional_id: listed.transactional_id,
+        producer_id: listed.producer_id,
+        transaction_state: Str::from_static(listed.state.name()),
         ..TransactionState::default()
     });
     ListTransactionsResponse {

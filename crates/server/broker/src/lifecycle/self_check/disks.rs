@@ -97,19 +97,23 @@ impl DiskCheck {
 
     /// `is_in_question` means that another node's disk hangs, so this one must show that it works.
     pub(super) fn check(&mut self, elapsed: Duration, is_alone: bool, is_in_question: bool) -> Vec<Symptom> {
-        let has_late = |call| self.calls.as_ref().is_some_and(|it| it.has_late(call));
+        let has_late = |call| self.calls.as_ref().is_some_and(|calls| calls.has_late(call));
         let [has_late_call, has_late_other, has_late_fsync] = [Call::Brief, Call::Lengthy, Call::Fsync].map(has_late);
         self.has_late_lengthy_call = has_late_other || has_late_fsync;
         if has_late_call {
             self.directory.expect_slow_writes();
         }
+
         let late = [has_late_call, self.poll_probe(), has_late_fsync];
-        let work = self.calls.as_ref().filter(|_| late.contains(&true)).and_then(|it| it.device_work());
+        let work = self.calls.as_ref().filter(|_| late.contains(&true)).and_then(|calls| calls.device_work());
         let hangs_for = self.waits.advance(elapsed, late, work);
+
         self.has_passed &= is_in_question;
         self.start_probe(elapsed, is_alone, is_in_question || self.has_late_lengthy_call);
+
         let is_full = self.has_replicas && self.is_online() && self.directory.space_level() >= SpaceLevel::Scarce;
         self.full_for = if is_full { self.full_for + elapsed } else { Duration::ZERO };
+
         let ages = [(Cause::HungDisk, hangs_for), (Cause::FullDisk, self.full_for)];
         let present = ages.into_iter().filter(|(_, age)| !age.is_zero());
         present.map(|(cause, age)| Symptom { cause, directory: self.id, path: self.path.clone(), age }).collect()

@@ -74,7 +74,7 @@ pub(super) async fn run(node: Arc<Node>, stop: CancellationToken) {
 async fn on_workers(node: &Node, symptom: &Notify) {
     loop {
         symptom.notified().await;
-        let Some(partitions) = node.broker.as_ref().map(|it| &it.partitions) else { continue };
+        let Some(partitions) = node.broker.as_ref().map(|broker| &broker.partitions) else { continue };
         if partitions.store().uploads.are_failing.load(Ordering::Relaxed) {
             partitions.for_each(|partition| Diskless::of(partition).offer_withheld());
         }
@@ -143,7 +143,8 @@ impl SelfCheck {
         let image = self.node.cluster.image();
         let is_alone = image.brokers().keys().chain(image.controllers().keys()).all(|&id| id == node.id);
         self.has_served |=
-            image.broker(node.id).is_some_and(|it| it.incarnation_id == node.incarnation_id && !it.fenced);
+            image.broker(node.id).is_some_and(|broker| broker.incarnation_id == node.incarnation_id && !broker.fenced);
+
         for cause in Cause::ALL {
             if node.fitness.is_in_question(cause) {
                 // The controller's response arrives right after a check, so the first interval counts too.
@@ -152,19 +153,25 @@ impl SelfCheck {
                 self.in_question.remove(&cause);
             }
         }
+
         let mut symptoms = Vec::new();
         let tests_disks = self.in_question.contains_key(&Cause::HungDisk);
-        self.disks.iter_mut().for_each(|disk| symptoms.extend(disk.check(elapsed, is_alone, tests_disks)));
+        for disk in self.disks.iter_mut() {
+            symptoms.extend(disk.check(elapsed, is_alone, tests_disks));
+        }
         let stale_for = self.check_metadata(elapsed, symptoms.iter().any(|symptom| symptom.cause == Cause::HungDisk));
         let failing_for = self.store.check(&node, elapsed, self.in_question.contains_key(&Cause::DeniedStore));
         for (cause, age) in [(Cause::StaleMetadata, stale_for), (Cause::DeniedStore, failing_for)] {
             symptoms.extend(age.map(|age| Symptom { cause, directory: Uuid::ZERO, path: Str::default(), age }));
         }
+
         let mut problems = self.judge.judge(node.clock.monotonic(), &symptoms);
-        let passed = self.in_question.keys().copied().filter(|&it| self.has_passed(it, &symptoms, &problems)).collect();
+        let passed =
+            self.in_question.keys().copied().filter(|&cause| self.has_passed(cause, &symptoms, &problems)).collect();
         if self.in_question.contains_key(&Cause::FullDisk) {
             problems.extend(self.disks.iter().filter_map(DiskCheck::low_space));
         }
+
         self.suspend_lease(&problems);
         node.fitness.publish(problems, passed, self.disks.iter().any(DiskCheck::holds_up_metadata));
         self.raise_conditions();
@@ -175,6 +182,7 @@ impl SelfCheck {
             // A worker that blocks on the disk may have been the one that polled its runtime's sockets.
             self.runtimes.iter().for_each(runtime::wake_worker);
         }
+
         let is_alert = !symptoms.is_empty() || !self.in_question.is_empty() || self.store.is_waiting();
         match (is_alert, is_alone) {
             (true, _) => ALERT_INTERVAL,
@@ -248,7 +256,7 @@ impl SelfCheck {
     /// From the first suspicion on, `acks=1` waits for the followers, so that a successor has every acknowledged
     /// record.
     fn suspend_lease(&self, problems: &[Problem]) {
-        let may_be_replaced = |it: &Problem| match it.stage {
+        let may_be_replaced = |problem: &Problem| match problem.stage {
             Stage::Suspected => true,
             Stage::Confirmed => self.node.fitness.has_fit_peer(),
             Stage::Recovering => false,
@@ -272,7 +280,7 @@ impl SelfCheck {
         }
 
         // A fetch that is blocked on the disk does not hold up the metadata, but its client waits too.
-        let is_hung = |it: &Problem| it.cause == Cause::HungDisk && it.stage == Stage::Confirmed;
+        let is_hung = |problem: &Problem| problem.cause == Cause::HungDisk && problem.stage == Stage::Confirmed;
         let led = self.node.fitness.problems().iter().any(is_hung).then(|| count_led(image, self.node.id));
         if self.moved_leaders.update(led) {
             // The pauses start again, but a first disconnect that is due is not put off.

@@ -40,29 +40,34 @@ impl StoreCheck {
         let broker = node.broker.as_ref()?;
         let wal = broker.wal.as_ref()?;
         let errors = node.store.as_ref()?.stats().errors;
+
         let (started, finished) = wal.upload_counts();
         let has_uploaded = std::mem::replace(&mut self.uploads, finished) != finished;
         let is_waiting = started > finished && !has_uploaded;
         self.uploads_wait = if is_waiting { self.uploads_wait + elapsed } else { Duration::ZERO };
         self.unproven_for = self.unproven_for.map(|age| age + elapsed);
         self.until_test = self.until_test.saturating_sub(elapsed);
+
         let upload_fails = wal.has_failing_upload() && !has_uploaded;
         let mut result = self.poll_test();
         if upload_fails {
             result = Some(false);
             self.mark_unproven();
         }
+
         self.has_passed = is_in_question && result.unwrap_or(self.has_passed);
         self.has_failed |= result == Some(false);
         if result == Some(true) || has_uploaded {
             self.unproven_for = None;
             self.has_failed = false;
         }
+
         let has_reason = errors != self.errors || self.uploads_wait >= LATE_AFTER || self.has_failed || is_in_question;
         if has_reason && !upload_fails && self.test.is_none() && self.until_test.is_zero() {
             self.errors = errors;
             self.start_test(node, wal);
         }
+
         let age = self.unproven_for.filter(|&age| self.has_failed || age >= LATE_AFTER);
         // The followers get the records that wait for their upload well before one of them may be elected.
         let are_failing = age.is_some_and(|age| age >= node.fitness.timeout / 2);

@@ -119,6 +119,7 @@ impl Driver {
         if drafts.is_empty() {
             return Ok(());
         }
+
         let base = self.log.end();
         let size = self.log.size();
         let end_offset = match self.log.append_records(&drafts, epoch, now.wall_ms) {
@@ -134,11 +135,15 @@ impl Driver {
                     "the disk of the metadata log is full: metadata changes are rejected until disk space is freed"
                 );
                 let mut image = self.committed.clone();
-                self.uncommitted.iter().try_for_each(|(_, it)| image.apply(it)).map_err(|error| error.to_string())?;
+                self.uncommitted
+                    .iter()
+                    .try_for_each(|(_, record)| image.apply(record))
+                    .map_err(|error| error.to_string())?;
                 active.roll_back(image, base);
                 return Ok(());
             }
         };
+
         self.since_snapshot += self.log.size().saturating_sub(size);
         self.parts.kraft.status().records.add((end_offset - base) as u64);
         self.notes.wrote(end_offset, now);

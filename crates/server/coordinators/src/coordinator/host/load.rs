@@ -34,6 +34,7 @@ impl<L: Hosted> Host<L> {
                 return;
             }
         };
+
         let took = self.clock.monotonic().saturating_sub(began);
         self.counted.loads.record(took.as_micros() as u64);
         let mut state = self.lock_state();
@@ -52,7 +53,9 @@ impl<L: Hosted> Host<L> {
         self.arm(&mut state);
         let told = std::mem::take(&mut state.pending_commands);
         drop(state);
-        told.into_iter().for_each(|command| self.tell(command));
+        for command in told {
+            self.tell(command);
+        }
     }
 
     pub(super) fn replay(&self) -> Result<(L, Uncommitted), String> {
@@ -74,6 +77,7 @@ impl<L: Hosted> Host<L> {
         let committed = self.safe_end();
         let mut ledger = L::default();
         let end = self.partition.log_end();
+
         while offset < end {
             let slice = self.partition.read_own(offset, LOAD_CHUNK).map_err(|code| code.to_string())?;
             let Some(slice) = slice else { break };
@@ -82,6 +86,7 @@ impl<L: Hosted> Host<L> {
             for batch in Batches::stored(&bytes) {
                 let batch = batch.map_err(|error| error.to_string())?;
                 batch.check_crc().map_err(|error| error.to_string())?;
+
                 let size = batch.bytes().len();
                 let next = batch.header().next_offset();
                 let whole = bytes.slice(position..position + size);
@@ -89,9 +94,13 @@ impl<L: Hosted> Host<L> {
                 if next > offset {
                     let records = L::decode(&whole).map_err(|error| error.to_string())?;
                     ledger.start_batch(batch.header().base_offset());
-                    records.iter().for_each(|record| ledger.apply(record));
+                    for record in records.iter() {
+                        ledger.apply(record);
+                    }
                     if next > committed {
-                        records.iter().for_each(|record| uncommitted.wrote(L::writes(record), next));
+                        for record in records.iter() {
+                            uncommitted.wrote(L::writes(record), next);
+                        }
                     }
                     offset = next;
                 }

@@ -132,8 +132,10 @@ impl Persister {
         let mut results = Vec::with_capacity(operations.len());
         let deadline = tasks::now() + TIMEOUT;
         for some in operations.chunks(MAX_CONCURRENT) {
-            let calls: Vec<_> =
-                some.iter().map(|it| self.call_until(&it.0, &it.1, order, deadline, is_wanted)).collect();
+            let calls: Vec<_> = some
+                .iter()
+                .map(|(key, operation)| self.call_until(key, operation, order, deadline, is_wanted))
+                .collect();
             results.extend(tasks::join_all(calls).await);
         }
         results
@@ -152,6 +154,7 @@ impl Persister {
         {
             return Ok(ShareState::default());
         }
+
         let name = key.to_string();
         let mut backoff = Backoff::new(FIRST_BACKOFF, MAX_BACKOFF);
         while is_wanted() {
@@ -170,6 +173,7 @@ impl Persister {
                 },
                 None => Err(ErrorCode::CoordinatorNotAvailable),
             };
+
             self.note_attempt(key, operation, began, result.as_ref().err().copied());
             match result {
                 Err(code) if self.is_retriable(key, code) && tasks::now() >= deadline => break,

@@ -32,6 +32,7 @@ pub(super) async fn ask(
             }
         }};
     }
+
     let mut state = ShareState::default();
     match operation {
         Operation::Initialize { state_epoch, start_offset } => {
@@ -42,13 +43,13 @@ pub(super) async fn ask(
         }
         Operation::Read(leader_epoch) => {
             let partition = read::Partition { leader_epoch: *leader_epoch, ..Default::default() };
-            let it = send!(read::ReadShareGroupStateRequest, partition);
-            state.state_epoch = it.state_epoch;
+            let stored = send!(read::ReadShareGroupStateRequest, partition);
+            state.state_epoch = stored.state_epoch;
             state.leader_epoch = *leader_epoch;
-            state.start_offset = it.start_offset;
-            state.log_epoch = it.share_log_epoch().and_then(LogEpoch::from_field);
-            state.deleted = it.share_deleted_records().map(DeletedRecords::from_field);
-            state.batches = decode_batches!(it.state_batches).ok_or(ErrorCode::UnknownServerError)?;
+            state.start_offset = stored.start_offset;
+            state.log_epoch = stored.share_log_epoch().and_then(LogEpoch::from_field);
+            state.deleted = stored.share_deleted_records().map(DeletedRecords::from_field);
+            state.batches = decode_batches!(stored.state_batches).ok_or(ErrorCode::UnknownServerError)?;
         }
         Operation::Write(change) => {
             let mut partition = write::Partition {
@@ -69,11 +70,11 @@ pub(super) async fn ask(
             send!(delete::DeleteShareGroupStateRequest, partition);
         }
         Operation::Summary => {
-            let it = send!(summary::ReadShareGroupStateSummaryRequest, Default::default());
-            state.state_epoch = it.state_epoch;
-            state.leader_epoch = it.leader_epoch;
-            state.start_offset = it.start_offset;
-            state.complete_count = it.delivery_complete_count;
+            let stored = send!(summary::ReadShareGroupStateSummaryRequest, Default::default());
+            state.state_epoch = stored.state_epoch;
+            state.leader_epoch = stored.leader_epoch;
+            state.start_offset = stored.start_offset;
+            state.complete_count = stored.delivery_complete_count;
         }
     }
     Ok(state)

@@ -116,15 +116,16 @@ fn has_exceeded_poll_interval(entries: &[&Entry], index: usize) -> bool {
     }
     let Some(interval) = poll_interval(left) else { return false };
 
-    let is_its_join = |it: &&&Entry| it.reason == RebalanceReason::Joined && it.member_id == left.member_id;
+    let is_its_join = |entry: &&&Entry| entry.reason == RebalanceReason::Joined && entry.member_id == left.member_id;
     // A join during a rebalance has no entry.
     let joined = entries[index..].iter().find(is_its_join);
     let has_stayed = joined.is_none_or(|joined| left.at.saturating_sub(joined.at) >= interval);
 
     // A member of the consumer protocol keeps its id as long as its process runs. A classic member gets a new one.
-    let has_rejoined = entries[..index].iter().any(|it| is_its_join(&it));
-    let is_repetition =
-        |it: &&Entry| it.reason == left.reason && it.client == left.client && it.at.abs_diff(left.at) >= interval;
+    let has_rejoined = entries[..index].iter().any(|entry| is_its_join(&entry));
+    let is_repetition = |entry: &&Entry| {
+        entry.reason == left.reason && entry.client == left.client && entry.at.abs_diff(left.at) >= interval
+    };
     has_stayed && (has_rejoined || entries.iter().any(is_repetition))
 }
 
@@ -139,7 +140,7 @@ fn explain(cause: Cause, entry: &Entry) -> (&'static str, String) {
         Some(client) => format!("client '{}' at {}", client.id, client.host.trim_start_matches('/')),
         None => "a member".to_owned(),
     };
-    let interval = poll_interval(entry).map(|it| format!(" ({} ms)", it.as_millis())).unwrap_or_default();
+    let interval = poll_interval(entry).map(|interval| format!(" ({} ms)", interval.as_millis())).unwrap_or_default();
 
     match cause {
         Cause::PollInterval => (

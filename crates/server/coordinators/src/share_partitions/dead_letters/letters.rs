@@ -94,16 +94,19 @@ fn is_loop(path: &str, target: &str) -> bool {
 }
 
 impl LedPartition {
+    /// Builds one batch with as many of the letters that are due as fit.
     pub(super) fn build(&self, due: &[DeadLetter], form: &Form, target: &Target) -> Result<Letters, DeadLetterError> {
         let timestamp = if form.has_timestamps { self.shares.parts.clock.now_ms() } else { NO_TIMESTAMP };
         let topic = self.partition.topic_name();
         let number = self.key.partition.to_string();
         let topic_id = self.key.topic_id.to_string();
         let epochs = truncation::epochs_of(&self.partition).map_err(DeadLetterError::Epochs)?;
+
         let mut originals = Originals::of(&self.partition);
         let mut builder = BatchBuilder::new(0);
         let mut handled = 0;
         let mut missing = 0;
+
         for letter in due.iter().take(form.max_letters) {
             let original = match form.reads().then(|| originals.find(letter.offset)).transpose() {
                 // The record is read only to detect a loop, which the next letter shows as well.
@@ -118,6 +121,7 @@ impl LedPartition {
                 handled += 1;
                 continue;
             }
+
             let offset = letter.offset.to_string();
             let count = letter.delivery_count.to_string();
             let epoch = truncation::epoch_at(&epochs, letter.offset).to_string();
@@ -133,6 +137,7 @@ impl LedPartition {
                 ("vltava.dlq.leader.epoch", epoch.as_str()),
             ];
             headers.extend(path.as_deref().map(|path| (PATH_HEADER, path)));
+
             let mut key = None;
             let mut value = None;
             let mut schema_headers = Vec::new();
@@ -153,6 +158,7 @@ impl LedPartition {
                     }
                 }
             }
+
             let unique_key;
             let mut copied_key = None;
             if target.is_compacted {
@@ -162,6 +168,7 @@ impl LedPartition {
                 copied_key = key.replace(unique_key.as_bytes());
                 value = value.or(Some(&[]));
             }
+
             let headers = headers.iter().map(|(key, value)| (key.as_bytes(), Some(value.as_bytes())));
             let headers = headers.chain(copied_key.map(|key| (KEY_HEADER.as_bytes(), Some(key))));
             let headers = headers.chain(schema_headers);
@@ -173,6 +180,7 @@ impl LedPartition {
             missing += i64::from(form.copies && matches!(original, Some(Original::Deleted)));
             handled += 1;
         }
+
         // The record may have fitted into its own topic only because it was compressed.
         let codec = if builder.size() > target.max_bytes { Codec::Zstd } else { Codec::None };
         let written = builder.count() as usize;

@@ -39,20 +39,23 @@ impl LedPartition {
         let mut retry = conditions.retry(Backoff::new(MIN_BACKOFF, MAX_BACKOFF));
         let hanging = conditions.raiser();
         let mut topic = Str::EMPTY;
+
         loop {
             let config = self.state.lock().config.clone();
             // Records that failed before the setting was removed still go to that topic.
             if !config.dead_letter_topic.is_empty() {
                 topic = config.dead_letter_topic;
             }
+
             let due: Option<Vec<_>> =
-                self.state.lock().machine.as_ref().map(|it| it.dead_letters().take(MAX_LETTERS).collect());
+                self.state.lock().machine.as_ref().map(|machine| machine.dead_letters().take(MAX_LETTERS).collect());
             let Some(due) = due.filter(|due| !due.is_empty()) else {
                 self.change(|machine, _| machine.set_letters_stalled(false));
                 retry.succeeded();
                 self.archiver.notified().await;
                 continue;
             };
+
             if retry.failures() == 0 {
                 hanging
                     .raise(self.about(DEAD_LETTERS_FAILING.because("the write does not end")).with("target", &topic));

@@ -39,8 +39,8 @@ impl<'p> Originals<'p> {
             return Ok(Original::Deleted);
         }
         let Some(records) = &mut self.records else { return Ok(Original::Unreadable) };
-        while records.next_if(|it| it.as_ref().is_ok_and(|it| it.offset < offset)).is_some() {}
-        Ok(match records.next_if(|it| !it.as_ref().is_ok_and(|it| it.offset > offset)) {
+        while records.next_if(|next| next.as_ref().is_ok_and(|record| record.offset < offset)).is_some() {}
+        Ok(match records.next_if(|next| !next.as_ref().is_ok_and(|record| record.offset > offset)) {
             Some(Ok(record)) => Original::Found(record),
             None => Original::Deleted,
             Some(Err(_)) => {
@@ -57,6 +57,7 @@ impl<'p> Originals<'p> {
         if !(partition.log_start()..partition.log_end()).contains(&offset) {
             return Ok(false);
         }
+
         let read = scan::read(partition, offset, 1, true, Isolation::Uncommitted).map_err(failed)?;
         if offset >= read.high_watermark {
             // A new leader's high watermark can lag.
@@ -68,6 +69,7 @@ impl<'p> Originals<'p> {
         let Some(data) = read.data else {
             return scan::check_empty(partition, offset..offset + 1).map(|()| false).map_err(failed);
         };
+
         scan::check_first(partition, &data, offset..read.high_watermark).map_err(failed)?;
         let bytes = data.read().map_err(|_| failed(ErrorCode::KafkaStorageError))?;
         let batch = BatchView::parse_stored(&bytes).and_then(|batch| batch.check_crc().map(|()| batch));

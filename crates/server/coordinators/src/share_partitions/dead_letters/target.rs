@@ -56,6 +56,7 @@ impl ShareParts {
         if name.is_empty() {
             return Err(DeadLetterError::Unset);
         }
+
         let image = self.cluster.image();
         check_dead_letter_topic(name, &image, &self.settings)?;
         let live = LiveConfig::of(&image, self.settings.node_id());
@@ -67,6 +68,7 @@ impl ShareParts {
             let creates = layers.value("errors.deadletterqueue.auto.create.topics.enable").unwrap_or_default();
             return if creates.trim().eq_ignore_ascii_case("true") { Ok(None) } else { Err(DeadLetterError::NoTopic) };
         };
+
         if image.read_only_topic(name).is_some() {
             return Err(DeadLetterError::ReadOnly);
         }

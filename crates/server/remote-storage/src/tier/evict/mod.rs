@@ -72,7 +72,8 @@ pub(super) async fn run(remote: Arc<Remote>) {
 /// Does what one directory needs now. Returns the time until its next pass.
 async fn pass(remote: &Arc<Remote>, index: usize, progress: &mut Progress) -> Result<Duration, RemoteError> {
     let continued = progress.unfinished.take();
-    let directory = remote.logs.directories.at(index).filter(|it| it.failure().is_none() && !remote.is_read_only());
+    let directory =
+        remote.logs.directories.at(index).filter(|directory| directory.failure().is_none() && !remote.is_read_only());
     let Some(directory) = directory else { return Ok(INTERVAL) };
     let measured = directory.clone();
     let Some(space) = remote.blocking(move || Ok(measured.free_space().ok())).await? else { return Ok(INTERVAL) };
@@ -92,8 +93,12 @@ async fn pass(remote: &Arc<Remote>, index: usize, progress: &mut Progress) -> Re
     replicas.retain(|replica| replica.directory() == index && replica.log().is_tiered());
     if (is_short || !remote.is_usable()) && remote.logs.may_repair() {
         // A follower with a full disk leaves the ISR, and frees space only when its leader moves the log start.
-        let lacks_follower =
-            |it: &Partition| remote.logs.registration(it).is_some_and(|it| it.isr.len() < it.replicas.len());
+        let lacks_follower = |replica: &Partition| {
+            remote
+                .logs
+                .registration(replica)
+                .is_some_and(|registration| registration.isr.len() < registration.replicas.len())
+        };
         let pressed = replicas.iter().filter(|replica| is_short || lacks_follower(replica));
         // This comes first, because the store may not respond.
         overdue::expire(remote, directory, pressed.cloned().collect()).await?;

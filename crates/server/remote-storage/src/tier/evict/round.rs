@@ -83,7 +83,8 @@ fn choose(remote: &Remote, replicas: Vec<Arc<Partition>>, shortage: u64, order: 
         };
         Some((rank, index, segment.offsets.end, segment.size))
     };
-    let mut queue: BTreeSet<_> = candidates.iter().enumerate().filter_map(|(index, it)| entry(index, it)).collect();
+    let mut queue: BTreeSet<_> =
+        candidates.iter().enumerate().filter_map(|(index, candidate)| entry(index, candidate)).collect();
 
     let mut chosen_bytes = 0;
     for _ in 0..MAX_SEGMENTS {
@@ -127,7 +128,8 @@ impl Candidate {
     fn next_segment(&self) -> Result<Option<LocalSegment>, StorageError> {
         let log = self.partition.log();
         let mut offset = self.removable.offsets.end;
-        while let Some(segment) = log.local_segment(offset)?.filter(|it| !it.is_active && it.offsets.end <= self.limit)
+        while let Some(segment) =
+            log.local_segment(offset)?.filter(|segment| !segment.is_active && segment.offsets.end <= self.limit)
         {
             if segment.size > 0 {
                 return Ok(Some(segment));

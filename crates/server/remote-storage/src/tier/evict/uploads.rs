@@ -36,7 +36,7 @@ pub(super) async fn start(
     let own = remote.clone();
     let mut waiting = remote.blocking(move || Ok(roll_largest(&own, replicas, space, thresholds))).await?;
     // Requests that have no effect, as on a leader of an earlier version, must not take the place of all others.
-    waiting.shared_sort_by_key(|it| Tiered::of(it).state().upload_request.lock().map(|(_, at)| at));
+    waiting.shared_sort_by_key(|replica| Tiered::of(replica).state().upload_request.lock().map(|(_, at)| at));
 
     let mut requests = 0;
     for partition in waiting {
@@ -62,7 +62,7 @@ fn roll_largest(
     let spare = space.available + replicas.iter().map(|(cached, _)| cached.bytes).sum::<u64>();
     if spare >= thresholds.goal {
         // A topic with a copy lag keeps it until the space is needed.
-        replicas.retain(|(_, it)| Tiered::of(it).state().rules.lock().remote.is_due(0, 0));
+        replicas.retain(|(_, replica)| Tiered::of(replica).state().rules.lock().remote.is_due(0, 0));
     }
 
     let all = replicas.iter().map(|(cached, _)| *cached).fold(Cached::default(), Cached::plus);
@@ -88,7 +88,11 @@ fn roll_largest(
             cached.uploading_bytes += cached.active_bytes;
         }
     }
-    replicas.into_iter().filter(|(cached, _)| cached.uploading_bytes >= min_uploading_bytes).map(|(_, it)| it).collect()
+    replicas
+        .into_iter()
+        .filter(|(cached, _)| cached.uploading_bytes >= min_uploading_bytes)
+        .map(|(_, replica)| replica)
+        .collect()
 }
 
 /// If the segments of many replicas take a tenth of the disk together, an average one is worth an upload however small.
@@ -124,7 +128,12 @@ fn roll(partition: &Partition) -> bool {
 
 /// Returns false if the request was sent a moment ago, or if the partition has no leader.
 fn request_upload(remote: &Arc<Remote>, partition: Arc<Partition>, offset: Offset) -> bool {
-    let Some(leader) = remote.logs.registration(&partition).filter(|it| it.has_leader()).map(|it| it.leader) else {
+    let Some(leader) = remote
+        .logs
+        .registration(&partition)
+        .filter(|registration| registration.has_leader())
+        .map(|registration| registration.leader)
+    else {
         return false;
     };
     let now = tasks::now();

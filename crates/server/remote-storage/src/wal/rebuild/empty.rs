@@ -28,7 +28,7 @@ impl Wal {
         let directories = self.logs.directories.clone();
         let read = move || {
             let all = (0..).map_while(|index| directories.at(index));
-            Ok(all.map(|it| decode_keys(&it.read_cache(FILE).unwrap_or_default())).collect())
+            Ok(all.map(|directory| decode_keys(&directory.read_cache(FILE).unwrap_or_default())).collect())
         };
         let Ok(mut listed): Result<Listed, _> = self.blocking(read).await else { return };
         loop {
@@ -54,12 +54,13 @@ impl Wal {
             }
             is_settled = false;
             let index = partition.directory();
-            if listed.get(index).is_some_and(|it| partition.is_confirmed() || it.contains(&partition.key())) {
+            if listed.get(index).is_some_and(|keys| partition.is_confirmed() || keys.contains(&partition.key())) {
                 empty[index].insert(partition.key());
             }
         });
+
         for (index, keys) in empty.into_iter().enumerate() {
-            let directory = self.logs.directories.at(index).filter(|it| it.failure().is_none()).cloned();
+            let directory = self.logs.directories.at(index).filter(|directory| directory.failure().is_none()).cloned();
             let Some(directory) = directory.filter(|_| keys != listed[index]) else { continue };
             let text = encode_keys(&keys);
             let write = move || {
@@ -76,16 +77,17 @@ impl Wal {
     }
 
     async fn lead_empty_replicas(&self, listed: &Listed) {
-        let pending: Vec<Elected> = self.rebuilds.pending.lock().values().map(|it| it.0.clone()).collect();
+        let pending: Vec<Elected> = self.rebuilds.pending.lock().values().map(|(elected, _)| elected.clone()).collect();
         for elected in pending {
             let partition = &elected.partition;
             let key = partition.key();
             let is_direct = Tiered::of(partition).state().rules.lock().remote.direct == DirectMode::Always;
-            if !listed.get(partition.directory()).is_some_and(|it| it.contains(&key))
+            if !listed.get(partition.directory()).is_some_and(|keys| keys.contains(&key))
                 || (is_diskless(&self.logs.cluster.announced().1, key) && !is_direct)
             {
                 continue;
             }
+
             if !matches!(tasks::timeout(INTERVAL, Box::pin(self.remote.catch_up(key))).await, Some(Ok(()))) {
                 return;
             }

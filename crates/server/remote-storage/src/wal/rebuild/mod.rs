@@ -101,7 +101,7 @@ impl Rebuilds {
         let key = elected.partition.key();
         if pending
             .get(&key)
-            .is_some_and(|(it, _)| it.epoch == elected.epoch && Arc::ptr_eq(&it.partition, &elected.partition))
+            .is_some_and(|(known, _)| known.epoch == elected.epoch && Arc::ptr_eq(&known.partition, &elected.partition))
             && let Some((_, lead)) = pending.remove(&key)
         {
             self.unfinished.lock().remove(&key);
@@ -158,6 +158,7 @@ impl Wal {
         if self.remote.is_read_only() {
             self.logs.partitions.store().is_read_only.store(true, Ordering::Relaxed);
         }
+
         let is_lost =
             may_be_lost(partition, image) && (partition.log_end() == 0 || self.rebuilds.is_unfinished(partition));
         // The only replica has fsynced what it acknowledged.
@@ -171,6 +172,7 @@ impl Wal {
             partition.confirm();
             return lead();
         }
+
         partition.become_follower(NO_NODE, epoch);
         let is_only_replica = registration.replicas.len() == 1;
         let elected = Elected { partition: partition.clone(), epoch, first_own_producer_id, is_only_replica };
@@ -181,7 +183,8 @@ impl Wal {
     pub(super) async fn keep_rebuilding(self: Arc<Self>) {
         let mut retry = self.logs.conditions.retry(BACKGROUND_BACKOFF);
         let raiser = self.logs.conditions.raiser();
-        let pending = || -> Vec<Elected> { self.rebuilds.pending.lock().values().map(|it| it.0.clone()).collect() };
+        let pending =
+            || -> Vec<Elected> { self.rebuilds.pending.lock().values().map(|(elected, _)| elected.clone()).collect() };
         loop {
             let elected = pending();
             if elected.is_empty() {
@@ -189,8 +192,10 @@ impl Wal {
                 retry.succeeded();
                 self.rebuilds.changed.notified().await;
             } else if let Err(error) = self.recover_all(elected).await {
-                let stalled = |it: &Elected| {
-                    REBUILD_STALLED.because(&error).partition(it.partition.topic_name(), it.partition.number())
+                let stalled = |elected: &Elected| {
+                    REBUILD_STALLED
+                        .because(&error)
+                        .partition(elected.partition.topic_name(), elected.partition.number())
                 };
                 raiser.set(pending().iter().map(stalled));
                 tasks::sleep(retry.expected()).await;

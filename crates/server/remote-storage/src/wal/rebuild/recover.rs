@@ -40,31 +40,37 @@ impl Wal {
     pub(super) async fn recover_all(self: &Arc<Self>, pending: Vec<Elected>) -> Result<(), Failure> {
         let incarnation = self.incarnation(OWNER_LEASE).await?;
         let (offsets, mut logs): (Vec<_>, Vec<_>) =
-            pending.into_iter().partition(|it| it.partition.topic_name() == CONSUMER_OFFSETS);
+            pending.into_iter().partition(|elected| elected.partition.topic_name() == CONSUMER_OFFSETS);
         // The offsets of a rehearsal are capped at the ends of the rebuilt logs.
         let (early, late) = offsets.split_at(if self.remote.is_read_only() { 0 } else { offsets.len() });
         let mut results = self.recover_coordinators(incarnation, early).await;
+
         while !logs.is_empty() {
             let wanted: Vec<_> = logs.iter().map(|log| Tiered::of(&log.partition).id()).collect();
             let found = survey(&self.store, incarnation, &wanted, self.downloads.budget.limit()).await?;
             for object in found.unreadable {
                 tracing::error!(object, "an object is corrupt, so a rebuild cannot use its records");
             }
+
             let surveyed = logs.drain(..found.partitions.len()).zip(found.partitions);
             let mut all: Vec<_> = surveyed.map(|(elected, inventory)| Recovery::new(elected, inventory)).collect();
-            self.record_unfinished(all.iter().map(|it| it.inventory.id.key()).collect()).await?;
+            self.record_unfinished(all.iter().map(|recovery| recovery.inventory.id.key()).collect()).await?;
             for some in all.chunks_mut(MAX_REQUESTS_IN_FLIGHT) {
-                let starts: Vec<_> =
-                    some.iter_mut().map(|it| async { it.failure = self.start_log(it).await.err() }).collect();
+                let starts: Vec<_> = some
+                    .iter_mut()
+                    .map(|recovery| async { recovery.failure = self.start_log(recovery).await.err() })
+                    .collect();
                 tasks::join_all(starts).await;
             }
+
             while self.append_some(&mut all).await? {}
             for some in all.chunks_mut(MAX_REQUESTS_IN_FLIGHT) {
-                let ends: Vec<_> = some.iter_mut().map(|it| self.complete(it)).collect();
+                let ends: Vec<_> = some.iter_mut().map(|recovery| self.complete(recovery)).collect();
                 results.extend(tasks::join_all(ends).await);
             }
             self.record_unfinished(Vec::new()).await?;
         }
+
         results.extend(self.recover_coordinators(incarnation, late).await);
         results.into_iter().collect()
     }
@@ -72,7 +78,7 @@ impl Wal {
     async fn recover_coordinators(self: &Arc<Self>, incarnation: u64, offsets: &[Elected]) -> Vec<Result<(), Failure>> {
         let mut results = Vec::new();
         for some in offsets.chunks(MAX_REQUESTS_IN_FLIGHT / 4) {
-            let all: Vec<_> = some.iter().map(|it| self.recover_offsets(incarnation, it.clone())).collect();
+            let all: Vec<_> = some.iter().map(|elected| self.recover_offsets(incarnation, elected.clone())).collect();
             results.extend(tasks::join_all(all).await);
         }
         results
@@ -105,12 +111,14 @@ impl Wal {
         let inventory = &recovery.inventory;
         let directory = self.directory_of(&partition)?;
         let log_start = recovery.plan.offsets.start;
+
         if let Some(offset) = recovery.replaced_from() {
             let partition = partition.clone();
             let directory = directory.clone();
             self.blocking(move || Ok(append_recovered(&partition, epoch, &directory, offset, &Bytes::new())?)).await?;
         }
-        if let Some(last) = recovery.plan.last_segment.map(|it| &inventory.segments[it]) {
+
+        if let Some(last) = recovery.plan.last_segment.map(|index| &inventory.segments[index]) {
             self.remote.register(&inventory.id, &inventory.segments).await?;
             let last_epoch = span(last).last_epoch;
             let is_outdated = partition.log().latest_epoch().is_none_or(|own| own <= last_epoch);
@@ -129,26 +137,33 @@ impl Wal {
             self.blocking(move || Ok(append_recovered(&partition, epoch, &directory, log_start, &Bytes::new())?))
                 .await?;
         }
+
         Ok(recovery.choose_pieces().map_err(AppendError::from)?)
     }
 
     /// Downloads and appends the next pieces, in the order of their objects. Returns false if there are none.
     async fn append_some(&self, all: &mut [Recovery]) -> Result<bool, Failure> {
-        let head = |index: usize, it: &Recovery| Some(Reverse((it.pieces.front()?.section.reference.object, index)));
-        let mut heads: BinaryHeap<_> = all.iter().enumerate().filter_map(|(index, it)| head(index, it)).collect();
+        let head = |index: usize, recovery: &Recovery| {
+            Some(Reverse((recovery.pieces.front()?.section.reference.object, index)))
+        };
+        let mut heads: BinaryHeap<_> =
+            all.iter().enumerate().filter_map(|(index, recovery)| head(index, recovery)).collect();
+
         let mut chosen = Vec::new();
-        let mut left = self.downloads.max_bytes();
+        let mut bytes_left = self.downloads.max_bytes();
         while let Some(Reverse((_, index))) =
-            heads.pop().filter(|_| left > 0 && chosen.len() < MAX_SECTIONS_PER_DOWNLOAD)
+            heads.pop().filter(|_| bytes_left > 0 && chosen.len() < MAX_SECTIONS_PER_DOWNLOAD)
         {
             let Some(piece) = all[index].pieces.pop_front() else { continue };
-            left = left.saturating_sub(piece.section.reference.length);
+            bytes_left = bytes_left.saturating_sub(piece.section.reference.length);
             chosen.push((index, piece));
             heads.extend(head(index, &all[index]));
         }
-        let references: Vec<Reference> = chosen.iter().map(|it| it.1.section.reference).collect();
+
+        let references: Vec<Reference> = chosen.iter().map(|(_, piece)| piece.section.reference).collect();
         // The permit is released, because a retry needs another one. Only one rebuild runs at a time.
         let bodies = self.downloads.sections(&references).await.0;
+
         let mut stopped = BTreeSet::new();
         for ((index, piece), mut body) in chosen.into_iter().zip(bodies) {
             let recovery = &mut all[index];
@@ -159,6 +174,7 @@ impl Wal {
             if body.is_err() {
                 body = objects::read_section(&self.downloads, reference).await;
             }
+
             let Elected { partition, epoch, .. } = recovery.elected.clone();
             let result = match body {
                 Ok(body) => {
@@ -194,11 +210,14 @@ impl Wal {
         let plan = &recovery.plan;
         let wal = self.clone();
         let partition = &recovery.elected.partition;
+
         let mut gaps = plan.gaps.clone();
         let local = partition.local_start()..partition.log_end();
         let expected = plan.committed.max(recovery.unreadable_end);
         gaps.retain(|gap| gap.start < local.start || gap.end > local.end);
-        gaps.extend((local.end < expected).then_some(local.end..expected));
+        if local.end < expected {
+            gaps.push(local.end..expected);
+        }
         if !gaps.is_empty() {
             let keep = objects::keep(partition.key(), elected.epoch);
             if !self.remote.is_read_only() {
@@ -208,14 +227,15 @@ impl Wal {
             self.counts.gaps.add(gaps.len() as u64);
             tracing::error!(%partition, ?gaps, keep, "the bucket lacks these offsets, so their records are lost; the partition's WAL objects stay until the keep object is deleted");
         }
+
         // Only decided transactions are tiered, so the marker of one that is still open there was lost.
         let offsets = recovery.known_offsets().map_err(AppendError::from)?;
         let decided_end = recovery.tiered_end;
         self.blocking(move || {
             let Elected { partition, epoch, first_own_producer_id, .. } = &elected;
             if partition.log_end() > 0 {
-                let aborted_transactions = finish_rebuild(partition, *epoch, offsets, &wal.logs.clock, |it| {
-                    it.producer_id < *first_own_producer_id || it.transaction_start < Some(decided_end)
+                let aborted_transactions = finish_rebuild(partition, *epoch, offsets, &wal.logs.clock, |producer| {
+                    producer.producer_id < *first_own_producer_id || producer.transaction_start < Some(decided_end)
                 })?;
                 let log_start = partition.log_start();
                 let log_end = partition.log_end();
@@ -242,9 +262,12 @@ impl Recovery {
         let own = partition.log().latest_epoch()?;
         let tiered = self.inventory.segments.iter().flat_map(|segment| segment.epochs.iter().copied());
         let committed = plan.pieces.iter().filter(|piece| *is_only_replica || piece.offsets.start < plan.committed);
-        let later =
-            tiered.chain(committed.map(|it| (it.section.batch_epoch, it.offsets.start))).filter(|it| it.0 > own);
-        later.map(|it| it.1).min().filter(|it| (partition.local_start()..partition.log_end()).contains(it))
+        let of_pieces = committed.map(|piece| (piece.section.batch_epoch, piece.offsets.start));
+        let later = tiered.chain(of_pieces).filter(|(epoch, _)| *epoch > own);
+        later
+            .map(|(_, start)| start)
+            .min()
+            .filter(|start| (partition.local_start()..partition.log_end()).contains(start))
     }
 
     /// The log keeps the records that the bucket has too. Where they differ, the later leader's win.
@@ -253,7 +276,8 @@ impl Recovery {
         let from = partition.high_watermark().max(self.tiered_end);
         let end = partition.log_end();
         self.pieces = continuation(&self.inventory.sections, (from, partition.epoch_before(from)?)).into();
-        while let Some(Piece { section, offsets }) = self.pieces.front_mut().filter(|it| it.offsets.start < end) {
+
+        while let Some(Piece { section, offsets }) = self.pieces.front_mut().filter(|piece| piece.offsets.start < end) {
             let own = partition.log().epoch_end_offset(section.batch_epoch)?;
             if own.epoch == section.batch_epoch && partition.log().epoch_of(offsets.start)? == Some(own.epoch) {
                 offsets.start = own.end_offset.clamp(offsets.start, offsets.end);
@@ -277,7 +301,7 @@ impl Recovery {
         let is_restored = plan.highest_epoch / RESTORED_EPOCH_STEP < self.elected.epoch / RESTORED_EPOCH_STEP;
         let committed = if is_restored { plan.offsets.end } else { plan.committed };
         let last = plan.pieces.iter().rfind(|piece| piece.offsets.start < committed);
-        let is_same_log = last.map(|it| it.section.batch_epoch) == Some(partition.epoch_before(committed)?);
+        let is_same_log = last.map(|piece| piece.section.batch_epoch) == Some(partition.epoch_before(committed)?);
         let log_start = self
             .inventory
             .sections

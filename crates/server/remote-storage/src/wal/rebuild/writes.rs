@@ -19,7 +19,7 @@ pub(super) fn append_recovered(
 ) -> Result<(), AppendError> {
     partition.as_follower(epoch, || {
         // A log start offset can be inside a batch.
-        let base = BatchView::parse_stored(records).map_or(offset, |it| it.base_offset().min(offset));
+        let base = BatchView::parse_stored(records).map_or(offset, |batch| batch.base_offset().min(offset));
         if partition.log_start() == partition.log_end() && base != partition.log_end() {
             partition.restart_log(directory, base)?;
         } else if offset < partition.log_end() {
@@ -40,8 +40,11 @@ pub(super) fn finish_rebuild(
 ) -> Result<usize, AppendError> {
     let mut open = partition.log().active_producers()?;
     // The markers of a mirrored topic come from its source.
-    open.retain(|it| partition.check_writable(false).is_ok() && it.transaction_start.is_some() && is_orphaned(it));
-    open.shared_sort_by_key(|it| it.transaction_start);
+    open.retain(|producer| {
+        partition.check_writable(false).is_ok() && producer.transaction_start.is_some() && is_orphaned(producer)
+    });
+    open.shared_sort_by_key(|producer| producer.transaction_start);
+
     partition.as_follower(epoch, || {
         partition.checkpoint_truncation()?;
         partition.log().advance_high_watermark(committed);
@@ -56,6 +59,7 @@ pub(super) fn finish_rebuild(
         }
         Ok(())
     })?;
+
     partition.log().sync()?;
     Ok(open.len())
 }

@@ -26,6 +26,7 @@ pub(super) async fn read(store: &Store, downloads: &Downloads, inventory: &Inven
     let mut sources = Sources::new();
     let mut segments = inventory.segments.clone();
     segments.shared_sort_by_key(|segment| segment.start);
+
     // The segments of different leaders can overlap.
     let mut next_offset = plan.offsets.start;
     for segment in segments {

@@ -54,7 +54,7 @@ pub(in crate::wal) async fn newest_image(
     store: &Store,
     latest_incarnation: u64,
 ) -> Result<(u64, ClusterImage), RestoreError> {
-    Backup::open(store, latest_incarnation).await.map(|it| (it.incarnation, it.image))
+    Backup::open(store, latest_incarnation).await.map(|backup| (backup.incarnation, backup.image))
 }
 
 /// The newest snapshot that can be read, with its incarnation and offset. Adds the names of newer, corrupt ones.
@@ -67,7 +67,7 @@ async fn newest_snapshot(
     for incarnation in (0..=latest_incarnation).rev() {
         let directory = objects::metadata(incarnation);
         for object in objects::retried(|| store.list(&directory)).await?.into_iter().rev() {
-            let offset = object.name.rsplit('/').next().and_then(|it| it.parse().ok()).unwrap_or(0);
+            let offset = object.name.rsplit('/').next().and_then(|version| version.parse().ok()).unwrap_or(0);
             match objects::read(store, &object.name, MAX_BACKUP_BYTES, MetadataSnapshot::decode).await {
                 Err(error) if error.kind() == ErrorKind::Corrupt => {
                     corrupt.push(object.name);
@@ -115,15 +115,22 @@ impl Backup {
     async fn check_receipts(&mut self, store: &Store) -> Result<(), StoreError> {
         let Receipts { all, corrupt } = &self.receipts;
         let missing = &mut self.report.unreadable;
-        missing.extend(corrupt.iter().filter(|it| it.0 >= self.incarnation).map(|it| it.1.clone()));
-        let times = all.iter().filter(|it| it.0 == self.incarnation && it.1 != NO_NODE).map(|it| (it.1, it.2.time_ms));
+        let own_corrupt = corrupt.iter().filter(|(incarnation, _)| *incarnation >= self.incarnation);
+        missing.extend(own_corrupt.map(|(_, name)| name.clone()));
+        let of_brokers =
+            all.iter().filter(|(incarnation, broker, _)| *incarnation == self.incarnation && *broker != NO_NODE);
+        let times = of_brokers.map(|(_, broker, receipt)| (*broker, receipt.time_ms));
         self.report
             .verified_until_ms
             .extend(self.image.brokers().values().map(|broker| (broker.id, None)).chain(times));
-        let newest = all.iter().filter_map(|it| Some((it.0, it.2.metadata_offset?))).max();
-        if let Some((incarnation, offset)) = newest.filter(|it| *it > (self.incarnation, self.metadata_offset)) {
+
+        let newest =
+            all.iter().filter_map(|(incarnation, _, receipt)| Some((*incarnation, receipt.metadata_offset?))).max();
+        if let Some((incarnation, offset)) = newest.filter(|listed| *listed > (self.incarnation, self.metadata_offset))
+        {
             missing.push(objects::version(&objects::metadata(incarnation), offset));
         }
+
         let directory = format!("vltava/{}/offsets", self.incarnation);
         let listed = objects::retried(|| store.list(&directory)).await?;
         for (incarnation, broker, receipt) in all {
@@ -134,12 +141,15 @@ impl Backup {
             if receipt.has_marks && objects::read_marks(store, &marks).await?.is_none() {
                 missing.push(marks);
             }
+
             for (number, epoch) in &receipt.offsets {
                 let directory = objects::offsets(*incarnation, *number);
                 let name = objects::version(&directory, (*epoch).into());
                 let prefix = directory + "/";
-                let newest = listed.iter().rfind(|it| it.name.starts_with(&prefix));
-                missing.extend(newest.is_none_or(|newest| (&newest.name, newest.size) <= (&name, 0)).then_some(name));
+                let newest = listed.iter().rfind(|object| object.name.starts_with(&prefix));
+                if newest.is_none_or(|newest| (&newest.name, newest.size) <= (&name, 0)) {
+                    missing.push(name);
+                }
             }
         }
         Ok(())
@@ -174,10 +184,10 @@ impl Backup {
     ) -> Result<(), StoreError> {
         self.check_receipts(store).await?;
         self.read_partitions(store, verify_bytes.unwrap_or(DEFAULT_VERIFY_BYTES)).await?;
-        let coordinators = self.image.topic(CONSUMER_OFFSETS).map_or(0, |it| it.partitions.len() as i32);
+        let coordinators = self.image.topic(CONSUMER_OFFSETS).map_or(0, |topic| topic.partitions.len() as i32);
         for number in 0..coordinators {
             let mut records = self.read_offsets(store, number).await?;
-            let end_of = |key: Key| self.ends.get(&key).map_or(0, |it| it.0);
+            let end_of = |key: Key| self.ends.get(&key).map_or(0, |(end, _)| *end);
             records.retain_mut(|record| group_offsets::cap(record, &self.image, end_of, now_ms));
             for record in &records {
                 match record {
@@ -196,7 +206,7 @@ impl Backup {
         let records = objects::if_readable(objects::read_offsets(store, self.incarnation, number).await)?;
         if records.is_none() {
             let name = objects::newest(store, &objects::offsets(self.incarnation, number)).await?;
-            let name = name.filter(|it| !self.report.unreadable.contains(it));
+            let name = name.filter(|name| !self.report.unreadable.contains(name));
             self.report.unreadable.extend(name);
         }
         Ok(records.unwrap_or_default())
@@ -205,7 +215,8 @@ impl Backup {
     async fn read_partitions(&mut self, store: &Store, mut verify_bytes: u64) -> Result<(), StoreError> {
         let mut tiered = Vec::new();
         let report = &mut self.report;
-        for topic in self.image.topics().filter(|it| !types::is_internal(&it.name) && it.name != CATALOG_TOPIC) {
+        for topic in self.image.topics().filter(|topic| !types::is_internal(&topic.name) && topic.name != CATALOG_TOPIC)
+        {
             for &partition in topic.partitions.keys() {
                 if is_tiered(&self.image, (topic.id, partition)) {
                     tiered.push(PartitionId::new(&topic.name, topic.id, partition));
@@ -219,10 +230,12 @@ impl Backup {
                 }
             }
         }
+
         let config_topics = StateTopic::all(&self.image).filter(|(_, kind, _)| *kind == StateTopic::ConnectConfigs);
         let config_topics = BTreeSet::from_iter(config_topics.map(|(name, ..)| name.to_string()));
         let downloads = Downloads::new(store.clone(), runtime::Account::new(DOWNLOAD_BYTES));
         let latest = self.latest_incarnation;
+
         loop {
             let mut found = survey(store, latest, &tiered[self.ends.len()..], SURVEY_BYTES).await?;
             report.unverified_segments += found.verify_segments(store, &mut verify_bytes).await?;
@@ -232,6 +245,7 @@ impl Backup {
                 .retain(|key, seen| *seen > (self.incarnation, self.metadata_offset) && !is_tiered(&self.image, *key));
             self.unknown.extend(found.last_seen.keys());
             report.unreadable.extend(found.unreadable);
+
             for inventory in found.partitions {
                 if config_topics.contains(&*inventory.id.topic) {
                     report.source_connectors.extend(Box::pin(connectors::read(store, &downloads, &inventory)).await?);
@@ -239,14 +253,16 @@ impl Backup {
                 let plan = inventory.plan();
                 let id = inventory.id;
                 self.ends.insert(id.key(), (plan.offsets.end, plan.highest_epoch));
+
                 let mut unmarked = Vec::new();
                 for gap in &plan.gaps {
                     let filler = segments::filler(store, &id, &inventory.segments, gap.clone(), &mut unmarked).await?;
-                    self.fillers.extend(filler.map(|it| (id.key(), it)));
+                    self.fillers.extend(filler.map(|filler| (id.key(), filler)));
                 }
                 if !unmarked.is_empty() {
                     self.unmarked.push(Unmarked::new(id.clone(), &inventory.segments, plan.offsets.clone(), unmarked));
                 }
+
                 let kind = if is_diskless(&self.image, id.key()) { "diskless" } else { "tiered" };
                 report.partitions.push(RestoredPartition {
                     topic: id.topic.to_string(),
@@ -260,6 +276,7 @@ impl Backup {
                 break;
             }
         }
+
         report.unreadable.extend(
             self.unknown.iter().map(|(id, _)| format!("the metadata snapshot that has the topic with id {id}")),
         );

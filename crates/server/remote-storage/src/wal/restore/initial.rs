@@ -34,9 +34,11 @@ impl Restore {
             receipt.offsets.insert(*number, 0);
         }
         store.put(&receipts::name(incarnation, NO_NODE), receipt.encode()).await?;
+
         let mut records = self.initial_records(backup);
         store.put(&objects::epochs(incarnation), diverged::encode_first_epochs(&records)).await?;
         records.push(claim_of(store, &self.format.cluster_id, incarnation).to_record());
+
         let checkpoint = MetadataSnapshot { quorum: Vec::new(), records, last_contained_ms: backup.report.metadata_ms };
         let content =
             checkpoint.encode(0, backup.image.metadata_version().level(), now_ms).map_err(RestoreError::Invalid)?;
@@ -80,7 +82,7 @@ impl Restore {
                     .take(replicas.len().min(brokers.len()))
                     .collect();
             }
-            let stored_epoch = backup.ends.get(&(old.topic_id, old.partition_id)).map_or(0, |it| it.1);
+            let stored_epoch = backup.ends.get(&(old.topic_id, old.partition_id)).map_or(0, |(_, epoch)| *epoch);
             *old = PartitionRecord {
                 topic_id: old.topic_id,
                 partition_id: old.partition_id,

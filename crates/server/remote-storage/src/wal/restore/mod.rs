@@ -73,7 +73,7 @@ impl Restore {
         if report.joins && (self.format.standalone || settings.is_controller() && settings.quorum_voters().len() == 1) {
             return Err(RestoreError::UsedClusterId(self.format.cluster_id.clone()));
         }
-        report.is_formatted = format.map(|it| it.run(disk, settings, clock)).transpose()?.is_some();
+        report.is_formatted = format.map(|format| format.run(disk, settings, clock)).transpose()?.is_some();
         Ok(report)
     }
 
@@ -104,6 +104,7 @@ impl Restore {
         if owners.last.cluster_id == *cluster_id && has_run(store, &owners.last).await? {
             return self.join(store, &owners.last).await.map(Some);
         }
+
         let incarnation = owners.highest + u64::from(!self.has_begun(store, &owners).await?);
         let initial = objects::version(&objects::metadata(incarnation), 0);
         let mut backup;
@@ -115,6 +116,7 @@ impl Restore {
             if objects::newest(store, &objects::metadata(incarnation)).await?.is_some() {
                 return Ok(None);
             }
+
             let silence;
             (silence, backup) = read?;
             if !self.is_rejected(&backup) {
@@ -125,6 +127,7 @@ impl Restore {
             }
             self.write_initial(store, &backup, incarnation, now_ms).await?;
         }
+
         let records = objects::read(store, &initial, MAX_BACKUP_BYTES, MetadataSnapshot::decode).await?.records;
         let format = self.format_with(&backup, records.clone());
         Ok(Some((report_with(backup, &records), Some(format))))

@@ -61,9 +61,11 @@ impl Restore {
             backup.read(store, self.verify_bytes, now_ms).await?;
             Ok::<_, RestoreError>(backup)
         };
+
         if last.incarnation + 1 >= incarnation {
             return tokio::try_join!(biased; self.check_stopped(store, last), read());
         }
+
         // No object is moved while any of these clusters runs.
         let silence = self.check_stopped(store, last).await?;
         for later in last.incarnation + 1..incarnation {
@@ -71,6 +73,7 @@ impl Restore {
                 self.check_stopped(store, &Owner::new(&takeover::cluster_id_of(store, later).await?, later)).await?;
             }
         }
+
         let abandoned = Abandoned::find(store, last.incarnation + 1..incarnation).await?;
         if !self.accept_loss && !abandoned.diverged.lost_offsets().is_empty() {
             return Err(RestoreError::Diverged(format!(
@@ -78,6 +81,7 @@ impl Restore {
                 abandoned.description.unwrap_or_default()
             )));
         }
+
         abandoned.diverged.set_aside(store).await?;
         let mut backup = read().await?;
         backup.abandoned = abandoned.description;
@@ -96,11 +100,12 @@ impl Restore {
         let last = &owners.last;
         let owner = Owner::new(&self.format.cluster_id, incarnation);
         // A node that is only formatted with the new id must not pass for the restored cluster.
-        let lineage = Lineage::new(None, backup.image.topics().map(|it| (it.name.as_str(), it.id)));
+        let lineage = Lineage::new(None, backup.image.topics().map(|topic| (topic.name.as_str(), topic.id)));
         let has_resumed = async || match &silence {
             Some(silence) => silence.has_ended(store).await,
             None => Ok(false),
         };
+
         if takeover::read_owner(store).await?.as_ref() != Some(&owner) {
             // The owner may have started while the backup was being read.
             if has_resumed().await? {
@@ -109,11 +114,13 @@ impl Restore {
             store.put(&Lineage::name(incarnation), lineage.of_cluster(&owner.cluster_id).encode()).await?;
             store.put(Owner::NAME, owner.encode()).await?;
         }
+
         tasks::sleep(TAKEOVER_WAIT).await;
         let current = takeover::read_owner(store).await?;
         if current.as_ref() != Some(&owner) {
-            return Err(RestoreError::Overtaken(current.map(|it| it.cluster_id).unwrap_or_default()));
+            return Err(RestoreError::Overtaken(current.map(|owner| owner.cluster_id).unwrap_or_default()));
         }
+
         let is_finished = objects::newest(store, &objects::metadata(incarnation)).await?.is_some();
         if !is_finished && has_resumed().await? {
             // The owner was only slow. Nothing else has changed yet, so it continues.
@@ -124,6 +131,7 @@ impl Restore {
             }
             return Err(RestoreError::Running(last.cluster_id.clone()));
         }
+
         // The old cluster may have run until now.
         if is_finished || list_names(store, last.incarnation).await? == backup.listed {
             return Ok(backup);
@@ -184,8 +192,8 @@ async fn list_names(store: &Store, latest: u64) -> Result<Vec<String>, StoreErro
     let mut names = Vec::new();
     for incarnation in latest.saturating_sub(1)..=latest {
         let directory = format!("vltava/{incarnation}");
-        let listed = objects::retried(|| store.list(&directory)).await?.into_iter().map(|it| it.name);
-        names.extend(listed.filter(|it| *it != objects::challenge(incarnation)));
+        let listed = objects::retried(|| store.list(&directory)).await?.into_iter().map(|object| object.name);
+        names.extend(listed.filter(|name| *name != objects::challenge(incarnation)));
     }
     Ok(names)
 }

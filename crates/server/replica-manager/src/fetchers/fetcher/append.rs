@@ -50,8 +50,9 @@ impl Fetcher {
                             let Ok(bytes) = result else { break };
                             time_slice.spend(section.len()).await;
                             fetched.records = Some(Records::Bytes(section));
-                            result =
-                                self.append_unless_moved(&key, &followed, &fetched, stored_end).map(|it| bytes + it);
+                            result = self
+                                .append_unless_moved(&key, &followed, &fetched, stored_end)
+                                .map(|appended| bytes + appended);
                         }
                         result
                     }

@@ -73,7 +73,7 @@ impl Fetcher {
                 let Some((partition, epoch)) = self.partitions.get(key) else { return false };
                 let delay = delay_of(&self.parts.throttles, partition, now);
                 match delay {
-                    Some(delay) => shortest = Some(shortest.map_or(delay, |it| it.min(delay))),
+                    Some(delay) => shortest = Some(shortest.map_or(delay, |shortest| shortest.min(delay))),
                     None => self.session.set(*key, partition.position(*epoch)),
                 }
                 delay.is_some()

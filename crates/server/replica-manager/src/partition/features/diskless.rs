@@ -44,6 +44,7 @@ impl<'p> Diskless<'p> {
         let slot = &partition.features.diskless;
         let gate = partition.write_gate.lock();
         let epoch = partition.as_leader(|leader| leader.epoch());
+
         let mut enabled = slot.enabled.lock();
         match (mode, &mut *enabled) {
             (None, enabled) => *enabled = None,
@@ -55,6 +56,7 @@ impl<'p> Diskless<'p> {
                 diskless.uploads().needs_backup.notify_one();
             }
         }
+
         slot.is_on.store(mode.is_some(), Ordering::SeqCst);
         drop(enabled);
         drop(gate);

@@ -40,7 +40,7 @@ impl<'p> Mirrored<'p> {
 
     /// Makes the replica a read-only copy, or writable with `None` or a stopped topic.
     pub fn set_topic(self, topic: Option<MirroredTopic>) {
-        let read_only = topic.as_ref().filter(|it| it.state() != TopicState::Stopped);
+        let read_only = topic.as_ref().filter(|topic| topic.state() != TopicState::Stopped);
         if self.read_only_topic().as_ref() == read_only {
             // No writer is affected, so the publisher need not wait for one.
             return self.set(topic, MirrorState::set_topic);
@@ -101,16 +101,19 @@ impl<'p> Mirrored<'p> {
         let partition = self.0;
         let gate = partition.lock_write_gate();
         let (term, epoch) = partition.term_to_append(None, true)?;
-        let topic =
-            self.read_only_topic().filter(|it| it.state() == TopicState::Stopping && !self.has_local_transaction(it));
+        let topic = self
+            .read_only_topic()
+            .filter(|topic| topic.state() == TopicState::Stopping && !self.has_local_transaction(topic));
         let local_start = self.start_of_local_batches(&topic.ok_or(AppendError::NotLeader)?)?;
         let common_end = local_start.unwrap_or_else(|| partition.log_end());
+
         let is_sealed =
-            local_start.is_some() && self.last_header().is_some_and(|it| it.producer_id() == RESET_PRODUCER_ID);
+            local_start.is_some() && self.last_header().is_some_and(|header| header.producer_id() == RESET_PRODUCER_ID);
         let written = if is_sealed || partition.log_end() == 0 { Ok(()) } else { self.append_final_markers(epoch) };
         let end = partition.log_end();
         debug_assert!(common_end <= end);
         drop(gate);
+
         partition.log_has_grown(&Precedence::default());
         let needs_disk = partition.awaits_disk(true, partition.context.clock.now_ms());
         written.map(|()| (common_end, Unacknowledged { term, end, needs_isr: true, needs_disk }))
@@ -144,7 +147,7 @@ impl<'p> Mirrored<'p> {
         }
         // The log may end among the abort markers.
         let local_start = self.start_of_local_batches(topic)?.unwrap_or(end);
-        let is_abort = |it: Header| it.is_control() && it.producer_id() != RESET_PRODUCER_ID;
+        let is_abort = |header: Header| header.is_control() && header.producer_id() != RESET_PRODUCER_ID;
         Ok((local_start..end).all(|offset| self.header_before(offset + 1).is_some_and(is_abort)))
     }
 
@@ -165,7 +168,7 @@ impl<'p> Mirrored<'p> {
         partition.checkpoint_truncation()?;
         let open =
             partition.log.active_producers()?.into_iter().filter(|producer| producer.transaction_start.is_some());
-        let producers = open.map(|it| (it.producer_id, it.epoch, it.coordinator_epoch.max(0)));
+        let producers = open.map(|producer| (producer.producer_id, producer.epoch, producer.coordinator_epoch.max(0)));
         for (id, epoch, coordinator_epoch) in producers.chain([(RESET_PRODUCER_ID, 0, 0)]) {
             let marker = EndTransactionMarker { committed: false, coordinator_epoch };
             let bytes = BatchBuilder::end_transaction(id, epoch, partition.context.clock.now_ms(), marker).build()?;

@@ -143,6 +143,7 @@ impl<'p> Tiered<'p> {
         if !was_tiered && partition.log.is_tiered() && partition.is_leader() {
             partition.log_start_moved();
         }
+
         if rules.tiering == Tiering::Off && !self.has_state() {
             return;
         }
@@ -153,6 +154,7 @@ impl<'p> Tiered<'p> {
             }
             partition.note_alert();
         }
+
         *self.state().rules.lock() = rules;
         self.state().changed.notify_one();
         partition.announce_log_start();
@@ -178,7 +180,8 @@ impl<'p> Tiered<'p> {
         let partition = self.0;
         partition.log.is_tiered()
             && (partition.log_start()..partition.log.closed_end()).contains(&offset)
-            && offset < self.remote_reads().map_or_else(|_| partition.local_start(), |it| it.remote_end(partition))
+            && offset
+                < self.remote_reads().map_or_else(|_| partition.local_start(), |reads| reads.remote_end(partition))
     }
 
     /// Reads from the disk or from the store.
@@ -239,9 +242,9 @@ impl<'p> Tiered<'p> {
     pub(crate) fn skip_remote(self, epoch: LeaderEpoch, directory: &Arc<LogDirectory>) -> Result<bool, AppendError> {
         let partition = self.0;
         let start = self.state().start.lock().take();
-        let Some((_, log_start, state)) =
-            start.filter(|it| it.0 == epoch && it.2.offset > partition.log_end() && partition.log.is_tiered())
-        else {
+        let Some((_, log_start, state)) = start.filter(|(of_epoch, _, state)| {
+            *of_epoch == epoch && state.offset > partition.log_end() && partition.log.is_tiered()
+        }) else {
             self.state().moved.notify_one();
             return Ok(false);
         };

@@ -60,7 +60,7 @@ fn begin_commit(
     let committed = |topic: &str, partition: i32| committed_offset(context, group_id, topic, partition);
     let image = context.node.cluster.image();
     let named =
-        |topic: Committed| (image.topic_by_id(topic.id).map_or(topic.name, |it| it.name.clone()), topic.offsets);
+        |topic: Committed| (image.topic_by_id(topic.id).map_or(topic.name, |known| known.name.clone()), topic.offsets);
     let topics = Vec::from_iter(topics.map(named));
 
     let mut is_routine = context.is_routine(kind::GROUP, group_id);

@@ -37,6 +37,7 @@ async fn commit(context: &Context, request: OffsetCommitRequest) -> OffsetCommit
         let rejected = request.topics.iter().map(|topic| echo(topic, ErrorCode::GroupAuthorizationFailed));
         return OffsetCommitResponse { topics: rejected.collect(), ..OffsetCommitResponse::default() };
     }
+
     let is_member = request.generation_id_or_member_epoch >= 0;
     let mut commits = Vec::new();
     let mut places = Vec::new();
@@ -52,6 +53,7 @@ async fn commit(context: &Context, request: OffsetCommitRequest) -> OffsetCommit
     if commits.is_empty() {
         return OffsetCommitResponse { topics, ..OffsetCommitResponse::default() };
     }
+
     let group_id = request.group_id.clone();
     let command = Command::CommitOffsets(CommitOffsets {
         group_id: request.group_id,
@@ -64,12 +66,13 @@ async fn commit(context: &Context, request: OffsetCommitRequest) -> OffsetCommit
         topics: commits,
     });
     let answer = ask::ask(context, &group_id, command).await;
+
     for (index, place) in places.into_iter().enumerate() {
         let outcome: HashMap<i32, ErrorCode> = match &answer {
             Ok(Answer::CommitOffsets(outcome)) => outcome
                 .get(index)
                 .into_iter()
-                .flat_map(|t| t.partitions.iter().map(|p| (p.partition, p.error)))
+                .flat_map(|topic| topic.partitions.iter().map(|result| (result.partition, result.error)))
                 .collect(),
             _ => HashMap::new(),
         };
@@ -96,6 +99,7 @@ fn checked(context: &Context, asked: Asked, is_member: bool, answer: &mut Topic)
     let by_id = context.version() >= 10;
     let topic = if by_id { image.topic_by_id(asked.topic_id) } else { image.topic(&asked.name) };
     let name: Str = topic.map_or(asked.name, |topic| topic.name.clone());
+
     let refusal = if by_id && topic.is_none() {
         Some(ErrorCode::UnknownTopicId)
     } else if !context.allows(Operation::Read, Resource::topic(&name)) {
@@ -106,9 +110,12 @@ fn checked(context: &Context, asked: Asked, is_member: bool, answer: &mut Topic)
         None
     };
     if let Some(code) = refusal {
-        answer.partitions.iter_mut().for_each(|partition| partition.error_code = code.code());
+        for partition in answer.partitions.iter_mut() {
+            partition.error_code = code.code();
+        }
         return None;
     }
+
     let topic = topic?;
     let mut partitions = Vec::with_capacity(asked.partitions.len());
     for (partition, outcome) in asked.partitions.into_iter().zip(&mut answer.partitions) {

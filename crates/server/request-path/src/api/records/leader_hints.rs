@@ -36,6 +36,7 @@ pub(super) fn add_to_produce(context: &Context, response: &mut ProduceResponse) 
             }
         }
     }
+
     let endpoint = |(node_id, host, port, rack)| produce_response::NodeEndpoint {
         node_id,
         host,
@@ -68,10 +69,13 @@ fn add_to_moved_partitions(context: &Context, response: &mut FetchResponse) {
                 let hint = &mut partition.current_leader;
                 (hint.leader_id, hint.leader_epoch) =
                     newest((local.leader_id, local.leader_epoch), found, partition.partition_index);
-                leaders.extend((context.version() >= FETCH_ENDPOINTS_SINCE).then_some(hint.leader_id));
+                if context.version() >= FETCH_ENDPOINTS_SINCE {
+                    leaders.insert(hint.leader_id);
+                }
             }
         }
     }
+
     let endpoint =
         |(node_id, host, port, rack)| fetch_response::NodeEndpoint { node_id, host, port, rack, ..Default::default() };
     response.node_endpoints = leaders.into_iter().filter_map(|id| endpoint_of(context, id)).map(endpoint).collect();
@@ -91,7 +95,7 @@ fn has_moved(code: i16) -> bool {
 /// The later of the leaders that the local replica and the image know. A removed replica never learns of its successor.
 pub(crate) fn newest(local: (NodeId, LeaderEpoch), topic: Option<&Arc<Topic>>, number: i32) -> (NodeId, LeaderEpoch) {
     let registered = topic.and_then(|topic| topic.partitions.get(&number));
-    registered.filter(|it| it.leader_epoch > local.1).map_or(local, |it| (it.leader, it.leader_epoch))
+    registered.filter(|state| state.leader_epoch > local.1).map_or(local, |state| (state.leader, state.leader_epoch))
 }
 
 pub(crate) fn endpoint_of(context: &Context, id: NodeId) -> Option<(NodeId, Str, i32, Option<Str>)> {

@@ -43,14 +43,22 @@ pub(super) fn apply(context: &Context, session: &ShareSession, batches: Batches<
         let write = led.acknowledge(session.owner, &batches).ok_or_else(not_loaded)??;
         Ok((led, write))
     };
-    Applied(batches.into_iter().filter(|it| !it.1.is_empty()).map(|(id, batches)| (id, apply(id, batches))).collect())
+    Applied(
+        batches
+            .into_iter()
+            .filter(|(_, listed)| !listed.is_empty())
+            .map(|(id, batches)| (id, apply(id, batches)))
+            .collect(),
+    )
 }
 
 impl Applied {
     /// Waits for the share coordinator, and returns the partitions that have failed.
     pub(super) async fn failures(self, context: &Context) -> BTreeMap<PartitionId, Failure> {
         let shares = &context.node.broker().share_partitions;
-        self.0.iter().for_each(|(id, _)| shares.count(id.0, |it| &it.acknowledgements));
+        for (id, _) in self.0.iter() {
+            shares.count(id.0, |counts| &counts.acknowledgements);
+        }
         let deadline = tasks::now() + STORE_TIMEOUT;
         let mut failures = BTreeMap::new();
         for (id, applied) in self.0 {
@@ -62,7 +70,7 @@ impl Applied {
             };
             let Failure(code, _) = result;
             if !code.is_none() {
-                shares.count(id.0, |it| &it.failed_acknowledgements);
+                shares.count(id.0, |counts| &counts.failed_acknowledgements);
                 failures.insert(id, result);
             }
         }

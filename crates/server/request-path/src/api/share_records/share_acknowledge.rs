@@ -52,15 +52,18 @@ fn begin(context: &Context, request: ShareAcknowledgeRequest) -> Result<(Vec<Par
     if epoch == 0 {
         return Err(Failure::new(ErrorCode::InvalidShareSessionEpoch, "only ShareFetch opens a share session"));
     }
+
     let session = context.node.broker().share_partitions.continue_session(&key, epoch)?;
     let mut batches = Batches::new();
     for topic in &request.topics {
         for partition in &topic.partitions {
             let listed = partition.acknowledgement_batches.iter();
-            let listed = listed.map(|it| (it.first_offset, it.last_offset, it.acknowledge_types.as_slice()));
+            let listed =
+                listed.map(|batch| (batch.first_offset, batch.last_offset, batch.acknowledge_types.as_slice()));
             batches.entry((topic.topic_id, partition.partition_index)).or_default().extend(listed);
         }
     }
+
     batches.retain(|_, listed| !listed.is_empty());
     let named = batches.keys().copied().collect();
     let applied = acknowledgements::apply(context, &session, batches, request.is_renew_ack);

@@ -73,7 +73,7 @@ pub(crate) async fn handle(context: Context, request: ShareFetchRequest) -> Outc
             () = context.session.another_after(arrivals) => {}
         }
     }
-    let bytes: f64 = results.values().flatten().flatten().map(|it| f64::from(it.data.length())).sum();
+    let bytes: f64 = results.values().flatten().flatten().map(|delivery| f64::from(delivery.data.length())).sum();
     let pause = quota.map(|quota| node.quotas.use_up(quota, bytes, node.clock.monotonic()));
     respond(&context, &fetch.session, results, failures).and_pause(pause.unwrap_or_default())
 }
@@ -99,11 +99,13 @@ fn begin(context: &Context, mut request: ShareFetchRequest) -> Result<(Fetch, Ap
     for topic in &request.topics {
         for partition in &topic.partitions {
             let listed = partition.acknowledgement_batches.iter();
-            let listed = listed.map(|it| (it.first_offset, it.last_offset, it.acknowledge_types.as_slice()));
+            let listed =
+                listed.map(|batch| (batch.first_offset, batch.last_offset, batch.acknowledge_types.as_slice()));
             batches.entry((topic.topic_id, partition.partition_index)).or_default().extend(listed);
         }
     }
     validate(&request, &batches)?;
+
     let broker = context.node.broker();
     let epoch = request.share_session_epoch;
     let full = || {
@@ -114,6 +116,7 @@ fn begin(context: &Context, mut request: ShareFetchRequest) -> Result<(Fetch, Ap
         0 => broker.share_partitions.open_session(&key, context.session.share_sessions()).ok_or_else(full)?,
         _ => broker.share_partitions.continue_session(&key, epoch)?,
     };
+
     let mut results: Results = batches.keys().map(|id| (*id, Ok(None))).collect();
     let applied = acknowledgements::apply(context, &session, batches, request.is_renew_ack);
     let forgotten = request.forgotten_topics_data.iter();
@@ -129,7 +132,10 @@ fn begin(context: &Context, mut request: ShareFetchRequest) -> Result<(Fetch, Ap
     if epoch == ShareSession::FINAL_EPOCH || request.max_records <= 0 {
         ids.clear();
     }
-    ids.iter().for_each(|id| broker.share_partitions.count(id.0, |it| &it.fetches));
+    for id in ids.iter() {
+        broker.share_partitions.count(id.0, |counts| &counts.fetches);
+    }
+
     let rotation = epoch as usize % ids.len().max(1);
     let mut sources = Vec::new();
     ids.rotate_left(rotation);
@@ -139,11 +145,13 @@ fn begin(context: &Context, mut request: ShareFetchRequest) -> Result<(Fetch, Ap
             Err(code) => drop(results.insert(id, Err(code))),
         }
     }
+
     // The response omits the partitions without records.
     for partitions in sources.chunk_by(|(one, _), (next, _)| one.0 == next.0) {
         let ((topic, _), _) = partitions[0];
         context.count_empty_fetch(topic);
     }
+
     let limits = FetchLimits {
         max_records: request.max_records.into(),
         batch_size: request.batch_size.into(),
@@ -168,7 +176,10 @@ impl Fetch {
     async fn acquire_or_wait(&self, context: &Context, deadline: Instant, results: &mut Results) {
         let waiter = Waiter::default();
         let delayed = &context.node.broker().share_partitions.metrics.parked;
-        let lists = self.sources.iter().flat_map(|(_, it)| [&it.led.waiters, it.led.partition.waiters()]);
+        let lists = self
+            .sources
+            .iter()
+            .flat_map(|(_, attachment)| [&attachment.led.waiters, attachment.led.partition.waiters()]);
         let _entered: Vec<_> = lists.chain([&self.session.waiters]).map(|list| list.enter(&waiter)).collect();
         let mut limits = self.limits;
         let mut now = tasks::now();
@@ -176,6 +187,7 @@ impl Fetch {
         let longer_deadline = deadline.max(now) + COORDINATOR_WAIT;
         let began = now;
         let mut is_counted = false;
+
         while self.session.is_at(self.epoch) {
             is_counted = is_counted || self.count(context, now - began, now >= deadline);
             let is_due = self.takes_records && (now >= deadline || self.has_min_bytes());
@@ -185,6 +197,7 @@ impl Fetch {
                 Pass::Pending => longer_deadline,
                 Pass::Nothing => deadline,
             };
+
             if now >= until {
                 return delayed.expire();
             }
@@ -200,7 +213,7 @@ impl Fetch {
 
     /// Enters the fetch in its group's histograms once a partition can deliver, or at its deadline.
     fn count(&self, context: &Context, waited: Duration, is_due: bool) -> bool {
-        let ready = self.sources.iter().filter(|(_, it)| it.led.can_deliver()).count();
+        let ready = self.sources.iter().filter(|(_, attachment)| attachment.led.can_deliver()).count();
         let is_counted = ready > 0 || is_due;
         if is_counted {
             let metrics = &context.node.broker().share_partitions.metrics;
@@ -210,7 +223,8 @@ impl Fetch {
     }
 
     fn has_min_bytes(&self) -> bool {
-        let available = self.sources.iter().map(|(_, it)| u64::from(it.led.available_bytes(self.min_bytes)));
+        let available =
+            self.sources.iter().map(|(_, attachment)| u64::from(attachment.led.available_bytes(self.min_bytes)));
         self.min_bytes <= 1 || available.sum::<u64>() >= self.min_bytes.into()
     }
 
@@ -224,7 +238,7 @@ impl Fetch {
                     continue;
                 }
                 Ok(Fetched::Records(delivery)) => {
-                    limits.max_records -= delivery.acquired.iter().map(|it| it.end - it.first).sum::<i64>();
+                    limits.max_records -= delivery.acquired.iter().map(|range| range.end - range.first).sum::<i64>();
                     if matches!(delivery.data, ReadData::Remote(_)) {
                         limits.max_bytes = limits.max_bytes.min(MAX_REMOTE_BYTES as u32);
                     }
@@ -254,26 +268,28 @@ fn respond(
     let mut hints = LeaderHints::default();
     let broker = context.node.broker();
     let mut responses = Vec::<Response>::new();
+
     for (id, result) in results {
         let records = result.and_then(|delivery| {
-            let (data, acquired) = delivery.map(|it| (it.data, it.acquired)).unzip();
+            let (data, acquired) = delivery.map(|delivery| (delivery.data, delivery.acquired)).unzip();
             Ok((slices.records(data)?, acquired.unwrap_or_default()))
         });
         let code = records.as_ref().err().copied().unwrap_or(ErrorCode::None);
         let (records, acquired): (Records, Vec<_>) = records.unwrap_or_default();
         if !code.is_none() {
-            broker.share_partitions.count(id.0, |it| &it.failed_fetches);
+            broker.share_partitions.count(id.0, |counts| &counts.failed_fetches);
         } else if let Some(topic) = broker.partitions.topic_by_id(id.0) {
             topic.counts().bytes_out.add(records.len() as u64);
             context.count_fetched(&topic, records.len() as u64);
             context.count_served(&topic, [(id.1, records.len())].into_iter());
         }
+
         let Failure(acknowledge_code, acknowledge_error_message) = failures.remove(&id).unwrap_or(Failure::NONE);
         let (leader_id, leader_epoch) = hints.of(context, id, &[code, acknowledge_code]);
-        let acquired = acquired.into_iter().map(|it| AcquiredRecord {
-            first_offset: it.first,
-            last_offset: it.end - 1,
-            delivery_count: it.delivery_count,
+        let acquired = acquired.into_iter().map(|range| AcquiredRecord {
+            first_offset: range.first,
+            last_offset: range.end - 1,
+            delivery_count: range.delivery_count,
             ..Default::default()
         });
         let partition = Partition {
@@ -291,6 +307,7 @@ fn respond(
             None => responses.push(Response { topic_id: id.0, partitions: vec![partition], ..Default::default() }),
         }
     }
+
     let endpoint = |(node_id, host, port, rack)| NodeEndpoint { node_id, host, port, rack, ..Default::default() };
     let response = ShareFetchResponse {
         acquisition_lock_timeout_ms: session.lock_ms(),

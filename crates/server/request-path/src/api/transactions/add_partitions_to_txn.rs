@@ -71,6 +71,7 @@ async fn transaction(context: &Context, asked: Asked) -> Results {
     if from_client && !context.allows(Operation::Write, Resource::transactional_id(id)) {
         return results(&asked.topics, |_, _| ErrorCode::TransactionalIdAuthorizationFailed);
     }
+
     let topics = asked.topics.iter().filter(|(name, numbers)| from_client && !may_write(context, name, numbers.len()));
     let denied: HashSet<&str> = topics.map(|(name, _)| name.as_str()).collect();
     let check = |topic: &str, number: i32| match denied.contains(topic) {
@@ -83,6 +84,7 @@ async fn transaction(context: &Context, asked: Asked) -> Results {
             code => code,
         });
     }
+
     let mut partitions = Partitions::new();
     for (name, numbers) in asked.topics.iter().filter(|(_, numbers)| !numbers.is_empty()) {
         partitions.entry(name.clone()).or_default().extend(numbers);
@@ -96,9 +98,10 @@ async fn transaction(context: &Context, asked: Asked) -> Results {
             Command::AddPartitions(AddPartitions { transactional_id, producer, client_version, partitions })
         }
     };
+
     match ask::ask(&context.node, id, command).await {
         Ok(Answer::Verified(verified)) => results(&asked.topics, |topic, number| {
-            let found = verified.iter().find(|it| it.topic.as_str() == topic && it.partition == number);
+            let found = verified.iter().find(|result| result.topic.as_str() == topic && result.partition == number);
             found.map_or(ask::UNEXPECTED, |found| found.error)
         }),
         Ok(_) => results(&asked.topics, |_, _| ErrorCode::None),

@@ -59,8 +59,9 @@ async fn markers_stored(node: &Node, transactional_id: &str) -> Result<(), Error
     loop {
         let finished = node.broker().markers.finished.notified();
         let waits = node.broker().transactions.look_at(transactional_id, partitions, |ledger, _| {
-            let prepared =
-                ledger.transaction(transactional_id).filter(|it| it.state == TransactionState::PrepareCommit);
+            let prepared = ledger
+                .transaction(transactional_id)
+                .filter(|transaction| transaction.state == TransactionState::PrepareCommit);
             Some(prepared.is_some_and(|prepared| prepared.partitions.keys().any(|topic| wal.commits_in_bucket(topic))))
         });
         if !waits.ok_or(ErrorCode::NotCoordinator)? {

@@ -119,7 +119,10 @@ async fn ask_local(
     };
     match ask::ask(node, id, command).await {
         Ok(Answer::Verified(verified)) => Included::Each(
-            verified.into_iter().map(|it| ((it.topic, it.partition), for_producer(it.error, inclusion))).collect(),
+            verified
+                .into_iter()
+                .map(|result| ((result.topic, result.partition), for_producer(result.error, inclusion)))
+                .collect(),
         ),
         Ok(Answer::Done(_)) => Included::All(ErrorCode::None),
         Ok(_) => Included::All(ask::UNEXPECTED),

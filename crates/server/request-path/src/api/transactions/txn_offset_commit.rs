@@ -85,6 +85,7 @@ fn commits(context: &Context, request: &mut TxnOffsetCommitRequest, rejected: &m
             };
             asked.name = topic.name.clone();
         }
+
         let allowed = context.allows(Operation::Read, Resource::topic(&asked.name));
         let topic = image.topic(&asked.name);
         let rejected = rejected.entry(asked.name.clone()).or_default();
@@ -107,6 +108,7 @@ fn commits(context: &Context, request: &mut TxnOffsetCommitRequest, rejected: &m
                 metadata: partition.committed_metadata.clone(),
             });
         }
+
         if let Some(topic) = topic.filter(|_| !partitions.is_empty()) {
             commits.push(CommitTopic { name: asked.name.clone(), topic_id: topic.id, partitions });
         }

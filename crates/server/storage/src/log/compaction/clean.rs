@@ -158,6 +158,7 @@ impl Run<'_> {
                 self.log.restore_txn_index(segment.base_offset)?;
             }
         }
+
         let map = self.fill_map(&state)?;
         self.stats.map_utilization = map.utilization();
         let end = map.latest() + 1;
@@ -165,6 +166,7 @@ impl Run<'_> {
             // A full offset map also contains some keys of the batch after its end.
             self.log.sync_up_to(self.cleanable.first_uncleanable)?;
         }
+
         let producers = self.log.with_writer(|open| Ok(open.producers.last_records()))?;
         let mut rules = Rules {
             map: &map,
@@ -183,6 +185,7 @@ impl Run<'_> {
             purged: 0.into(),
             last_kept: None.into(),
         };
+
         let mut transactions = SeenTransactions::new(aborted(&state, Offset::MIN)?);
         let mut clean_end = end.max(self.cleanable.first_dirty);
         for group in self.groups(&state, end)? {
@@ -197,6 +200,7 @@ impl Run<'_> {
                 clean_end = self.cleanable.first_dirty;
             }
         }
+
         let awaits_replicas = rules.last_kept.get().zip(replicated).is_some_and(|(kept, offset)| kept >= offset);
         Ok(Cleaned { end: clean_end, stats: self.stats, awaits_replicas, lacks_space: rules.has_skipped })
     }
@@ -212,7 +216,7 @@ impl Run<'_> {
     fn offsets_of(&self, segment: &Segment) -> Result<Range<Offset>, EarlyExit> {
         self.log
             .segment_range(segment.base_offset)
-            .filter(|it| it.start == segment.base_offset)
+            .filter(|range| range.start == segment.base_offset)
             .ok_or(EarlyExit::Interrupted)
     }
 
@@ -247,6 +251,7 @@ impl Run<'_> {
         let CleanerOptions { dedupe_bytes, load_factor, .. } = *self.options;
         let mut map = OffsetMap::new(runtime::random_bytes(), dedupe_bytes, load_factor, start..end);
         let mut transactions = SeenTransactions::new(aborted(state, start)?);
+
         let first = state.floor(start).unwrap_or(0);
         for index in first..state.segments.len() {
             let segment = &state.segments[index];
@@ -276,6 +281,7 @@ impl Run<'_> {
         let mut reported = from;
         let mut offsets = self.offsets_of(segment)?;
         let mut scratch = Scratch::default();
+
         loop {
             let batch = match batches.next().map_err(|error| segment.failed("read", error))? {
                 Step::Batch(position, batch) => {
@@ -293,6 +299,7 @@ impl Run<'_> {
                 Step::End => break,
                 Step::Broken(position, reason) => return Err(segment.corrupt(position, reason).into()),
             };
+
             self.stats.map_bytes_read += batch.size() as u64;
             if !map_keys(batch, start, map, transactions, &mut scratch)? {
                 return Ok(false);
@@ -307,9 +314,10 @@ impl Run<'_> {
         let options = self.log.options();
         let size_limit = self.space_for_copy().min(options.segment_bytes.into());
         let index_limit = u64::from(options.segment_index_bytes);
+
         let mut groups: Vec<Vec<Arc<Segment>>> = Vec::new();
         let mut sizes = [0; 3];
-        for (index, segment) in state.segments.iter().enumerate().take_while(|(_, it)| it.base_offset < end) {
+        for (index, segment) in state.segments.iter().enumerate().take_while(|(_, segment)| segment.base_offset < end) {
             let next = state.segments.get(index + 1).map_or(end, |next| next.base_offset);
             let (offsets, times) = segment.index_bytes()?;
             let more = [segment.size(), offsets, times];
@@ -320,7 +328,9 @@ impl Run<'_> {
                     if fits && (segment.size() == 0 || next - 1 - group[0].base_offset <= i64::from(i32::MAX)) =>
                 {
                     group.push(segment.clone());
-                    (0..3).for_each(|at| sizes[at] += more[at]);
+                    for at in (0..3) {
+                        sizes[at] += more[at];
+                    }
                 }
                 _ => {
                     groups.push(vec![segment.clone()]);
@@ -338,10 +348,12 @@ impl Run<'_> {
         transactions: &mut SeenTransactions,
     ) -> Result<Group, EarlyExit> {
         let snapshot = self.log.dir.read_if_exists(&group[0].name(names::SNAPSHOT))?;
-        if let Some(Ok(producers)) = snapshot.map(|it| Producers::from_snapshot(&it, group[0].base_offset, usize::MAX))
+        if let Some(Ok(producers)) =
+            snapshot.map(|bytes| Producers::from_snapshot(&bytes, group[0].base_offset, usize::MAX))
         {
             transactions.observe_snapshot(&producers);
         }
+
         let interval = self.log.options.load().index_interval_bytes;
         let mut output = CleanedSegment::create(&self.log.dir, group[0].base_offset, interval)?;
         let purged_before = rules.purged.get();
@@ -355,6 +367,7 @@ impl Run<'_> {
                 return Err(halt);
             }
         };
+
         // Keep the original if the copy is identical.
         if !changed && (group.len() == 1 || !is_complete) {
             output.discard()?;
@@ -365,6 +378,7 @@ impl Run<'_> {
             output.discard()?;
             return Ok(Group::TooLarge);
         }
+
         let recorded = self.log.update_purged(|purged| purged.offset = purged.offset.max(rules.purged.get()));
         let limits = GapLimits { known: if changed { end } else { 0 }, inherited: 0 };
         let recorded = recorded.and_then(|()| self.log.allow_gaps(limits));
@@ -391,6 +405,7 @@ impl Run<'_> {
         let mut changed = false;
         let mut is_complete = true;
         let mut scratch = Scratch::default();
+
         for segment in group {
             let mut batches = WholeBatches::new(segment.file()?, 0, segment.size()).reading(self.options.io_bytes);
             let mut reported = 0;
@@ -401,6 +416,7 @@ impl Run<'_> {
                     Step::End => break,
                     Step::Broken(position, reason) => return Err(segment.corrupt(position, reason).into()),
                 };
+
                 self.check_gap(segment, position, offsets.start, Some(&batch))?;
                 check(segment, position, &batch, &mut offsets)?;
                 self.stats.bytes_read += batch.size() as u64;
@@ -422,6 +438,7 @@ impl Run<'_> {
                         &[]
                     }
                 };
+
                 is_complete &= output.size() + kept.len() as u64 <= space;
                 if is_complete && !kept.is_empty() {
                     output.add(kept, self.options.io_bytes)?;
@@ -432,6 +449,7 @@ impl Run<'_> {
                     reported = done;
                 }
             }
+
             self.check_gap(segment, segment.size(), offsets.start, None)?;
             self.throttle(segment.size() - reported)?;
         }
@@ -453,6 +471,7 @@ pub(super) fn map_keys(
         map.covers(if batch.last_offset() >= start { batch.last_offset() } else { -1 });
         return Ok(true);
     }
+
     let upgraded = upgrade(&batch)?;
     let batch = upgraded.as_deref().map_or(Ok(batch), BatchView::parse)?;
     let records = scratch.unpacked.of(&batch, DecompressionLimit::for_stored(batch.bytes().len()))?;
@@ -461,6 +480,7 @@ pub(super) fn map_keys(
         let key = record.key.filter(|_| record.offset >= start);
         scratch.probes.extend(key.map(|key| map.probe(key, record.offset)));
     })?;
+
     if let Err(full) = map.put_all(&scratch.probes) {
         // A batch with more keys than the map can hold would block compaction forever, so this run ends inside it.
         if let Some(last) = scratch.probes[..full].last().filter(|_| map.latest() < start) {

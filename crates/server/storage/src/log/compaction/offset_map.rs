@@ -96,13 +96,16 @@ impl OffsetMap {
             }
         }
         self.count -= left_over.len();
-        left_over.iter().for_each(|probe| _ = self.put(probe));
+        for probe in left_over.iter() {
+            self.put(probe);
+        }
     }
 
     fn put(&mut self, probe: &Probe) -> bool {
         let [high, low] = probe.hash;
         let next = probe.offset as u64 + 1;
         let mut index = self.home_slot(probe.hash);
+
         loop {
             let entry = &mut self.entries[index];
             if entry[2] == 0 {

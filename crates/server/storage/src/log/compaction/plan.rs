@@ -58,11 +58,13 @@ impl Log {
         let start = if self.is_tiered() { state.local_start() } else { state.log_start };
         let may_clean = options.compact && cleanable_end > start;
         let (true, Some(active)) = (may_clean, state.active()) else { return Ok(None) };
+
         let fits = |offset: &Offset| (start..=state.end.offset).contains(offset);
         let known = cleaned_to.filter(fits);
         self.purged.cleaned_end.store(known.unwrap_or(0), Ordering::Relaxed);
         let first_dirty = known.unwrap_or(start);
         let dirty = dirty_segments(&state, first_dirty);
+
         let mut limit = state.last_stable.offset.min(active.base_offset).min(cleanable_end);
         if let Some(too_recent) = first_within_min_lag(dirty, &options, now_ms)? {
             limit = limit.min(too_recent);
@@ -70,6 +72,7 @@ impl Log {
         let limit = limit.max(first_dirty);
         // A run ends where a segment begins.
         let first_uncleanable = state.floor(limit).map_or(state.log_start, |index| state.segments[index].base_offset);
+
         let bytes = |low: Offset, high: Offset| -> u64 {
             let range = state.floor(low).unwrap_or(0)..state.segments.len();
             let within = range.filter(|&index| state.segments[index].base_offset < high);

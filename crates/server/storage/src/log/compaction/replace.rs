@@ -36,11 +36,13 @@ impl Log {
                 return Err(error);
             }
         };
+
         let state = self.state.load();
         let Some(first) = index_of(&state, old) else {
             finished.remove(&self.dir)?;
             return Ok(None);
         };
+
         let next_base_offset = state.segments[first + old.len()].base_offset;
         self.leave_journal(next_base_offset)?;
         if let Err(error) = finished.rename(&self.dir, names::CLEANED, names::SWAP) {
@@ -52,6 +54,7 @@ impl Log {
         if finished.size > old[0].size() {
             self.dir.sync_directory()?;
         }
+
         let mut paths = Vec::new();
         for (index, segment) in old.iter().enumerate() {
             // The producer state at the group's base offset is unchanged.
@@ -63,6 +66,7 @@ impl Log {
             let next = old.get(index + 1).map_or(next_base_offset, |next| next.base_offset);
             self.remove_unsynced_marker(next).inspect_err(|error| self.dir.health().fail(error))?;
         }
+
         self.complete_swap(&finished, &mut paths)?;
         let segment = Arc::new(Segment::new(self.dir.clone(), finished.base_offset, finished.size));
         self.publish(|state, _| {
@@ -75,6 +79,7 @@ impl Log {
         // A failure here is tolerable: the segment is in place, and the background scan writes a missing checksum.
         segment.record_aborted_checksum().or_else(|_| self.dir.check())?;
         drop(writer);
+
         // Fsync the log's line in `vltava-run` now, because an idle log may not be fsynced again.
         self.dir.health().run.sync();
         let delay = self.options.load().file_delete_delay_ms;

@@ -71,6 +71,7 @@ impl Rules<'_> {
         if drops_all || batch.count() == 0 {
             return self.empty(batch, is_needed, &mut scratch.output);
         }
+
         let Scratch { unpacked, probes, output, last, retained } = scratch;
         let records = unpacked.of(batch, DecompressionLimit::for_stored(batch.bytes().len()))?;
         let superseded = self.map.superseded();
@@ -92,6 +93,7 @@ impl Rules<'_> {
                 self.keeps(record, is_last, horizon)
             })?;
         }
+
         if retained.kept == 0 {
             return self.empty(batch, is_needed, output);
         }
@@ -102,6 +104,7 @@ impl Rules<'_> {
         if retained.dropped == 0 && !sets_horizon {
             return Ok(Kept::Untouched);
         }
+
         let horizon = sets_horizon.then(|| self.now_ms.saturating_add(self.delete_retention_ms));
         retained.write(batch, records, horizon, output)?;
         Ok(Kept::Rewritten(retained.kept))

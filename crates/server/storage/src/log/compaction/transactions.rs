@@ -41,7 +41,7 @@ impl SeenTransactions {
     pub(super) fn observe(&mut self, batch: &BatchView<'_>) -> Result<bool, StorageError> {
         self.begin_up_to(batch);
         // A transaction that a `GapFiller` aborts may have no marker.
-        if self.aborted.get(&batch.producer_id()).is_some_and(|it| it.0.last_offset < batch.base_offset()) {
+        if self.aborted.get(&batch.producer_id()).is_some_and(|(entry, ..)| entry.last_offset < batch.base_offset()) {
             self.aborted.remove(&batch.producer_id());
         }
         if batch.is_control() {

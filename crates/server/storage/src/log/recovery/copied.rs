@@ -19,7 +19,8 @@ use crate::segment::{Headers, PartitionDirectory, Segment, Step};
 /// Returns true if the directory has a segment that the log did not have at its clean shutdown. A second `rsync` leaves
 /// such segments behind.
 pub(super) fn has_added_segment(dir: &Arc<PartitionDirectory>, files: &[Entry], closed: &[(Offset, u64)]) -> bool {
-    let is_added = |segment: &Arc<Segment>| closed.binary_search_by_key(&segment.base_offset, |it| it.0).is_err();
+    let is_added =
+        |segment: &Arc<Segment>| closed.binary_search_by_key(&segment.base_offset, |(base, _)| *base).is_err();
     !closed.is_empty() && find_segments(dir, files).0.iter().any(is_added)
 }
 
@@ -36,14 +37,14 @@ pub(super) fn join_segments(
     let (mut segments, _) = find_segments(dir, files);
     let mut holes = Vec::new();
     let limits = GapLimits::in_files(files).unwrap_or(GapLimits::UNRECORDED);
-    let was_closed = |segment: &Segment| closed.binary_search_by_key(&segment.base_offset, |it| it.0).is_ok();
+    let was_closed = |segment: &Segment| closed.binary_search_by_key(&segment.base_offset, |(base, _)| *base).is_ok();
     // The most recent overlap check: the segment's base offset and the result.
     let mut checked: Option<(Offset, Overlap)> = None;
     let mut index = 0;
     while let [segment, next, ..] = &segments[index..] {
         // The indexes of a leftover segment may have been copied at a different time from its batches, and no scan
         // rebuilds them.
-        if !closed.is_empty() && closed.binary_search_by_key(&segment.base_offset, |it| it.0).is_err() {
+        if !closed.is_empty() && closed.binary_search_by_key(&segment.base_offset, |(base, _)| *base).is_err() {
             dir.remove(&segment.name(names::OFFSET_INDEX))?;
             dir.remove(&segment.name(names::TIME_INDEX))?;
         }

@@ -48,12 +48,14 @@ impl Recovery<'_> {
         if (found ^ expected).count_ones() != 1 || header.is_legacy() || self.allows_gap_before(expected + 1) {
             return Ok(false);
         }
+
         let end = expected + i64::from(header.last_offset_delta()) + 1;
-        let next_batch = self.header_after(segment, position, header)?.map(|it| it.base_offset());
-        let next_segment = self.segment_after(segment, position, header).map(|it| it.base_offset);
+        let next_batch = self.header_after(segment, position, header)?.map(|next| next.base_offset());
+        let next_segment = self.segment_after(segment, position, header).map(|next| next.base_offset);
         if next_batch.or(next_segment).is_some_and(|next| next != end) {
             return Ok(false);
         }
+
         let written = segment.file()?.write_all_at(&[IoSlice::new(&expected.to_be_bytes())], position);
         written.map_err(|error| segment.failed("write", error))?;
         segment.sync()?;
@@ -81,7 +83,7 @@ impl Recovery<'_> {
 
     /// The next segment, if this batch is the last in `segment`.
     fn segment_after(&self, segment: &Segment, position: u64, header: &Header) -> Option<&Segment> {
-        let next = self.segments.iter().find(|it| it.base_offset > segment.base_offset)?;
+        let next = self.segments.iter().find(|later| later.base_offset > segment.base_offset)?;
         (position + header.size() as u64 >= segment.size()).then_some(next)
     }
 

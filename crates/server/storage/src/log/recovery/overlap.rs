@@ -46,7 +46,7 @@ pub(super) fn check_overlap(segment: &Segment, later: &[Arc<Segment>]) -> Result
     if count > 1 {
         return Ok(Overlap::Merged);
     }
-    if let Some(original) = later.iter().rfind(|it| it.base_offset <= offsets.start) {
+    if let Some(original) = later.iter().rfind(|segment| segment.base_offset <= offsets.start) {
         let mut batches = WholeBatches::new(original.file()?, 0, original.size());
         while let Step::Batch(_, batch) = batches.next().map_err(|error| original.failed("read", error))? {
             if batch.base_offset() == offsets.start && batch.crc() == crc {

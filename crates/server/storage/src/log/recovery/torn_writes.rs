@@ -31,11 +31,13 @@ impl Recovery<'_> {
         if base != expected && (base < expected || !self.allows_gap_before(base)) {
             return Ok(false);
         }
+
         let lengths: Vec<i32> = match (found.magic() ^ MAGIC).count_ones() {
             0 => (0..i32::BITS).map(|bit| found.length() ^ (1 << bit)).collect(),
             1 => vec![found.length()],
             _ => return Ok(false),
         };
+
         let sizes = HEADER_LENGTH as u64..=(segment.size() - position).min(MAX_RESTORED_BYTES);
         for length in lengths {
             let size = (i64::from(length) + LOG_OVERHEAD as i64) as u64;
@@ -46,6 +48,7 @@ impl Recovery<'_> {
             if bytes.len() < size as usize {
                 continue;
             }
+
             bytes[size_of::<Offset>()..LOG_OVERHEAD].copy_from_slice(&length.to_be_bytes());
             bytes[MAGIC_AT] = MAGIC as u8;
             if BatchView::parse(&bytes).is_ok_and(|batch| batch.crc_is_valid()) {
@@ -68,11 +71,12 @@ impl Recovery<'_> {
             return Ok(false);
         }
         let segment = &self.segments[index];
-        if self.segments[index + 1..].iter().any(|it| it.size() > 0) {
+        if self.segments[index + 1..].iter().any(|later| later.size() > 0) {
             return Ok(self.segments[index + 1].base_offset > self.hints.log_start);
         }
         let header = header_at(segment, position)?;
-        let header = header.filter(|it| it.magic() == MAGIC && it.size() >= HEADER_LENGTH && it.base_offset() >= 0);
+        let header = header
+            .filter(|header| header.magic() == MAGIC && header.size() >= HEADER_LENGTH && header.base_offset() >= 0);
         let first_intact = intact_batches(self.dir, segment, position)?.map(|(offsets, _)| offsets.start);
         let Some(header) = header else { return Ok(first_intact.is_some()) };
         let end = position + header.size() as u64;

@@ -47,6 +47,7 @@ impl Recovery<'_> {
         let was_complete = next_offset.is_some_and(|next| self.hints.log_start < next && next <= closed_end);
         let was_synced = is_below(self.synced) && !(self.hints.is_copy && next_offset.is_none());
         let is_corrupt = !is_below(self.hints.recovery_point) && self.is_corrupt(index, position)?;
+
         if is_corrupt {
             self.dir.health().run.record_corrupt_batch(&self.dir.partition, self.end.max(self.hints.log_start));
         }
@@ -59,6 +60,7 @@ impl Recovery<'_> {
             }
             self.dir.sync_directory()?;
         }
+
         if was_complete
             || is_corrupt
             || is_below(self.hints.recovery_point)

@@ -37,8 +37,9 @@ pub(super) async fn report(context: &Context, queries: &[BacklogQuery]) -> Vec<B
     let image = context.node.cluster.image();
     let mut allowed: Vec<(usize, Uuid, BacklogQuery)> = Vec::new();
     for (index, query) in queries.iter().enumerate().take(MAX_QUERIES) {
-        let topic =
-            image.topic(&query.topic).filter(|it| context.would_allow(Operation::Read, Resource::topic(&it.name)));
+        let topic = image
+            .topic(&query.topic)
+            .filter(|topic| context.would_allow(Operation::Read, Resource::topic(&topic.name)));
         allowed.extend(topic.map(|topic| (index, topic.id, query.clone())));
     }
     if allowed.is_empty() {
@@ -49,7 +50,9 @@ pub(super) async fn report(context: &Context, queries: &[BacklogQuery]) -> Vec<B
     let search = move || {
         let mut budget = Budget { skipped_batches: logs::MAX_SKIPPED_PER_QUERY, bytes: MAX_GAP_BYTES, gaps: MAX_GAPS };
         let reports = allowed.iter().map(|(index, topic, query)| evaluate(&node, *index, *topic, query, &mut budget));
-        reports.filter(|it| it.unread.is_some() || it.waiting.is_some() || it.absent_ms.is_some()).collect()
+        reports
+            .filter(|report| report.unread.is_some() || report.waiting.is_some() || report.absent_ms.is_some())
+            .collect()
     };
     tasks::blocking(search).await.unwrap_or_default()
 }
@@ -85,7 +88,8 @@ fn find_gaps(partition: &Partition, max_bytes: usize, report: &mut BacklogReport
     budget.bytes = budget.bytes.saturating_sub(bytes.len());
 
     // The last batch of a read can be incomplete.
-    for batch in Batches::stored(&bytes).map_while(Result::ok).take_while(|it| it.header().base_offset() < stable) {
+    for batch in Batches::stored(&bytes).map_while(Result::ok).take_while(|batch| batch.header().base_offset() < stable)
+    {
         let end = batch.header().next_offset();
         for records in readable_offsets(partition, &bytes, &batch)?.into_iter().chain(std::iter::once(end..end)) {
             if records.start > report.gaps_end {
@@ -100,7 +104,7 @@ fn find_gaps(partition: &Partition, max_bytes: usize, report: &mut BacklogReport
 
 /// The offsets of a batch that a consumer gets, in order. `None` if they cannot be read within the limits.
 fn readable_offsets(partition: &Partition, bytes: &Bytes, batch: &BatchView<'_>) -> Option<Vec<Range<Offset>>> {
-    let header = Some(batch.header()).filter(|it| !it.is_legacy())?;
+    let header = Some(batch.header()).filter(|header| !header.is_legacy())?;
     let offsets = header.base_offset()..header.next_offset();
     if header.is_control() || header.count() == 0 {
         return Some(Vec::new());
@@ -116,5 +120,5 @@ fn readable_offsets(partition: &Partition, bytes: &Bytes, batch: &BatchView<'_>)
 
     // Compaction has removed some records.
     let records = Records::new(&bytes.slice_ref(batch.bytes())).ok()?;
-    records.map(|record| record.ok().map(|it| it.offset..it.offset + 1)).collect()
+    records.map(|record| record.ok().map(|record| record.offset..record.offset + 1)).collect()
 }

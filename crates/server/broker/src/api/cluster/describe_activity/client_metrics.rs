@@ -13,6 +13,7 @@ const MAX_FILTER_WORDS: usize = 16;
 
 pub(super) fn json(node: &Node, request: &DescribeActivityRequest) -> String {
     let words: Vec<String> = request.filter.split_whitespace().take(MAX_FILTER_WORDS).map(str::to_lowercase).collect();
+
     let mut rows = Vec::<String>::new();
     let mut bytes = 0;
     let mut is_complete = true;
@@ -26,6 +27,7 @@ pub(super) fn json(node: &Node, request: &DescribeActivityRequest) -> String {
             if !words.iter().all(|word| text.contains(word.as_str())) {
                 continue;
             }
+
             if rows.len() >= Selection::rows(request) || bytes >= MAX_BYTES {
                 is_complete = false;
                 break 'reports;

@@ -60,8 +60,9 @@ fn listing(context: &Context, filter: &Subject) -> Listing {
     // With a filter, a count would reveal a subject that the caller may not describe.
     let counts_hidden = *filter == Subject::default() && may_see_cluster;
     let may_see_configs = context.would_allow(Operation::DescribeConfigs, Resource::CLUSTER);
+
     let mut unlisted: BTreeMap<String, usize> = BTreeMap::new();
-    unlisted.extend(all.unlisted.into_iter().filter(|_| counts_hidden).map(|it| (it.name, it.count)));
+    unlisted.extend(all.unlisted.into_iter().filter(|_| counts_hidden).map(|entry| (entry.name, entry.count)));
     let mut visible: BTreeMap<String, Vec<Active>> = BTreeMap::new();
     for mut active in all.conditions.into_iter().filter(|condition| condition.subject.matches(filter)) {
         if !may_see(context, &active) {
@@ -73,11 +74,13 @@ fn listing(context: &Context, filter: &Subject) -> Listing {
         }
         visible.entry(active.name.clone()).or_default().push(active);
     }
+
     let per_name = MAX_LISTED / visible.len().max(1);
     for (name, conditions) in &mut visible {
         *unlisted.entry(name.clone()).or_default() += conditions.len().saturating_sub(per_name);
         conditions.truncate(per_name);
     }
+
     let unlisted = unlisted.into_iter().filter(|(_, count)| *count > 0).map(|(name, count)| Unlisted { name, count });
     let file = context.node.conditions.value("file").filter(|_| may_see_cluster).unwrap_or_default();
     let has_disks = may_see_cluster && filter.needs_cluster();

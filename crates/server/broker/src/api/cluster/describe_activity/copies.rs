@@ -99,9 +99,9 @@ fn list(node: &Node) -> Result<CopyReport, Refusal> {
 /// A later truncation can reuse a directory. It writes another note, so a request never affects records that the
 /// client has not listed.
 fn find(node: &Node, request: &CopyRequest) -> Result<(Arc<LogDirectory>, SavedCopy), Refusal> {
-    for directory in node.directories.with_metadata().filter(|it| it.failure().is_none()) {
+    for directory in node.directories.with_metadata().filter(|directory| directory.failure().is_none()) {
         let copy = directory.saved_copy(Path::new(request.path.as_str())).map_err(failed)?;
-        if let Some(copy) = copy.filter(|it| it.note == request.note.as_str()) {
+        if let Some(copy) = copy.filter(|copy| copy.note == request.note.as_str()) {
             return Ok((directory.clone(), copy));
         }
     }

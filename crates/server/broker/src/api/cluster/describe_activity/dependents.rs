@@ -79,7 +79,9 @@ impl Search<'_> {
         for (number, state) in topic.partitions.iter() {
             self.found.is_complete &= state.has_leader();
             self.found.leader_epochs += i64::from(state.leader_epoch) + 1;
-            own.extend((state.leader == self.node.id).then_some(*number));
+            if state.leader == self.node.id {
+                own.push(*number);
+            }
         }
         own
     }
@@ -126,10 +128,11 @@ impl Search<'_> {
         };
 
         let mut led = Vec::new();
-        for topic in image.topics().filter(|it| may_be_of_connect(&it.name)) {
+        for topic in image.topics().filter(|topic| may_be_of_connect(&topic.name)) {
             let local = node.broker().partitions.topic_by_id(topic.id);
             for number in self.own_partitions(topic) {
-                let partition = local.as_ref().and_then(|local| local.partition(number)).filter(|it| it.is_leader());
+                let partition =
+                    local.as_ref().and_then(|local| local.partition(number)).filter(|partition| partition.is_leader());
                 self.found.is_complete &= partition.is_some();
                 led.extend(partition);
             }
@@ -139,7 +142,8 @@ impl Search<'_> {
         let scanned = node.activity.connector_topics.for_each(&led, image, node.clock.now_ms(), &mut add);
         self.found.is_complete &= scanned.is_complete;
         self.found.needs_tracking = scanned.needs_tracking;
-        self.found.status_topics = scanned.status_topics.into_iter().map(|(id, it)| (id.to_string(), it)).collect();
+        self.found.status_topics =
+            scanned.status_topics.into_iter().map(|(id, partitions)| (id.to_string(), partitions)).collect();
     }
 }
 
@@ -173,14 +177,18 @@ pub(super) fn visible(
 
 fn of_metadata(image: &ClusterImage, topic: &Str) -> Vec<Dependent> {
     let configs = image.configs_of(&ConfigResource::topic(topic));
-    let table = configs.and_then(|it| it.get("vltava.table.enable"));
+    let table = configs.and_then(|configs| configs.get("vltava.table.enable"));
     let has_table = table.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
     let state = StateTopic::named(topic).or_else(|| StateTopic::of(topic, configs?));
 
     let named = |kind: &str, name: &str| Dependent { kind: kind.to_owned(), name: Some(name.to_owned()), members: 0 };
     let mut dependents = Vec::new();
-    dependents.extend(has_table.then(|| named(Dependent::TABLE, topic)));
-    dependents.extend(image.read_only_topic(topic).map(|it| named(Dependent::MIRROR, it.mirror())));
-    dependents.extend((state.is_some() || topic.starts_with('_')).then(|| named(Dependent::STATE, topic)));
+    if has_table {
+        dependents.push(named(Dependent::TABLE, topic));
+    }
+    dependents.extend(image.read_only_topic(topic).map(|mirrored| named(Dependent::MIRROR, mirrored.mirror())));
+    if state.is_some() || topic.starts_with('_') {
+        dependents.push(named(Dependent::STATE, topic));
+    }
     dependents
 }

@@ -35,7 +35,9 @@ pub(super) async fn handle(
     let history = context.begin_changes();
     if !context.allows(Operation::Alter, Resource::CLUSTER) {
         let code = ErrorCode::ClusterAuthorizationFailed;
-        history.iter().for_each(|history| history.record(change.clone(), code.code()));
+        for history in history.iter() {
+            history.record(change.clone(), code.code());
+        }
         return rejected(code, "Closing a user's connections needs Alter on the cluster.");
     }
     let replacements =

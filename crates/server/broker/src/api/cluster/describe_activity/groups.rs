@@ -24,6 +24,7 @@ pub(super) fn list(
     let Some(partitions) = node.cluster.image().topic(CONSUMER_OFFSETS).map(|topic| topic.partitions.len()) else {
         return (0, Vec::new());
     };
+
     let mut page = selection.page();
     let mut consider = |id: &Str| {
         if selection.matches(id) && context.would_allow(Operation::Describe, Resource::group(id)) {
@@ -33,7 +34,9 @@ pub(super) fn list(
     match &selection.names {
         Some(ids) => {
             let exists = |id: &Str| coordinators.look_at(id, partitions, |ledger, soft| ledger.overview(soft, id));
-            ids.iter().filter(|id| exists(id).is_some()).for_each(|id| consider(id));
+            for id in ids.iter().filter(|id| exists(id).is_some()) {
+                consider(id);
+            }
         }
         None if let Some(topic) = request.groups_of_topic() => {
             if node.cluster.image().topic(topic).is_some()
@@ -45,12 +48,14 @@ pub(super) fn list(
         None => coordinators.for_each_group_id(&mut consider),
     }
     let (count, ids) = page.finish();
+
     let rebalances = match request.include_rebalances {
         true => {
             coordinators.counted().decisions.log.rebalances.of_groups(&ids, node.clock.monotonic(), node.clock.now_ms())
         }
         false => vec![Vec::new(); ids.len()],
     };
+
     let mut offsets_left = MAX_OFFSETS;
     let groups = ids.iter().zip(rebalances).filter_map(|(id, rebalances)| {
         coordinators.look_at(id, partitions, |ledger, soft| {

@@ -24,9 +24,9 @@ pub(super) fn report(context: &Context, query: &LoadQuery) -> Option<Load> {
     if !context.would_allow(Operation::Describe, Resource::CLUSTER) {
         return None;
     }
-    let weight = |it: &ReplicaLoad| match query.for_plan {
-        true => it.written.bytes + it.served.bytes,
-        false => it.rates[0] + it.rates[1],
+    let weight = |replica: &ReplicaLoad| match query.for_plan {
+        true => replica.written.bytes + replica.served.bytes,
+        false => replica.rates[0] + replica.rates[1],
     };
 
     let mut load = context.node.load(&mut |topic, replica| {
@@ -62,7 +62,7 @@ pub(super) async fn balancer(context: &Context) -> Option<Status> {
     status.is_enabled &= is_enabled;
     let rate = cluster_long(&node.cluster.image(), &node.settings, key!("vltava.balancer.bytes.per.second"));
     status.bytes_per_second = rate.max(0) as u64;
-    status.moves.retain(|it| context.would_allow(Operation::Describe, Resource::topic(&it.topic)));
+    status.moves.retain(|moving| context.would_allow(Operation::Describe, Resource::topic(&moving.topic)));
     for wait in &mut status.waits {
         wait.partitions.retain(|name| {
             name.rsplit_once('-')
@@ -70,13 +70,15 @@ pub(super) async fn balancer(context: &Context) -> Option<Status> {
         });
     }
     status.directory_moves = directory_moves(node);
-    status.directory_moves.retain(|it| context.would_allow(Operation::Describe, Resource::topic(&it.topic)));
+    status.directory_moves.retain(|moving| context.would_allow(Operation::Describe, Resource::topic(&moving.topic)));
     Some(status)
 }
 
 fn directory_moves(node: &Node) -> Vec<DirectoryMove> {
     let Some(broker) = &node.broker else { return Vec::new() };
-    let path = |index: usize| node.directories.at(index).map(|it| it.path().display().to_string()).unwrap_or_default();
+    let path = |index: usize| {
+        node.directories.at(index).map(|directory| directory.path().display().to_string()).unwrap_or_default()
+    };
 
     let mut described = Vec::new();
     for (partition, target) in broker.moves.of_balancer() {

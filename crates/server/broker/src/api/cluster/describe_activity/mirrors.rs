@@ -19,13 +19,16 @@ use wire::{
 pub(super) async fn handle(context: &Context, request: &DescribeActivityRequest) -> DescribeActivityResponse {
     let mut response = DescribeActivityResponse::default();
     if request.has_mirror_task() {
-        let failed =
-            |it: Refusal| MirrorReport { error_code: it.code.code(), error_message: it.message, ..Default::default() };
+        let failed = |refusal: Refusal| MirrorReport {
+            error_code: refusal.code.code(),
+            error_message: refusal.message,
+            ..Default::default()
+        };
         response.set_mirror_report(&task(context, request).await.unwrap_or_else(failed));
     } else {
-        let failed = |it: Refusal| MirrorResponse {
-            error_code: it.code.code(),
-            error_message: it.message,
+        let failed = |refusal: Refusal| MirrorResponse {
+            error_code: refusal.code.code(),
+            error_message: refusal.message,
             ..Default::default()
         };
         response.set_mirror_response(&administer(context, request).await.unwrap_or_else(failed));
@@ -52,13 +55,14 @@ fn owner(context: &Context, topic: &str) -> Result<MirrorResponse, Refusal> {
         return Err(Refusal::new(ErrorCode::TopicAuthorizationFailed, "this needs Read or Write on the topic"));
     }
     let image = context.node.cluster.image();
-    if image.store_claim().is_some_and(|it| it.is_read_only) {
+    if image.store_claim().is_some_and(|claim| claim.is_read_only) {
         return Err(Refusal::new(ErrorCode::PolicyViolation, "the cluster is the read-only rehearsal of a restore"));
     }
-    let copy = image.read_only_topic(topic).map(|it| (it, "read-only"));
-    let copy = copy.or_else(|| image.mirrored_topic(topic).filter(mirrors::is_rehearsal).map(|it| (it, "rehearsal")));
-    let mirror = copy.map(|(it, state)| wire::mirror_response::Mirror {
-        name: it.mirror().into(),
+    let copy = image.read_only_topic(topic).map(|mirrored| (mirrored, "read-only"));
+    let copy = copy
+        .or_else(|| image.mirrored_topic(topic).filter(mirrors::is_rehearsal).map(|mirrored| (mirrored, "rehearsal")));
+    let mirror = copy.map(|(mirrored, state)| wire::mirror_response::Mirror {
+        name: mirrored.mirror().into(),
         state: state.into(),
         ..Default::default()
     });

@@ -55,6 +55,7 @@ use wire::{DescribeActivityRequest, DescribeActivityResponse};
 use self::page::Selection;
 
 pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -> DescribeActivityResponse {
+    // These requests share only the API key with the report below. Each has a handler of its own.
     if request.has_mirror_request() || request.has_mirror_task() {
         return Box::pin(mirrors::handle(&context, &request)).await;
     }
@@ -70,6 +71,7 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
     if let Some(code) = conditions::accept(&context, &request).or_else(|| history::accept(&context, &request)) {
         return DescribeActivityResponse { error_code: code.code(), ..DescribeActivityResponse::default() };
     }
+
     let needs_cluster = request.include_status
         || request.include_history
         || request.include_clients
@@ -82,6 +84,7 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
         let error_code = ErrorCode::ClusterAuthorizationFailed.code();
         return DescribeActivityResponse { error_code, ..DescribeActivityResponse::default() };
     }
+
     let node = &context.node;
     let selection = Selection::of(&request);
     let mut response = DescribeActivityResponse {
@@ -90,6 +93,7 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
         sample_interval_ms: SAMPLE_INTERVAL_MS as i32,
         ..DescribeActivityResponse::default()
     };
+
     if let Some(feature) = request.required_feature() {
         response.set_nodes_without_feature(node.nodes_without(feature).join(", "));
     }
@@ -101,11 +105,13 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
             response.status.set_log_alerts(&alerts);
         }
     }
+
     let traffic = traffic_report::query(&request);
     if let Some(handover) = traffic.as_ref().and_then(|query| query.handover.as_ref()) {
         response.error_code = usage::take_over(&context, handover).err().unwrap_or(ErrorCode::None).code();
         return response;
     }
+
     if request.include_history {
         if traffic.as_ref().is_some_and(|query| query.samples_of_day) {
             response.samples = node.activity.rates.earlier_history();
@@ -121,6 +127,7 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
     if request.wants_fitness() && context.would_allow(Operation::Describe, Resource::CLUSTER) {
         response.set_fitness(&node.fitness.describe());
     }
+
     response.set_is_filtered_by_topic(request.groups_of_topic().is_some());
     conditions::add_listing(&context, &request, &mut response);
     if let Some(query) = &traffic
@@ -136,6 +143,7 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
             response.set_principal_groups(principal.encode_groups());
         }
     }
+
     if request.include_denials {
         response.denials = node.activity.denials.list();
     }
@@ -145,6 +153,7 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
     if request.include_open_transactions {
         response.open_transactions = open_transactions(node);
     }
+
     if request.include_topics {
         (response.topic_count, response.topics) = topics::list(&context, &request, &selection);
     }
@@ -152,6 +161,7 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
         response.is_loading_groups = node.broker().groups.is_loading();
         (response.group_count, response.groups) = groups::list(&context, &request, &selection);
     }
+
     response
 }
 

@@ -54,11 +54,13 @@ fn describe(node: &Node, described: &Described, include_replicas: bool) -> Topic
         replication_factor: described.replication_factor() as i32,
         ..Topic::default()
     };
+
     for partition in described.partitions.values() {
         topic.offline_count += i32::from(!partition.has_leader());
         topic.under_replicated_count += i32::from(partition.has_leader() && is_under_replicated(partition));
         topic.reassigning_count += i32::from(partition.is_reassigning());
     }
+
     let Some(local) = node.broker().partitions.topic_by_id(described.id) else { return topic };
     [topic.bytes_in_per_sec, topic.bytes_out_per_sec, topic.records_in_per_sec] =
         node.activity.rates.of_topic(described.id, local.counts());
@@ -72,6 +74,7 @@ fn describe(node: &Node, described: &Described, include_replicas: bool) -> Topic
             log_end_offset: partition.log_end(),
             ..Replica::default()
         };
+
         topic.replica_bytes += replica.size_bytes;
         if replica.is_leader {
             topic.leader_bytes += replica.size_bytes;
@@ -81,5 +84,6 @@ fn describe(node: &Node, described: &Described, include_replicas: bool) -> Topic
             topic.replicas.push(replica);
         }
     }
+
     topic
 }

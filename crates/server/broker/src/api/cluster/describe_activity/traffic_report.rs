@@ -34,7 +34,7 @@ pub(super) fn response_bytes(node: &Node, request: &DescribeActivityRequest) -> 
     let backlogs = if query.backlogs.is_empty() { 0 } else { backlogs::MAX_BYTES };
     let topics = query.usage.map_or(0, |usage| usage.topics.map_or(all_topics, |names| names.len().min(all_topics)));
     let changes = query.changes.map_or(0, |_| 4 * history::PAGE_BYTES);
-    let replicas = query.load.map_or(0, |it| it.limit.min(node.cluster.image().partition_count()));
+    let replicas = query.load.map_or(0, |load| load.limit.min(node.cluster.image().partition_count()));
 
     4 * MAX_NAME_BYTES
         + clients * client_list::CLIENT_BYTES
@@ -54,34 +54,41 @@ pub(super) async fn report(context: &Context, query: &ActivityQuery) -> Activity
     if query.lags.is_some() || query.graphs.iter().any(|graph| matches!(graph.subject, Subject::Group(_))) {
         context.node.activity.lags.refresh(context.node.clock.now_ms()).await;
     }
+
     let changes = match &query.changes {
         Some(changes) => Some(history::page(context, changes).await),
         None => None,
     };
     let backlogs = backlogs::report(context, &query.backlogs).await;
-    let dependents = match query.usage.as_ref().filter(|it| it.with_dependents) {
+    let dependents = match query.usage.as_ref().filter(|usage| usage.with_dependents) {
         Some(usage) => dependents::find(context, usage).await,
         None => dependents::Found::default(),
     };
     let balancer = if query.balancer { load::balancer(context).await } else { None };
-    query.heartbeat.iter().for_each(|heartbeat| history::note_heartbeat(context, heartbeat));
+    for heartbeat in query.heartbeat.iter() {
+        history::note_heartbeat(context, heartbeat);
+    }
 
     let image = context.node.cluster.image();
     let mut builder = Builder { context, image: &image, summed_points: 0, is_truncated: false };
+
     let mut points: usize = 0;
     let graphs = query.graphs.iter().take_while(|graph| {
         points = points.saturating_add(graph.axis.points.max(1));
         points <= MAX_POINTS
     });
     let lines: Vec<_> = graphs.map(|graph| builder.line(graph)).collect();
+
     let lags = query.lags.as_ref().map(|lag| builder.lags(lag)).unwrap_or_default();
     let clients = query.clients.as_ref().filter(|_| context.would_allow(Operation::Describe, Resource::CLUSTER));
     let clients = clients.map(|client| builder.clients(client)).unwrap_or_default();
-    let (client_list, omits_clients) = query.client_list.as_ref().map(|it| client_list::list(context, it)).unzip();
-    let usage = query.usage.as_ref().map(|it| usage::report(context, it, dependents));
+    let (client_list, omits_clients) =
+        query.client_list.as_ref().map(|wanted| client_list::list(context, wanted)).unzip();
+    let usage = query.usage.as_ref().map(|wanted| usage::report(context, wanted, dependents));
+
     let owner = query.tokens_of.as_deref().filter(|_| context.would_allow(Operation::Describe, Resource::CLUSTER));
     let tokens =
-        owner.map(|owner| image.delegation_tokens().values().filter(|it| it.0.owner.as_str() == owner).count());
+        owner.map(|owner| image.delegation_tokens().values().filter(|token| token.0.owner.as_str() == owner).count());
     let load = query.load.as_ref().and_then(|load| load::report(context, load));
 
     let is_truncated = builder.is_truncated || lines.len() < query.graphs.len() || omits_clients == Some(true);
@@ -117,22 +124,26 @@ impl<'a> Builder<'a> {
             }
             Subject::Group(_) | Subject::Connector(_) => return Vec::new(),
         };
+
         let history = history.lock();
         let name = Str::from(name);
         let mut topics = match topic {
-            Some(topic) => Vec::from_iter(self.image.topic(topic).map(|it| it.id)),
+            Some(topic) => Vec::from_iter(self.image.topic(topic).map(|topic| topic.id)),
             None => history.topics_of(&name),
         };
+
         self.summed_points += topics.len() * axis.points.max(1);
         if self.summed_points > MAX_SUMMED_POINTS {
             self.is_truncated = true;
             return Vec::new();
         }
+
         topics.retain(|id| self.topic_name(*id).is_some_and(|name| self.may_describe(Resource::topic(name))));
         self.is_truncated |= history.is_full();
         if topics.is_empty() {
             return Vec::new();
         }
+
         // A rate is zero from the broker's start until its first records.
         let is_rate = !matches!(graph.subject, Subject::Group(_)) && !history.is_full();
         let zero = |index| (is_rate && axis.time_ms(index + 1) > activity.started_ms).then_some([0.0; 3]);
@@ -140,6 +151,7 @@ impl<'a> Builder<'a> {
         for id in topics {
             history.add_to(&mut line, &(name.clone(), id), axis, self.context.node.clock.now_ms());
         }
+
         line
     }
 
@@ -216,6 +228,6 @@ impl<'a> Filter<'a> {
     fn matches(&self, name: &str, topic: &str) -> bool {
         self.topics.as_ref().is_none_or(|topics| topics.contains(topic))
             && self.names.as_ref().is_none_or(|names| names.contains(name))
-            && (self.search.is_empty() || [name, topic].iter().any(|it| it.to_lowercase().contains(&self.search)))
+            && (self.search.is_empty() || [name, topic].iter().any(|text| text.to_lowercase().contains(&self.search)))
     }
 }

@@ -40,6 +40,7 @@ pub(super) fn report(context: &Context, query: &UsageQuery, mut dependents: Foun
     report.needs_tracking = dependents.needs_tracking;
     report.leader_epochs = dependents.leader_epochs;
     report.status_topics = std::mem::take(&mut dependents.status_topics);
+
     for topic in topics {
         let Some(mut used) = tracker.topic(topic.id, &is_listed) else { continue };
         add_local_state(context, &tracker, topic, &mut used);
@@ -52,6 +53,7 @@ pub(super) fn report(context: &Context, query: &UsageQuery, mut dependents: Foun
             report.topics.push(used);
         }
     }
+
     report
 }
 

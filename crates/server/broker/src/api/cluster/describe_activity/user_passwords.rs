@@ -27,7 +27,11 @@ pub(super) fn handle(context: &Context, request: &DescribeActivityRequest) -> De
 
     let image = context.node.cluster.image();
     let now_ms = context.node.clock.now_ms();
-    let credentials = query.credentials.into_iter().map(|it| compare(&image, it, now_ms).unwrap_or_default()).collect();
+    let credentials = query
+        .credentials
+        .into_iter()
+        .map(|credential| compare(&image, credential, now_ms).unwrap_or_default())
+        .collect();
     let mut response = DescribeActivityResponse::default();
     response.set_password_report(&PasswordReport { credentials, ..PasswordReport::default() });
     response

@@ -123,7 +123,9 @@ impl Results {
         partition: Option<&Partition>,
         mut error: PartitionResponse,
     ) {
-        partition.into_iter().for_each(|partition| context.count_rejected(partition));
+        for partition in partition {
+            context.count_rejected(partition);
+        }
         // This includes written batches: a truncation can remove one, and this broker can lead again before the next
         // arrives.
         if let Some(batch) = self.idempotent_batch(slot) {

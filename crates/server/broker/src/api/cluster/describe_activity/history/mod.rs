@@ -33,7 +33,9 @@ pub(super) async fn page(context: &Context, query: &ChangeQuery) -> ChangePage {
     let mut page = ChangePage { is_enabled: context.keeps_history(), is_overridden, exists, ..ChangePage::default() };
     page.is_stalled = context.node.activity.changes.is_stalled.load(Ordering::Relaxed);
     let topic = context.node.broker().partitions.topic(CHANGE_HISTORY);
-    let Some(partition) = topic.and_then(|topic| topic.partition(0)).filter(|it| it.is_leader()) else { return page };
+    let Some(partition) = topic.and_then(|topic| topic.partition(0)).filter(|partition| partition.is_leader()) else {
+        return page;
+    };
 
     page.is_leader = true;
     let log_start = partition.log_start();
@@ -46,6 +48,7 @@ pub(super) async fn page(context: &Context, query: &ChangeQuery) -> ChangePage {
     page.next_offset = stored.next_offset;
     page.start_ms = stored.start_ms;
     page.has_expired = log_start > 0 && !stored.has_reached_time;
+
     let only_principal = only_principal(context);
     let mut count = 0;
     for (offset, change) in stored.changes {
@@ -60,6 +63,7 @@ pub(super) async fn page(context: &Context, query: &ChangeQuery) -> ChangePage {
             page.changes.push(change);
         }
     }
+
     page
 }
 

@@ -147,7 +147,7 @@ fn of_report(context: &Context, mut change: Change, is_service: bool) -> Change 
 }
 
 fn reporter(context: &Context) -> String {
-    context.principal().map(|it| shortened(&it.to_string()).to_owned()).unwrap_or_default()
+    context.principal().map(|principal| shortened(&principal.to_string()).to_owned()).unwrap_or_default()
 }
 
 /// Readers skip a repeated id, so a caller must not be able to choose that of a node or of another service.

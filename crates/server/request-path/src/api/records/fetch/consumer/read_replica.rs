@@ -36,6 +36,9 @@ pub(super) fn preferred(context: &Context, rack: &str, partition: &Partition, of
     };
     partition.as_leader(|leader| {
         let in_sync = leader.followers().iter().filter(|follower| leader.in_sync().contains(&follower.node));
-        in_sync.filter(can_serve).max_by_key(|it| (it.log_end, it.caught_up, it.node)).map(|it| it.node)
+        in_sync
+            .filter(can_serve)
+            .max_by_key(|follower| (follower.log_end, follower.caught_up, follower.node))
+            .map(|follower| follower.node)
     })?
 }

@@ -77,7 +77,8 @@ impl Acknowledger<'_> {
         let wanted = &slot.wanted;
 
         // The controller would reject it, and meanwhile the high watermark would wait for it.
-        let is_unwanted = self.is_stopped && partition.replicas().is_some_and(|it| it.in_sync >= it.required);
+        let is_unwanted =
+            self.is_stopped && partition.replicas().is_some_and(|replicas| replicas.in_sync >= replicas.required);
         // With another start, the follower lacks records or still has deleted ones.
         let has_other_start = self.matches_log_starts && wanted.log_start_offset != partition.log_start();
 

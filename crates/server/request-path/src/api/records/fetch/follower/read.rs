@@ -123,7 +123,7 @@ impl Reader<'_> {
         match throttle.allowance(self.node.clock.monotonic()) {
             Ok(bytes) => self.throttled_bytes[usize::from(is_balanced)] < bytes,
             Err(delay) => {
-                self.pass.throttled_for = Some(self.pass.throttled_for.map_or(delay, |it| it.min(delay)));
+                self.pass.throttled_for = Some(self.pass.throttled_for.map_or(delay, |shortest| shortest.min(delay)));
                 false
             }
         }

@@ -124,5 +124,7 @@ impl Builder<'_> {
 fn is_caught_up(slot: &Slot) -> bool {
     let offset = slot.wanted.fetch_offset;
     let is_in_isr = slot.checked == Some(Ok(true));
-    is_in_isr && slot.sent.high_watermark == offset && slot.partition().is_some_and(|it| it.log_end() == offset)
+    is_in_isr
+        && slot.sent.high_watermark == offset
+        && slot.partition().is_some_and(|partition| partition.log_end() == offset)
 }
