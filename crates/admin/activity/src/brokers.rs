@@ -15,7 +15,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 /// report it.
 pub async fn principal(admin: &Admin) -> Option<String> {
     let admin = admin.within(TIMEOUT);
-    let brokers = Vec::from_iter(admin.describe_cluster(false).await.ok()?.nodes.iter().map(|it| it.node.id));
+    let brokers = Vec::from_iter(admin.describe_cluster(false).await.ok()?.nodes.iter().map(|node| node.node.id));
     let mut request = DescribeActivityRequest::default();
     request.set_wants_principal(true);
 
@@ -59,7 +59,7 @@ pub async fn ask_all(
     has_section: fn(&ActivityReport) -> bool,
 ) -> Result<Reports, AdminError> {
     let cluster = admin.describe_cluster(false).await?;
-    let brokers: Vec<NodeId> = cluster.nodes.iter().map(|it| it.node.id).collect();
+    let brokers: Vec<NodeId> = cluster.nodes.iter().map(|node| node.node.id).collect();
     Ok(ask(admin, &brokers, query, has_section).await)
 }
 

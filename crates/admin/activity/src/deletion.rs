@@ -64,7 +64,8 @@ pub async fn preview(admin: &Admin, names: &[String]) -> Preview {
     for (name, is_protected) in is_protected {
         let topic = usage.topics.remove(&name).unwrap_or_default();
         let used = topic.use_since(usage.now_ms - IN_USE_MS);
-        let (is_in_use, is_uncertain) = (used == Use::Used, matches!(used, Use::Unknown(_)));
+        let is_in_use = used == Use::Used;
+        let is_uncertain = matches!(used, Use::Unknown(_));
 
         let mut users = [client_lines(&topic, usage.now_ms), limited(topic.dependent_lines(), "dependents")].concat();
         match used {

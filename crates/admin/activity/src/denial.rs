@@ -97,7 +97,8 @@ impl Denial {
             _ => format!(" {}", shell_word(&self.name)),
         };
         let principal = shell_word(principal.unwrap_or("PRINCIPAL"));
-        let (operations, resource) = (self.operation_flag(), self.resource_flag());
+        let operations = self.operation_flag();
+        let resource = self.resource_flag();
         format!("vltava acls add --principal {principal} --operation {operations} --{resource}{name}")
     }
 }

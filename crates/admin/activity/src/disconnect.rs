@@ -39,12 +39,12 @@ async fn close(admin: &Admin, name: &str, mut request: DescribeActivityRequest) 
         described => described?,
     };
     let mut result = Disconnected::default();
-    for fenced in cluster.nodes.iter().filter(|it| it.is_fenced) {
+    for fenced in cluster.nodes.iter().filter(|node| node.is_fenced) {
         let id = fenced.node.id;
         result.remaining.push(format!("broker {id} is fenced; unless it is stopped, disconnect again when it is back"));
     }
 
-    let brokers: Vec<NodeId> = cluster.nodes.iter().filter(|it| !it.is_fenced).map(|it| it.node.id).collect();
+    let brokers: Vec<NodeId> = cluster.nodes.iter().filter(|node| !node.is_fenced).map(|node| node.node.id).collect();
     request.set_disconnect(format!("User:{name}"));
 
     let cannot = "which cannot close them; remove the user's ACLs, or restart that broker";

@@ -122,7 +122,7 @@ fn is_named(acls: &[Acl], kind: AclResourceType, name: &str) -> bool {
 
 async fn tokens(admin: &Admin, principal: &str) -> Result<BTreeSet<String>, AdminError> {
     let tokens = admin.describe_delegation_tokens([principal]).await?;
-    Ok(tokens.into_iter().filter(|it| it.owner == principal).map(|it| it.id).collect())
+    Ok(tokens.into_iter().filter(|token| token.owner == principal).map(|token| token.id).collect())
 }
 
 async fn quotas(admin: &Admin, name: &str) -> Result<BTreeSet<String>, AdminError> {

@@ -44,7 +44,8 @@ pub fn combine(reports: &mut Reports) -> Loads {
     for (&broker, report) in &mut reports.of_brokers {
         let Some(mut load) = report.load.take() else { continue };
         for it in std::mem::take(&mut load.replicas) {
-            let (topic, partition) = (it.topic, it.partition);
+            let topic = it.topic;
+            let partition = it.partition;
             loads.partitions.push(Busy { topic, partition, broker, bytes: it.bytes, rates: it.rates });
         }
         loads.brokers.insert(broker, load);

@@ -79,7 +79,7 @@ async fn search(admin: &Admin, topics: &[String]) -> Option<BTreeSet<String>> {
         return None;
     }
     let cluster = admin.describe_cluster(false).await.ok()?;
-    let brokers: Vec<i32> = cluster.nodes.iter().map(|it| it.node.id).collect();
+    let brokers: Vec<i32> = cluster.nodes.iter().map(|node| node.node.id).collect();
 
     let mut ids = BTreeSet::new();
     for topic in topics {

@@ -219,7 +219,7 @@ async fn send(admin: &Admin, json: Vec<u8>) -> Result<(), AdminError> {
         Err(error) => return Err(error),
     };
     let mut result = Ok(());
-    for id in brokers.iter().map(|it| it.node.id) {
+    for id in brokers.iter().map(|broker| broker.node.id) {
         match admin.describe_activity(&[id], &request).await.remove(&id) {
             Some(Ok(_)) => return Ok(()),
             Some(Err(error)) if is_denied(&error) => return Err(error),

@@ -189,7 +189,8 @@ async fn find_lowered(
         };
         let Some(limits) = lower_limits(&entries, level, changes) else { continue };
         let is_on = |it: &ConfigEntry| it.value.as_deref().is_some_and(|value| value.eq_ignore_ascii_case("true"));
-        let mut tiering = entries.iter().filter(|it| ["remote.storage.enable", "diskless.enable"].contains(&&*it.name));
+        let mut tiering =
+            entries.iter().filter(|entry| ["remote.storage.enable", "diskless.enable"].contains(&&*entry.name));
         lowered.entry(topic.name).or_insert(Lowered { limits, is_tiered: tiering.any(is_on) });
     }
     result
@@ -232,7 +233,7 @@ fn value_after(entries: &[ConfigEntry], key: &Key, level: ConfigSource, change: 
             Vec::from_iter(present.split(',').filter(is_kept)).join(",")
         }
         ConfigOperation::Delete => {
-            let mut inherited = entry.synonyms.iter().filter(|it| it.source != level);
+            let mut inherited = entry.synonyms.iter().filter(|synonym| synonym.source != level);
             let value = inherited.find_map(|it| Some(in_base_unit(&it.name, it.value.as_deref()?)));
             value.unwrap_or_else(|| key[2].to_owned())
         }
@@ -318,7 +319,7 @@ async fn read_logs(
             Some(listed) => listed.as_ref().ok()?.offset.unwrap_or(end),
             None => start,
         };
-        let local_start = local_starts.get(key).and_then(|it| it.as_ref().ok()?.offset).unwrap_or(start);
+        let local_start = local_starts.get(key).and_then(|start| start.as_ref().ok()?.offset).unwrap_or(start);
         let size = sizes.get(key).filter(|size| **size > 0 && local_start < end);
         Some(Log { start, end, first_young, record_bytes: size.map(|size| *size as f64 / (end - local_start) as f64) })
     };
@@ -350,7 +351,8 @@ async fn read_sizes(admin: &Admin, leaders: &BTreeMap<TopicPartition, NodeId>) -
 
     let keys: Vec<TopicPartition> = leaders.keys().cloned().collect();
     for (broker, directories) in admin.describe_log_dirs_of(others, Some(&keys)).await {
-        let replicas = directories.into_iter().flat_map(|it| it.into_values().flatten()).flat_map(|it| it.replicas);
+        let replicas =
+            directories.into_iter().flat_map(|directory| directory.into_values().flatten()).flat_map(|it| it.replicas);
         let led = replicas.filter(|(key, replica)| !replica.is_future && leaders.get(key) == Some(&broker));
         sizes.extend(led.map(|(key, replica)| (key, replica.size)));
     }

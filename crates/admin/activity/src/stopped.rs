@@ -12,7 +12,7 @@ async fn fenced(admin: &Admin) -> Vec<NodeId> {
         return Vec::new();
     }
     let Ok(cluster) = admin.describe_cluster(true).await else { return Vec::new() };
-    cluster.nodes.iter().filter(|it| it.is_fenced).map(|it| it.node.id).collect()
+    cluster.nodes.iter().filter(|node| node.is_fenced).map(|node| node.node.id).collect()
 }
 
 /// Notes "broker 2 is down, so " and the consequence, for each such broker.
@@ -30,7 +30,7 @@ pub async fn note_coordinators(admin: &Admin, topic: &str, items: &str) {
     // Most callers may not describe an internal topic. The note then says "may".
     let described = admin.unrecorded().describe_topics([topic]).await.remove(topic);
     let sentence = match described {
-        Some(Ok(description)) if description.partitions.iter().all(|it| it.leader.is_some()) => return,
+        Some(Ok(description)) if description.partitions.iter().all(|partition| partition.leader.is_some()) => return,
         Some(Err(error)) if error.code() == Some(types::ErrorCode::UnknownTopicOrPartition) => return,
         Some(Ok(_)) => format!("partitions of {topic} have no leader, so their {items} are missing"),
         _ => format!("broker {id} is down, so {items} are missing if it has the only replica of their coordinator"),

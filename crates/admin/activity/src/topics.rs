@@ -97,10 +97,10 @@ impl TopicUsage {
         let knows_whole_time = self.known_since_ms <= start_ms;
         // A group without members may have read the topic before the brokers' history starts.
         let counts_idle = self.observed_since_ms.unwrap_or(self.known_since_ms) > start_ms;
-        let mut dependents = self.dependents.iter().filter(|it| !it.is_idle() || counts_idle).peekable();
+        let mut dependents = self.dependents.iter().filter(|dependent| !dependent.is_idle() || counts_idle).peekable();
         let has_dependents = dependents.peek().is_some();
 
-        if self.last.latest_ms() >= Some(start_ms) || dependents.any(|it| it.name.is_some()) {
+        if self.last.latest_ms() >= Some(start_ms) || dependents.any(|dependent| dependent.name.is_some()) {
             Use::Used
         } else if has_dependents {
             Use::Unknown(Doubt::HiddenDependent)
@@ -140,7 +140,7 @@ impl TopicUsage {
     pub fn summary(&self, now_ms: TimestampMs) -> String {
         let written = self.direction(["written", "write"], |last| last.written_ms, now_ms);
         let read = self.direction(["read", "read"], |last| last.read_ms, now_ms);
-        let needing = self.dependents.iter().filter(|it| !it.is_idle()).take(SUMMARY_DEPENDENTS);
+        let needing = self.dependents.iter().filter(|dependent| !dependent.is_idle()).take(SUMMARY_DEPENDENTS);
         let clauses: Vec<String> = [written, read].into_iter().chain(needing.map(dependent_line)).collect();
         clauses.join("; ")
     }

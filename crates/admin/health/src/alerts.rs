@@ -49,8 +49,10 @@ fn add(listing: &mut Listing, broker: NodeId, alert: &Alert) {
     let cause = alert.cause().unwrap_or(kind.usual_cause);
     let mut general = kind.because(cause);
     general.subject.node = Some(alert.broker_id).filter(|id| *id >= 0);
-    let named =
-        alert.partitions.iter().map(|it| general.clone().partition(&it.topic, it.partition_index).path(&it.path));
+    let named = alert
+        .partitions
+        .iter()
+        .map(|partition| general.clone().partition(&partition.topic, partition.partition_index).path(&partition.path));
     let all = named.chain((alert.count == 0).then(|| general.clone()));
     listing.conditions.extend(all.map(|it| it.describe(&format!("broker {broker}"), Some(broker), 0)));
 }

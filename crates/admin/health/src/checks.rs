@@ -30,7 +30,7 @@ pub async fn examine(admin: &Admin, style: Style) -> Result<(Vec<Finding>, Snaps
         tokio::join!(crate::alerts::read(admin, &alive, style), cut_off::read(admin, &snapshot));
     alerts.extend(crate::tiers::differing_stores(admin, &snapshot).await);
     alerts.extend(crate::mirrors::read(admin, &snapshot.alive(), &alerts).await);
-    let unreached = alerts.iter().filter(|it| it.check == LEADER_UNREACHABLE.name);
+    let unreached = alerts.iter().filter(|alert| alert.check == LEADER_UNREACHABLE.name);
     snapshot.avoided = unreached.flat_map(|it| it.nodes.iter().copied()).collect();
     let quorum = match voters {
         Ok(voters) => {
@@ -58,7 +58,8 @@ fn note_leaderships(snapshot: &Snapshot, finding: &mut Finding) {
     let causes = [Cause::HungDisk, Cause::FullDisk, Cause::StaleMetadata];
     let [id] = finding.nodes[..] else { return };
     let is_confirmed = |it: &Problem| it.cause.name() == finding.check && it.stage == Stage::Confirmed;
-    let Some(problems) = snapshot.unfit.get(&id).filter(|_| causes.iter().any(|it| it.name() == finding.check)) else {
+    let Some(problems) = snapshot.unfit.get(&id).filter(|_| causes.iter().any(|cause| cause.name() == finding.check))
+    else {
         return;
     };
     let Some(problem) = problems.iter().find(|problem| is_confirmed(problem)) else {
@@ -66,7 +67,7 @@ fn note_leaderships(snapshot: &Snapshot, finding: &mut Finding) {
         return;
     };
 
-    let leads = snapshot.partitions.iter().any(|it| it.leader == Some(id));
+    let leads = snapshot.partitions.iter().any(|partition| partition.leader == Some(id));
     let Some(broker) = snapshot.brokers.get(&id) else {
         // It is only a controller.
         finding.clients = ClientImpact::Unaffected;
@@ -164,7 +165,8 @@ pub fn voter_findings(voters: &Voters) -> Vec<Finding> {
 
 fn lagging_voters(voters: &Voters, behind: Vec<NodeId>) -> Option<Finding> {
     let all = voters.members.len();
-    let (leader, needed) = (voters.leader, majority(all));
+    let leader = voters.leader;
+    let needed = majority(all);
     let finding = Finding::error("voter-behind", format!("{} not caught up", named_are("voter", &behind)))
         .cause(format!("the leader, controller {leader}, is ahead; the quorum needs {needed} of its {all} voters"))
         .remedy(format!("start {}, or read in the log why fetching fails", named("controller", &behind)));
@@ -181,7 +183,7 @@ fn stopped_broker(snapshot: &Snapshot, id: NodeId) -> Option<Finding> {
         Liveness::Fenced => "the controller has fenced it: it is stopped, still starting, or cut off from the quorum",
         Liveness::Unlisted => "partitions are assigned to it, but it is not among the active brokers",
     };
-    let finding = match snapshot.partitions.iter().any(|it| it.replicas.contains(&id)) {
+    let finding = match snapshot.partitions.iter().any(|partition| partition.replicas.contains(&id)) {
         true => Finding::error("broker-down", format!("broker {id} is down")),
         false => Finding::warning("broker-down", format!("broker {id} is down and holds no replica")),
     };
@@ -202,7 +204,8 @@ fn disk(
             return Some(finding.cause((style.error)(error)).remedy(remedies::failed_disk(snapshot, id)).nodes([id]));
         }
     };
-    let (free, total) = (directory.usable_bytes?, directory.total_bytes?);
+    let free = directory.usable_bytes?;
+    let total = directory.total_bytes?;
     let disk_use = snapshot.disk_use(id, path);
     let evictable = disk_use.map_or(0, |it| it.evictable_bytes());
     let (severity, check, state) = match free.saturating_add(evictable).checked_div(total / 100)? {
@@ -272,7 +275,8 @@ fn explain_absence(snapshot: &Snapshot, damage: Damage, absent: &BTreeSet<NodeId
         }
         return (cause, remedy);
     }
-    let (mut causes, mut remedies) = (Vec::new(), Vec::new());
+    let mut causes = Vec::new();
+    let mut remedies = Vec::new();
     let unfit: Vec<NodeId> = absent.iter().copied().filter(|id| snapshot.cannot_replicate(*id)).collect();
     let [running, down] =
         [running, down].map(|ids| ids.into_iter().filter(|id| !unfit.contains(id)).collect::<Vec<_>>());
@@ -319,7 +323,7 @@ fn explain_waiting_election(running: &[NodeId], down: &[NodeId], partitions: &[T
 /// Partitions that are interrupted by every restart of one of their brokers.
 pub fn no_redundancy(snapshot: &Snapshot) -> Option<Finding> {
     let is_affected = |it: &Partition| snapshot.brokers.len() > 1 && it.needs_every_replica();
-    let mut affected: Vec<&Partition> = snapshot.partitions.iter().filter(|it| is_affected(it)).collect();
+    let mut affected: Vec<&Partition> = snapshot.partitions.iter().filter(|partition| is_affected(partition)).collect();
     affected.shared_sort_by_key(|it| it.key.topic.starts_with('_'));
     Finding::warning("no-redundancy", "partitions do not tolerate the stop of one broker")
         .cause("their replication factor is not greater than min.insync.replicas")

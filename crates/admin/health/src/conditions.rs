@@ -45,7 +45,8 @@ pub fn disks<'r>(
 
 /// The conditions of several brokers: errors first, then the oldest. A service may have reported to two of them.
 pub fn union(listings: impl IntoIterator<Item = Listing>) -> Listing {
-    let (mut conditions, mut unlisted) = (Vec::new(), BTreeMap::<String, usize>::new());
+    let mut conditions = Vec::new();
+    let mut unlisted = BTreeMap::<String, usize>::new();
     for listing in listings {
         conditions.extend(listing.conditions);
         listing.unlisted.into_iter().for_each(|it| *unlisted.entry(it.name).or_default() += it.count);
@@ -54,7 +55,7 @@ pub fn union(listings: impl IntoIterator<Item = Listing>) -> Listing {
     conditions.retain(|it: &Active| {
         seen.insert((it.name.clone(), it.reporter.clone(), it.owner.clone(), it.subject.clone()))
     });
-    conditions.shared_sort_by_key(|it| (it.severity, it.since_ms));
+    conditions.shared_sort_by_key(|condition| (condition.severity, condition.since_ms));
     Listing {
         conditions,
         unlisted: unlisted.into_iter().map(|(name, count)| Unlisted { name, count }).collect(),
@@ -66,7 +67,8 @@ pub fn union(listings: impl IntoIterator<Item = Listing>) -> Listing {
 pub async fn read_all(admin: &Admin, filter: &Subject) -> Result<(Listing, Vec<(NodeId, AdminError)>), AdminError> {
     let brokers = brokers(admin).await?;
     let request = request(DescribeActivityRequest::default(), filter);
-    let (mut listings, mut failures) = (Vec::new(), Vec::new());
+    let mut listings = Vec::new();
+    let mut failures = Vec::new();
     for (id, response) in admin.within(TIMEOUT).describe_activity(&brokers, &request).await {
         match response {
             Ok(response) => listings.extend(listing(&response)),
@@ -82,15 +84,15 @@ pub async fn read(admin: &Admin, filter: &Subject) -> Vec<Active> {
 }
 
 async fn brokers(admin: &Admin) -> Result<Vec<NodeId>, AdminError> {
-    Ok(admin.describe_cluster(false).await?.nodes.iter().map(|it| it.node.id).collect())
+    Ok(admin.describe_cluster(false).await?.nodes.iter().map(|node| node.node.id).collect())
 }
 
 /// Removes what two sources report twice. A check that has the same name and nodes as a condition gets its start time.
 pub fn without_duplicates(findings: Vec<Finding>) -> Vec<Finding> {
     let (mut checks, raised): (Vec<Finding>, Vec<Finding>) =
-        findings.into_iter().partition(|it| it.conditions.is_empty());
+        findings.into_iter().partition(|finding| finding.conditions.is_empty());
     let count = checks.len();
-    let has_no_quorum = checks.iter().any(|it| it.check == table::cluster::NO_QUORUM.name);
+    let has_no_quorum = checks.iter().any(|check| check.check == table::cluster::NO_QUORUM.name);
     for finding in raised {
         match checks[..count].iter_mut().find(|it| it.check == finding.check && it.nodes == finding.nodes) {
             Some(check) => {
@@ -108,7 +110,7 @@ pub fn without_duplicates(findings: Vec<Finding>) -> Vec<Finding> {
             None => checks.push(finding),
         }
     }
-    checks.shared_sort_by_key(|it| !STORE_CAUSES.contains(&it.check));
+    checks.shared_sort_by_key(|check| !STORE_CAUSES.contains(&check.check));
     checks
 }
 

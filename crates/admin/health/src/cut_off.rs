@@ -44,7 +44,7 @@ pub(crate) async fn read(admin: &Admin, snapshot: &Snapshot) -> Vec<NodeId> {
 
     // A broker that has returned since the snapshot lists itself too, so it must still be fenced after its response.
     let Ok(cluster) = admin.describe_cluster(true).await else { return Vec::new() };
-    listing_themselves.retain(|id| cluster.nodes.iter().any(|it| it.node.id == *id && it.is_fenced));
+    listing_themselves.retain(|id| cluster.nodes.iter().any(|node| node.node.id == *id && node.is_fenced));
     listing_themselves
 }
 

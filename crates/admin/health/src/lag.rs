@@ -207,7 +207,7 @@ impl Search {
         match records.next() {
             Some(Ok(record)) => {
                 // The broker reads only headers, so it counts the offsets that compaction has removed within a batch.
-                let batch = batches.iter().find(|it| it.offsets.contains(&record.offset));
+                let batch = batches.iter().find(|batch| batch.offsets.contains(&record.offset));
                 let offset = batch.map_or(record.offset, |it| it.offsets.start).max(self.position);
                 Some(Unread { offset, timestamp_ms: Some(record.timestamp_ms).filter(|it| *it >= 0) })
             }

@@ -4,7 +4,7 @@ use vltava_client::{QuorumDescription, QuorumReplica};
 
 /// The end of the leader's log.
 pub fn leader_end(quorum: &QuorumDescription) -> Option<i64> {
-    quorum.voters.iter().find(|it| it.id == quorum.leader).and_then(|leader| leader.log_end_offset)
+    quorum.voters.iter().find(|voter| voter.id == quorum.leader).and_then(|leader| leader.log_end_offset)
 }
 
 /// The leader's records that a replica lacks. Uncommitted ones count, or a quorum that cannot commit would show no lag.

@@ -15,7 +15,7 @@ const MAX_LAG_MS: i64 = 60_000;
 
 /// Sends a request to the first broker that responds.
 pub async fn request(admin: &Admin, request: &MirrorRequest) -> Result<MirrorResponse, AdminError> {
-    let brokers: Vec<NodeId> = admin.describe_cluster(false).await?.nodes.iter().map(|it| it.node.id).collect();
+    let brokers: Vec<NodeId> = admin.describe_cluster(false).await?.nodes.iter().map(|node| node.node.id).collect();
     request_from(admin, &brokers, request).await
 }
 
@@ -67,7 +67,7 @@ pub(crate) async fn read(admin: &Admin, brokers: &[NodeId], raised: &[Finding]) 
 
 /// What is wrong with a mirror, given the conditions of the whole cluster.
 pub fn findings_with(mirror: &Mirror, conditions: &[Active]) -> Vec<Finding> {
-    let conditions = conditions.iter().filter(|it| is_about(it, mirror)).cloned().collect();
+    let conditions = conditions.iter().filter(|condition| is_about(condition, mirror)).cloned().collect();
     let mut found = crate::conditions::findings(Listing { conditions, ..Listing::default() });
     found.extend(not_raised(mirror, &found));
     found
@@ -90,8 +90,8 @@ fn not_raised(mirror: &Mirror, raised: &[Finding]) -> Vec<Finding> {
 pub fn findings(mirror: &Mirror) -> Vec<Finding> {
     let name = &mirror.name;
     let select = |test: fn(&Topic) -> bool| {
-        let topics: Vec<&Topic> = mirror.topics.iter().filter(|it| test(it)).collect();
-        let names: Vec<_> = topics.iter().map(|it| &it.name).collect();
+        let topics: Vec<&Topic> = mirror.topics.iter().filter(|topic| test(topic)).collect();
+        let names: Vec<_> = topics.iter().map(|topic| &topic.name).collect();
         Some((some_of(&names), topics.first()?.error.to_string()))
     };
     let retry = format!("correct the cause, then run `vltava mirrors resume {name}`");
@@ -123,8 +123,10 @@ pub fn findings(mirror: &Mirror) -> Vec<Finding> {
         .cause("they were not copied before a failover, or producers still write to the source")
         .remedy(format!("stop those producers, recover the records, then run `vltava mirrors delete {name}`"))
     });
-    let problem =
-        mirror.problems.first().filter(|it| stalled.as_ref().is_none_or(|known| !known.cause.contains(it.as_str())));
+    let problem = mirror
+        .problems
+        .first()
+        .filter(|problem| stalled.as_ref().is_none_or(|known| !known.cause.contains(problem.as_str())));
     let problem = problem.map(|cause| {
         Finding::warning("mirror-sync", format!("mirror {name} cannot follow its source completely"))
             .cause(cause.as_str())

@@ -39,7 +39,7 @@ pub fn node_file(snapshot: &Snapshot, id: NodeId) -> String {
 /// The value, if all are equal.
 fn the_only<T: PartialEq>(mut values: impl Iterator<Item = T>) -> Option<T> {
     let first = values.next()?;
-    values.all(|it| it == first).then_some(first)
+    values.all(|value| value == first).then_some(first)
 }
 
 /// The path with `new` in place of its last number, if that is `old`.
@@ -50,7 +50,7 @@ fn with_number(path: &str, old: NodeId, new: NodeId) -> Option<String> {
 }
 
 pub(crate) fn stopped_broker(snapshot: &Snapshot, id: NodeId) -> String {
-    let replicas = || snapshot.partitions.iter().filter(|it| it.replicas.contains(&id));
+    let replicas = || snapshot.partitions.iter().filter(|partition| partition.replicas.contains(&id));
     let Some(voters) = &snapshot.voters else {
         // Its disk may have the only copy of committed metadata.
         return "start it; do not replace its machine or its disk while the quorum has no leader".to_owned();
@@ -58,7 +58,7 @@ pub(crate) fn stopped_broker(snapshot: &Snapshot, id: NodeId) -> String {
     if replicas().next().is_none() && snapshot.hidden_partitions == 0 && !voters.contains(id) {
         return format!("start it, or remove it with `vltava cluster unregister {id}`");
     }
-    let reason = match replicas().any(|it| it.leader.is_none()) {
+    let reason = match replicas().any(|replica| replica.leader.is_none()) {
         true => ", because it may have the only copy of records in partitions without a leader",
         false => "",
     };
@@ -90,7 +90,10 @@ pub(crate) fn failed_disk(snapshot: &Snapshot, id: NodeId) -> String {
 pub(crate) fn full_disk(snapshot: &Snapshot, id: NodeId, path: &str) -> String {
     let remedy = snapshot.disk_use(id, path).map_or(FREE_SPACE, |it| it.remedy()).to_owned();
     let brokers = snapshot.alive().len();
-    let can_move = snapshot.partitions.iter().any(|it| it.replicas.contains(&id) && it.replicas.len() < brokers);
+    let can_move = snapshot
+        .partitions
+        .iter()
+        .any(|partition| partition.replicas.contains(&id) && partition.replicas.len() < brokers);
     match can_move && can_rebalance(snapshot) {
         true => format!("{remedy}; `vltava cluster rebalance --dry-run` shows whether other brokers can take replicas"),
         false => remedy,
@@ -111,7 +114,10 @@ fn can_rebalance(snapshot: &Snapshot) -> bool {
 
 /// An unclean election in these partitions and no others.
 pub(crate) fn unclean_election(partitions: &[TopicPartition]) -> String {
-    let named = partitions.iter().take(MAX_NAMED_PARTITIONS).map(|it| format!("{}:{}", it.topic, it.partition));
+    let named = partitions
+        .iter()
+        .take(MAX_NAMED_PARTITIONS)
+        .map(|partition| format!("{}:{}", partition.topic, partition.partition));
     let command = format!("vltava partitions elect --unclean {}", positional(named.collect()));
     let scope = match partitions.len() > MAX_NAMED_PARTITIONS {
         true => format!(" of the first {MAX_NAMED_PARTITIONS} partitions"),
@@ -138,7 +144,7 @@ pub fn empty_start(snapshot: &Snapshot, is_selected: impl Fn(&Partition) -> bool
     running.retain(|id| !snapshot.brokers[id].directories.values().flatten().any(|it| it.is_cordoned));
     running.retain(|id| !snapshot.draining.contains(id));
 
-    let selected = snapshot.partitions.iter().filter(|it| it.leader.is_none() && is_selected(it));
+    let selected = snapshot.partitions.iter().filter(|partition| partition.leader.is_none() && is_selected(partition));
     let commands = selected.filter_map(|partition| {
         let (held, spare): (Vec<NodeId>, Vec<NodeId>) = running.iter().partition(|id| partition.replicas.contains(id));
         let replicas = spare.iter().chain(&held).take(partition.origin().len());
@@ -161,7 +167,10 @@ pub fn empty_start(snapshot: &Snapshot, is_selected: impl Fn(&Partition) -> bool
 pub(crate) fn preferred_election(only: Option<&[TopicPartition]>) -> String {
     const WAIT: &str = "or wait for auto.leader.rebalance.enable";
     let Some(partitions) = only else { return format!("run `vltava partitions elect --all`, {WAIT}") };
-    let named = partitions.iter().take(MAX_NAMED_PARTITIONS).map(|it| format!("{}:{}", it.topic, it.partition));
+    let named = partitions
+        .iter()
+        .take(MAX_NAMED_PARTITIONS)
+        .map(|partition| format!("{}:{}", partition.topic, partition.partition));
     let scope = match partitions.len() > MAX_NAMED_PARTITIONS {
         true => format!(" for the first {MAX_NAMED_PARTITIONS}"),
         false => String::new(),
@@ -203,7 +212,7 @@ fn redundant_assignment(snapshot: &Snapshot, partition: &Partition) -> Result<St
 
 /// A topic's name needs no quotes, but it may start with a hyphen.
 fn positional(arguments: Vec<String>) -> String {
-    let separator = if arguments.iter().any(|it| it.starts_with('-')) { "-- " } else { "" };
+    let separator = if arguments.iter().any(|argument| argument.starts_with('-')) { "-- " } else { "" };
     format!("{separator}{}", arguments.join(" "))
 }
 

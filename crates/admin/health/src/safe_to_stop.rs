@@ -45,7 +45,7 @@ pub fn findings(snapshot: &Snapshot, voters: &Voters, id: NodeId, unavoidable: S
     // A fault that all nodes share must not block the restart that may repair it.
     let is_unfit = |other: NodeId| snapshot.cannot_replicate(other) && !snapshot.cannot_replicate(id);
     let mut voters = voters.clone();
-    for voter in voters.members.iter_mut().filter(|it| is_unfit(it.id)) {
+    for voter in voters.members.iter_mut().filter(|member| is_unfit(member.id)) {
         voter.is_caught_up &= !snapshot.unfit.get(&voter.id).into_iter().flatten().any(|it| it.cause.stops_node());
     }
     let stays = |other: NodeId| other != id && snapshot.is_alive(other) && !is_unfit(other);
@@ -96,7 +96,8 @@ pub fn findings(snapshot: &Snapshot, voters: &Voters, id: NodeId, unavoidable: S
 }
 
 fn lost_majority(voters: &Voters, id: NodeId, unavoidable: Severity) -> Option<Finding> {
-    let (all, (others, caught_up)) = (voters.members.len(), voters.others(id));
+    let all = voters.members.len();
+    let (others, caught_up) = voters.others(id);
     if !voters.contains(id) || caught_up >= majority(all) {
         return None;
     }

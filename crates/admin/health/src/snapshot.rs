@@ -215,7 +215,7 @@ impl Snapshot {
         };
         let ((count, mut reassignments, topics), ()) =
             tokio::try_join!(replicas, snapshot.read_directories(second, None, style))?;
-        topics.into_iter().for_each(|it| snapshot.add_topic(it, &mut reassignments));
+        topics.into_iter().for_each(|topic| snapshot.add_topic(topic, &mut reassignments));
         snapshot.reread_possible_moves(admin).await?;
         snapshot.hidden_partitions = count.saturating_sub(snapshot.partitions.len());
         Ok(snapshot)
@@ -340,7 +340,7 @@ impl Snapshot {
     /// Whether one of the settings that a snapshot keeps is true for the partition's topic.
     pub(crate) fn has_enabled(&self, partition: &Partition, key: &str) -> bool {
         let value = self.topic_configs.get(&*partition.key.topic).and_then(|configs| configs.get(key));
-        value.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
+        value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
     }
 
     /// A topic's `min.insync.replicas`, which may exceed its replication factor.
@@ -361,7 +361,7 @@ impl Snapshot {
 
     /// The partitions that meet a condition.
     pub fn select(&self, condition: impl Fn(&Partition) -> bool) -> Vec<TopicPartition> {
-        self.partitions.iter().filter(|it| condition(it)).map(|it| it.key.clone()).collect()
+        self.partitions.iter().filter(|partition| condition(partition)).map(|partition| partition.key.clone()).collect()
     }
 
     async fn read_topic_configs(&mut self, admin: &Admin, topics: &[String]) -> Result<(), ReadError> {
@@ -369,11 +369,12 @@ impl Snapshot {
             let resources = names.iter().map(ConfigResource::topic);
             for (topic, entries) in admin.describe_configs(resources, DescribeConfigs::default()).await {
                 let entries = match entries {
-                    Ok(entries) => entries.into_iter().filter(|it| TOPIC_KEYS.contains(&it.name.as_str())),
+                    Ok(entries) => entries.into_iter().filter(|entry| TOPIC_KEYS.contains(&entry.name.as_str())),
                     Err(error) if is_deleted(&error) => continue,
                     Err(error) => return Err(ReadError::about(format!("topic {}", topic.name), error)),
                 };
-                let values = entries.filter_map(|it| Some((it.name, it.value.filter(|value| !value.is_empty())?)));
+                let values =
+                    entries.filter_map(|entry| Some((entry.name, entry.value.filter(|value| !value.is_empty())?)));
                 self.topic_configs.insert(topic.name, values.collect());
             }
         }
@@ -442,8 +443,11 @@ impl Snapshot {
             for id in &it.replicas {
                 self.brokers.entry(*id).or_insert_with(|| Broker { liveness: Liveness::Unlisted, ..Broker::default() });
             }
-            let (reassignment, min_isr) = (reassignments.remove(&key), min_isr.min(it.replicas.len()));
-            let (leader, replicas, isr) = (it.leader, it.replicas, it.isr);
+            let reassignment = reassignments.remove(&key);
+            let min_isr = min_isr.min(it.replicas.len());
+            let leader = it.leader;
+            let replicas = it.replicas;
+            let isr = it.isr;
             self.partitions.push(Partition { key, leader, replicas, isr, min_isr, reassignment });
         }
     }
@@ -496,9 +500,9 @@ async fn list_brokers(admin: &Admin) -> Result<Snapshot, AdminError> {
         Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => admin.describe_cluster(false).await?,
         described => described?,
     };
-    let brokers = cluster.nodes.into_iter().map(|it| {
-        let liveness = if it.is_fenced { Liveness::Fenced } else { Liveness::Alive };
-        (it.node.id, Broker { rack: it.node.rack, liveness, ..Broker::default() })
+    let brokers = cluster.nodes.into_iter().map(|node| {
+        let liveness = if node.is_fenced { Liveness::Fenced } else { Liveness::Alive };
+        (node.node.id, Broker { rack: node.node.rack, liveness, ..Broker::default() })
     });
     Ok(Snapshot { cluster_id: cluster.cluster_id, brokers: brokers.collect(), ..Snapshot::default() })
 }
@@ -521,7 +525,8 @@ impl Snapshot {
 
     /// Gives a broker a log directory of 100 GiB with this many GiB free.
     pub fn add_disk(&mut self, id: NodeId, path: &str, free: u64) {
-        let (total_bytes, usable_bytes) = (Some(100 << 30), Some(free << 30));
+        let total_bytes = Some(100 << 30);
+        let usable_bytes = Some(free << 30);
         let directory = LogDir { replicas: BTreeMap::new(), total_bytes, usable_bytes, is_cordoned: false };
         self.brokers.entry(id).or_default().directories.insert(path.to_owned(), Ok(directory));
     }

@@ -40,7 +40,10 @@ pub async fn read(admin: &Admin, topic: &str, partitions: &[i32]) -> BTreeMap<i3
 
 /// Compares the brokers' store URLs if a topic needs the store. It skips brokers that report none.
 pub(crate) async fn differing_stores(admin: &Admin, snapshot: &Snapshot) -> Option<Finding> {
-    snapshot.topic_configs.values().find(|configs| configs.get(REMOTE_STORAGE).is_some_and(|it| it == "true"))?;
+    snapshot
+        .topic_configs
+        .values()
+        .find(|configs| configs.get(REMOTE_STORAGE).is_some_and(|config| config == "true"))?;
     let brokers: Vec<_> = snapshot.alive().into_iter().map(ConfigResource::broker).collect();
     let mut urls: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
     for (broker, configs) in admin.describe_configs(brokers, DescribeConfigs::default()).await {

@@ -46,7 +46,8 @@ impl Voters {
     pub async fn read(admin: &Admin, style: Style) -> Result<Voters, AdminError> {
         (style.progress)(0, 1, "reading the quorum");
         let mut quorum = admin.describe_quorum().await?;
-        let (mut epoch, mut began) = (quorum.leader_epoch, leader_time(&quorum));
+        let mut epoch = quorum.leader_epoch;
+        let mut began = leader_time(&quorum);
         for _ in 0..MAX_POLLS {
             let is_undecided = |it: &QuorumReplica| is_recent(&quorum, it) && !has_fetched(&quorum, it, began);
             if !quorum.voters.iter().any(is_undecided) {
@@ -55,7 +56,8 @@ impl Voters {
             tokio::time::sleep(POLL_INTERVAL).await;
             quorum = admin.describe_quorum().await?;
             if quorum.leader_epoch != epoch {
-                (epoch, began) = (quorum.leader_epoch, leader_time(&quorum));
+                epoch = quorum.leader_epoch;
+                began = leader_time(&quorum);
             }
         }
         Ok(Voters::fetching_since(&quorum, began))
@@ -67,39 +69,43 @@ impl Voters {
     }
 
     fn fetching_since(quorum: &QuorumDescription, began: TimestampMs) -> Voters {
-        let members = quorum.voters.iter().map(|it| Voter {
-            id: it.id,
-            directory_id: it.directory_id,
-            is_caught_up: is_recent(quorum, it) && has_fetched(quorum, it, began),
-            is_replaced: is_replaced(quorum, it),
+        let members = quorum.voters.iter().map(|voter| Voter {
+            id: voter.id,
+            directory_id: voter.directory_id,
+            is_caught_up: is_recent(quorum, voter) && has_fetched(quorum, voter, began),
+            is_replaced: is_replaced(quorum, voter),
         });
-        let observers = quorum.observers.iter().map(|it| it.id).collect();
+        let observers = quorum.observers.iter().map(|observer| observer.id).collect();
         Voters { leader: quorum.leader, members: members.collect(), observers }
     }
 
     /// Whether the node is a voter.
     pub fn contains(&self, id: NodeId) -> bool {
-        self.members.iter().any(|it| it.id == id)
+        self.members.iter().any(|member| member.id == id)
     }
 
     /// Whether voters can be added and removed. Those of a static quorum have no directory id.
     pub fn is_dynamic(&self) -> bool {
-        self.members.iter().any(|it| it.directory_id != types::Uuid::ZERO)
+        self.members.iter().any(|member| member.directory_id != types::Uuid::ZERO)
     }
 
     /// The voters that are not caught up.
     pub fn behind(&self) -> Vec<NodeId> {
-        self.members.iter().filter(|it| !it.is_caught_up).map(|it| it.id).collect()
+        self.members.iter().filter(|member| !member.is_caught_up).map(|member| member.id).collect()
     }
 
     /// The voters that are behind because their directory id has changed.
     pub fn replaced(&self) -> Vec<NodeId> {
-        self.members.iter().filter(|it| !it.is_caught_up && it.is_replaced).map(|it| it.id).collect()
+        self.members
+            .iter()
+            .filter(|member| !member.is_caught_up && member.is_replaced)
+            .map(|member| member.id)
+            .collect()
     }
 
     /// The number of voters on other nodes, and how many of them are caught up.
     pub fn others(&self, id: NodeId) -> (usize, usize) {
-        let others = || self.members.iter().filter(|it| it.id != id);
+        let others = || self.members.iter().filter(|member| member.id != id);
         (others().count(), others().filter(|it| it.is_caught_up).count())
     }
 }
@@ -133,8 +139,9 @@ pub async fn with_stopped_voters(admin: &Admin, snapshot: &Snapshot, finding: Fi
     let Some(running) = snapshot.alive().first().copied().filter(|_| !down.is_empty()) else { return finding };
     let described = admin.describe_configs([ConfigResource::broker(running)], DescribeConfigs::default()).await;
     let configs = described.into_values().next().and_then(Result::ok).unwrap_or_default();
-    let value =
-        |key: &str| configs.iter().find(|it| it.name == key).and_then(|it| it.value.clone()).unwrap_or_default();
+    let value = |key: &str| {
+        configs.iter().find(|config| config.name == key).and_then(|config| config.value.clone()).unwrap_or_default()
+    };
 
     let stopped = voters_among(down, &value("controller.quorum.voters"), &value("process.roles"));
     if stopped.is_empty() {
@@ -162,7 +169,7 @@ pub fn replacement_steps(id: NodeId) -> String {
 
 /// The leader reports its clock as the time at which it was itself caught up.
 fn leader_time(quorum: &QuorumDescription) -> TimestampMs {
-    quorum.voters.iter().filter_map(|it| it.last_caught_up_ms).max().unwrap_or(0)
+    quorum.voters.iter().filter_map(|voter| voter.last_caught_up_ms).max().unwrap_or(0)
 }
 
 fn is_recent(quorum: &QuorumDescription, voter: &QuorumReplica) -> bool {
@@ -170,7 +177,7 @@ fn is_recent(quorum: &QuorumDescription, voter: &QuorumReplica) -> bool {
 }
 
 fn is_replaced(quorum: &QuorumDescription, voter: &QuorumReplica) -> bool {
-    let mut same_node = quorum.observers.iter().filter(|it| it.id == voter.id);
+    let mut same_node = quorum.observers.iter().filter(|observer| observer.id == voter.id);
     same_node.any(|it| it.directory_id != voter.directory_id && it.last_fetch_ms > voter.last_fetch_ms)
 }
 

@@ -44,12 +44,12 @@ impl Snapshot {
     /// more than half. The connectors must have been read.
     pub(crate) fn recognize_connect_cluster(&mut self, request: &Request) {
         let Some(url) = &self.connect_url else { return };
-        let modes: BTreeMap<_, _> = request.documents.iter().map(|it| (&it.id, it.mode)).collect();
+        let modes: BTreeMap<_, _> = request.documents.iter().map(|document| (&document.id, document.mode)).collect();
         let mut same = BTreeSet::new();
         let mut overlaps: BTreeMap<&str, Overlap> = BTreeMap::new();
         for (id, claim) in &self.claims {
             let mode = modes.get(id);
-            let is_read = mode.is_none_or(|it| *it == Mode::Managed) && !self.failures.contains_key(id);
+            let is_read = mode.is_none_or(|mode| *mode == Mode::Managed) && !self.failures.contains_key(id);
             if id.kind != Kind::Connector || Some(&claim.owner) != request.owner.as_ref() || !is_read {
                 continue;
             }

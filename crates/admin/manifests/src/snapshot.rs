@@ -134,7 +134,7 @@ pub(crate) struct Setting {
 
 impl TopicState {
     pub(crate) fn setting(&self, key: &str) -> Option<&Setting> {
-        self.settings.iter().find(|it| it.key == key)
+        self.settings.iter().find(|setting| setting.key == key)
     }
 
     /// Whether a mirror has copied it from the topic that the claim is about.

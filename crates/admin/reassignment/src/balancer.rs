@@ -66,7 +66,7 @@ async fn read_status(admin: &Admin) -> Result<(Option<Status>, BTreeMap<NodeId, 
     let query = ActivityQuery { balancer: true, ..ActivityQuery::default() };
     let reports = activity::ask_all(admin, &query, |it| it.balancer.is_some()).await?;
     // A broker that is cut off from the controller knows less than the others.
-    let all: Vec<Status> = reports.of_brokers.into_values().filter_map(|it| it.balancer).collect();
+    let all: Vec<Status> = reports.of_brokers.into_values().filter_map(|broker| broker.balancer).collect();
     let directory_moves = all.iter().flat_map(|it| it.directory_moves.clone()).collect();
     let best = all.into_iter().max_by_key(|it| (it.is_enabled, it.is_known));
     Ok((best.map(|it| Status { directory_moves, ..it }), reports.silent))
@@ -93,13 +93,16 @@ pub async fn drain(
     warn: &dyn Fn(&str),
 ) -> Result<bool, AdminError> {
     set_draining(admin, ids, true).await?;
-    let (mut most, mut was_listed, mut offline_polls) = (0, false, 0);
+    let mut most = 0;
+    let mut was_listed = false;
+    let mut offline_polls = 0;
     let mut shown: Vec<String> = Vec::new();
     loop {
         let topics = admin.describe_all_topics().await?;
-        let (mut left, mut offline) = (0, Vec::new());
+        let mut left = 0;
+        let mut offline = Vec::new();
         for topic in &topics {
-            for it in topic.partitions.iter().filter(|it| it.replicas.iter().any(|id| ids.contains(id))) {
+            for it in topic.partitions.iter().filter(|partition| partition.replicas.iter().any(|id| ids.contains(id))) {
                 left += 1;
                 offline.extend(it.leader.is_none().then(|| TopicPartition::new(topic.name.as_str(), it.partition)));
             }
@@ -123,7 +126,7 @@ pub async fn drain(
             was_listed |= is_listed;
 
             let waits: Vec<String> = waits_of_drain(&status, ids).map(describe_wait).collect();
-            for text in waits.iter().filter(|it| !shown.contains(*it)) {
+            for text in waits.iter().filter(|wait| !shown.contains(*wait)) {
                 warn(text);
             }
             shown = waits;
@@ -138,7 +141,8 @@ async fn alter(admin: &Admin, change: ConfigChange) -> Result<(), AdminError> {
 
 /// What holds up the moves with one of these reasons, off one of these brokers. Without `ids`, off any broker.
 fn waits_of<'a>(status: &'a Status, reasons: &'a [&str], ids: &'a [NodeId]) -> impl Iterator<Item = &'a Wait> {
-    let concerned = status.waits.iter().filter(move |it| it.reason.as_deref().is_none_or(|it| reasons.contains(&it)));
+    let concerned =
+        status.waits.iter().filter(move |it| it.reason.as_deref().is_none_or(|reason| reasons.contains(&reason)));
     concerned.filter(move |it| ids.is_empty() || it.brokers.is_empty() || it.brokers.iter().any(|id| ids.contains(id)))
 }
 
@@ -169,7 +173,7 @@ fn reasons_of(check: &str) -> &'static [&'static str] {
 
 /// Adds to each finding that the balancer would end what it does about it, or why it cannot act.
 pub async fn explain_findings(admin: &Admin, findings: &mut Vec<Finding>) {
-    if findings.iter().any(|it| it.check == "reassigning" || !reasons_of(it.check).is_empty())
+    if findings.iter().any(|finding| finding.check == "reassigning" || !reasons_of(finding.check).is_empty())
         && let Ok(Some(status)) = status(admin).await
     {
         forget_ended_moves(findings, &status);
@@ -187,7 +191,7 @@ fn forget_ended_moves(findings: &mut Vec<Finding>, status: &Status) {
         if finding.check != "reassigning" {
             return true;
         }
-        finding.partitions.retain(|it| own.contains(&(&*it.topic, it.partition)));
+        finding.partitions.retain(|partition| own.contains(&(&*partition.topic, partition.partition)));
         !finding.partitions.is_empty()
     });
 }
@@ -209,7 +213,8 @@ pub fn describe_wait(wait: &Wait) -> String {
 /// A cancellation does not stop the balancer, so its moves need another remedy.
 fn attribute_moves(finding: &mut Finding, status: &Status) {
     let own = own_moves(status);
-    let count = finding.partitions.iter().filter(|it| own.contains(&(&*it.topic, it.partition))).count();
+    let count =
+        finding.partitions.iter().filter(|partition| own.contains(&(&*partition.topic, partition.partition))).count();
     if count == 0 {
         return;
     }
@@ -227,16 +232,19 @@ fn attribute_moves(finding: &mut Finding, status: &Status) {
 }
 
 fn add_status(findings: &mut [Finding], status: &Status) {
-    findings.iter_mut().filter(|it| it.check == "reassigning").for_each(|it| attribute_moves(it, status));
+    findings
+        .iter_mut()
+        .filter(|finding| finding.check == "reassigning")
+        .for_each(|finding| attribute_moves(finding, status));
     if !status.is_enabled {
         return;
     }
 
-    let down = findings.iter().filter(|it| it.check == "broker-down");
+    let down = findings.iter().filter(|finding| finding.check == "broker-down");
     let down: Vec<NodeId> = down.flat_map(|it| it.nodes.iter().copied()).collect();
-    let offline = findings.iter().filter(|it| it.check == "offline");
+    let offline = findings.iter().filter(|finding| finding.check == "offline");
     let offline: BTreeSet<TopicPartition> = offline.flat_map(|it| it.partitions.iter().cloned()).collect();
-    for finding in findings.iter_mut().filter(|it| !reasons_of(it.check).is_empty()) {
+    for finding in findings.iter_mut().filter(|finding| !reasons_of(finding.check).is_empty()) {
         note_drains(finding, status, &down);
         note_progress(finding, status, &offline);
     }
@@ -262,7 +270,8 @@ fn note_progress(finding: &mut Finding, status: &Status, offline: &BTreeSet<Topi
     if is_down_and_empty(finding) {
         return;
     }
-    let (reasons, ids) = (reasons_of(finding.check), finding.nodes.clone());
+    let reasons = reasons_of(finding.check);
+    let ids = finding.nodes.clone();
     let moves = status.moves.iter().filter(|it| reasons.contains(&it.reason.as_str()));
     let mut moves = moves.filter(|it| !offline.contains(&TopicPartition::new(it.topic.as_str(), it.partition)));
     let is_moving = moves.any(|it| ids.is_empty() || ids.iter().any(|id| it.from.contains(id) && !it.to.contains(id)))

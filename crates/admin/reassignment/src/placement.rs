@@ -26,10 +26,10 @@ pub struct Placement {
 
 /// The cluster as it will be when the reassignments in progress are complete.
 pub fn planner_input(snapshot: &Snapshot, placement: &Placement) -> (Vec<plan::Broker>, Vec<plan::Partition>) {
-    let partitions = snapshot.partitions.iter().map(|it| plan::Partition {
-        has_leader: it.leader.is_some(),
-        traffic: traffic_of(snapshot, &it.key),
-        ..plan::Partition::new(it.key.clone(), it.target(), snapshot.size_of(it))
+    let partitions = snapshot.partitions.iter().map(|partition| plan::Partition {
+        has_leader: partition.leader.is_some(),
+        traffic: traffic_of(snapshot, &partition.key),
+        ..plan::Partition::new(partition.key.clone(), partition.target(), snapshot.size_of(partition))
     });
     (brokers(snapshot, placement), partitions.collect())
 }
@@ -97,7 +97,7 @@ fn disks_of(snapshot: &Snapshot, id: NodeId, broker: &Broker) -> Option<Disks> {
         let reported = snapshot.disk_use(id, path);
         disks.push(Disk {
             total_bytes: directory.total_bytes?,
-            file_system_id: reported.and_then(|it| it.file_system_id),
+            file_system_id: reported.and_then(|reported| reported.file_system_id),
             free_bytes: directory.usable_bytes?,
             evictable_bytes: reported.map_or(0, |it| it.evictable_bytes()),
             is_cordoned: false,
@@ -130,9 +130,9 @@ pub fn skip_offline(snapshot: &Snapshot, goal: Goal<'_>, partitions: &mut Vec<pl
     // A run would wait for a reassignment in progress.
     let is_skipped = |it: &Partition| it.leader.is_none() && it.reassignment.is_none() && is_concerned(it);
     let skipped: BTreeSet<TopicPartition> = snapshot.select(is_skipped).into_iter().collect();
-    partitions.retain(|it| !skipped.contains(&it.key));
+    partitions.retain(|partition| !skipped.contains(&partition.key));
 
-    let has_others = snapshot.partitions.iter().any(|it| it.leader.is_some() && is_concerned(it));
+    let has_others = snapshot.partitions.iter().any(|partition| partition.leader.is_some() && is_concerned(partition));
     let finding = match has_others || goal == Goal::Rebalance {
         true => Finding::warning("offline", "partitions have no leader, and stay where they are"),
         false => Finding::error("offline", "partitions have no leader"),
@@ -188,7 +188,7 @@ pub fn too_full_for_balancer(snapshot: &Snapshot, ids: &[NodeId]) -> Option<Find
 /// Adds a drain to the remedy of each broker that is down, if the drain would be accepted now. `snapshot` has all
 /// partitions and their sizes.
 pub fn offer_drains(findings: &mut [Finding], snapshot: &Snapshot) {
-    for finding in findings.iter_mut().filter(|it| it.check == "broker-down") {
+    for finding in findings.iter_mut().filter(|finding| finding.check == "broker-down") {
         if let Some(command) = finding.nodes.first().and_then(|id| drain_command(snapshot, *id)) {
             finding.remedy += &format!("; without a new machine, `{command}` moves its replicas to the other brokers");
         }
@@ -251,7 +251,7 @@ fn describe(obstacle: Obstacle, brokers: &[plan::Broker], size: fn(u64) -> Strin
             .remedy("add a broker in this node's rack or in a new one, or pass --ignore-racks"),
         Obstacle::NoSpace(id) => {
             let (free, disk) =
-                brokers.iter().find(|it| it.id == id).map_or((0, 0), |it| (it.free_bytes, it.disk_bytes));
+                brokers.iter().find(|broker| broker.id == id).map_or((0, 0), |it| (it.free_bytes, it.disk_bytes));
             let one_disk =
                 if disk < free { format!(", or more than {} on one disk", size(disk)) } else { String::new() };
             Finding::error("no-space", format!("broker {id} has too little disk space"))

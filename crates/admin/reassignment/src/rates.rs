@@ -23,15 +23,16 @@ pub async fn read(admin: &Admin, snapshot: &mut Snapshot, now_ms: TimestampMs) {
     };
     let reports = activity::ask_all(admin, &query, |it| it.load.is_some()).await.unwrap_or_default();
     let reporting: BTreeSet<NodeId> = reports.of_brokers.keys().copied().collect();
-    let statuses = reports.of_brokers.values().filter_map(|it| it.balancer.as_ref());
-    snapshot.draining = statuses.filter(|it| it.is_enabled).flat_map(|it| it.draining.clone()).collect();
+    let statuses = reports.of_brokers.values().filter_map(|broker| broker.balancer.as_ref());
+    snapshot.draining =
+        statuses.filter(|status| status.is_enabled).flat_map(|status| status.draining.clone()).collect();
 
     for id in snapshot.brokers.keys().filter(|id| !snapshot.is_alive(**id)) {
         admin.unknowns().note(format!("broker {id} is down or unreachable, so its sizes and traffic are unknown"));
     }
 
     let mut means: BTreeMap<TopicPartition, [Mean; 2]> = BTreeMap::new();
-    for replica in reports.of_brokers.into_values().flat_map(|it| it.load).flat_map(|it| it.replicas) {
+    for replica in reports.of_brokers.into_values().flat_map(|broker| broker.load).flat_map(|it| it.replicas) {
         let [written, served] = means.entry(TopicPartition::new(replica.topic, replica.partition)).or_default();
         written.add(replica.written);
         served.add(replica.served);
@@ -39,13 +40,21 @@ pub async fn read(admin: &Admin, snapshot: &mut Snapshot, now_ms: TimestampMs) {
     snapshot.rates = means.into_iter().map(|(key, means)| (key, means.map(Mean::rate))).collect();
 
     let is_unreported = |it: &&Partition| it.leader.is_some_and(|id| snapshot.is_alive(id) && !reporting.contains(&id));
-    let sizes = snapshot.partitions.iter().filter(is_unreported).map(|it| (it.key.clone(), snapshot.size_of(it)));
+    let sizes = snapshot
+        .partitions
+        .iter()
+        .filter(is_unreported)
+        .map(|partition| (partition.key.clone(), snapshot.size_of(partition)));
     let sizes: BTreeMap<TopicPartition, u64> = sizes.filter(|(_, size)| *size > 0).collect();
     if sizes.is_empty() {
         return;
     }
 
-    let leaders = snapshot.partitions.iter().filter(|it| sizes.contains_key(&it.key)).filter_map(|it| it.leader);
+    let leaders = snapshot
+        .partitions
+        .iter()
+        .filter(|partition| sizes.contains_key(&partition.key))
+        .filter_map(|partition| partition.leader);
     let leaders: Vec<NodeId> = Vec::from_iter(BTreeSet::from_iter(leaders));
     admin.unknowns().note(format!(
         "the traffic of {} is not reported, so it is estimated from the offsets of the last hour",

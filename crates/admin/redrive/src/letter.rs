@@ -12,7 +12,7 @@ pub struct Letter<'r>(pub &'r ConsumerRecord);
 
 impl<'r> Letter<'r> {
     fn header(self, name: &str) -> Option<&'r str> {
-        let found = self.0.headers.iter().rfind(|it| it.key[..] == *name.as_bytes())?;
+        let found = self.0.headers.iter().rfind(|header| header.key[..] == *name.as_bytes())?;
         str::from_utf8(found.value.as_deref()?).ok()
     }
 
@@ -47,7 +47,9 @@ impl<'r> Letter<'r> {
     pub fn copy(self) -> Option<(Option<Bytes>, Option<Bytes>)> {
         let placeholders = self.header("vltava.dlq.placeholder").unwrap_or_default();
         let key = match placeholders.contains("key") {
-            true => self.0.headers.iter().rfind(|it| it.key == "vltava.dlq.key").and_then(|it| it.value.clone()),
+            true => {
+                self.0.headers.iter().rfind(|header| header.key == "vltava.dlq.key").and_then(|it| it.value.clone())
+            }
             false => self.0.key.clone(),
         };
         let value = self.0.value.clone().filter(|_| !placeholders.contains("value"));

@@ -256,7 +256,7 @@ impl Run<'_> {
             // A mirror keeps the offsets and the leader epochs, but its topic has another id.
             let ids = self.former_ids(&source.topic).await?.split(',').filter_map(|id| id.parse().ok());
             let mut results = ids.map(|id| letter.verify(&found, id, allow_unverified));
-            verified = results.find(|it| !matches!(it, Err(Mismatch::Recreated))).unwrap_or(verified);
+            verified = results.find(|result| !matches!(result, Err(Mismatch::Recreated))).unwrap_or(verified);
         }
         if let Err(mismatch) = verified {
             return Ok(Err(mismatch));
@@ -294,7 +294,7 @@ impl Run<'_> {
             let offsets = offsets.map_err(|error| {
                 Error::of_call("cannot read the group's offsets", error, Describe, &[(Group, &self.options.group)])
             })?;
-            if !offsets.keys().any(|it| &*it.topic == topic) {
+            if !offsets.keys().any(|key| &*key.topic == topic) {
                 return Err(Error::ForeignTopic(topic.to_owned()));
             }
         }
@@ -315,7 +315,7 @@ impl Run<'_> {
         let mut committed = pending.to_committed();
         loop {
             let result = self.admin.alter_group_offsets(&group, [(pending.partition.clone(), committed.clone())]).await;
-            match result.and_then(|it| it.into_values().collect()) {
+            match result.and_then(|result| result.into_values().collect()) {
                 Ok(()) => return Ok(()),
                 // With a small `offset.metadata.max.bytes`, the offset alone is still progress.
                 Err(error)

@@ -38,7 +38,7 @@ fn is_too_large(error: &SendError) -> bool {
 }
 
 pub(crate) fn size_of(record: &ConsumerRecord) -> usize {
-    let headers = record.headers.iter().flat_map(|it| [Some(&it.key), it.value.as_ref()]);
+    let headers = record.headers.iter().flat_map(|header| [Some(&header.key), header.value.as_ref()]);
     headers.chain([record.key.as_ref(), record.value.as_ref()]).flatten().map(|it| it.len()).sum()
 }
 
@@ -94,8 +94,11 @@ async fn confirm(begun: Result<Delivery, SendError>) -> Result<(), SendError> {
 
 /// The record's header names must be UTF-8.
 async fn queue(producer: &Producer, target: &TopicPartition, record: &ConsumerRecord) -> Result<Delivery, SendError> {
-    let headers: Vec<_> =
-        record.headers.iter().map(|it| (str::from_utf8(&it.key).unwrap_or_default(), it.value.as_deref())).collect();
+    let headers: Vec<_> = record
+        .headers
+        .iter()
+        .map(|header| (str::from_utf8(&header.key).unwrap_or_default(), header.value.as_deref()))
+        .collect();
     // The timestamp is the present, because retention could delete a record with its old one at once.
     let outgoing = ProducerRecord::to(&target.topic).partition(target.partition).headers(&headers);
     producer.send(ProducerRecord { key: record.key.as_deref(), value: record.value.as_deref(), ..outgoing }).await

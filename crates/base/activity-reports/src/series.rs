@@ -110,11 +110,13 @@ impl Series {
         let millis = |point: &Point| i64::from(point.start) * 1_000;
         let mut first = 0;
         for (index, sum) in line.iter_mut().enumerate() {
-            let (from, to) = (axis.time_ms(index), axis.time_ms(index + 1).min(now_ms + 1));
+            let from = axis.time_ms(index);
+            let to = axis.time_ms(index + 1).min(now_ms + 1);
             while self.points.get(first + 1).is_some_and(|next| millis(next) <= from) {
                 first += 1;
             }
-            let (mut weighted, mut covered) = ([0.0; 3], 0.0);
+            let mut weighted = [0.0; 3];
+            let mut covered = 0.0;
             for (at, point) in self.points.iter().enumerate().skip(first).take_while(|(_, it)| millis(it) < to) {
                 let end = self.points.get(at + 1).map_or(to, millis).min(to);
                 let length = end.saturating_sub(millis(point).max(from)) as f64;
@@ -163,7 +165,8 @@ pub struct TimeSeries {
 impl TimeSeries {
     /// A history in which a series without a sample is zero.
     pub fn of_rates(max_bytes: usize) -> TimeSeries {
-        let (series, absent) = (BTreeMap::new(), [0.0; 3]);
+        let series = BTreeMap::new();
+        let absent = [0.0; 3];
         TimeSeries { series, absent, max_bytes, bytes: 0, doublings: 0, doubled_at: 0, round: 0, is_full: false }
     }
 
@@ -196,7 +199,7 @@ impl TimeSeries {
                 series.push(now, self.absent, self.doublings);
             }
             series.round == self.round
-                || series.points.last().is_some_and(|it| now.saturating_sub(it.start) < DAY_SECONDS)
+                || series.points.last().is_some_and(|point| now.saturating_sub(point.start) < DAY_SECONDS)
         });
         self.fit(now);
     }

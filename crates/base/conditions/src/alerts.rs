@@ -123,7 +123,7 @@ fn rule(kind: &Kind) -> Option<Rule> {
 
     // Many notification templates show only the summary and the description.
     let parts = [meaning.as_str(), remedy.as_str(), details.as_str()];
-    let description = parts.into_iter().filter(|it| !it.is_empty()).collect::<Vec<_>>().join(" ");
+    let description = parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ");
     Some(Rule { name, severity: kind.severity, expression, wait: kind.alert_wait(), summary, description, details })
 }
 
@@ -140,8 +140,8 @@ fn raised(kind: &Kind) -> String {
         return series("") + "\nunless on ($CLUSTER, broker) broker:vltava_down:max";
     }
 
-    let is_about_reporter =
-        kind.source == Source::Node && template::placeholders(kind.problem).any(|it| matches!(it, "reporter" | "node"));
+    let is_about_reporter = kind.source == Source::Node
+        && template::placeholders(kind.problem).any(|placeholder| matches!(placeholder, "reporter" | "node"));
     if is_about_reporter {
         return series("");
     }

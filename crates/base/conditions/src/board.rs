@@ -117,7 +117,9 @@ impl Conditions {
     /// The conditions of a service. `reporter` names the process for an operator.
     pub fn new(reporter: &str, clock: Clock, random: Random) -> Conditions {
         let state = State { reporter: reporter.to_owned(), ..State::default() };
-        let (state, reports, deferred) = (Mutex::new(state), Mutex::default(), Mutex::default());
+        let state = Mutex::new(state);
+        let reports = Mutex::default();
+        let deferred = Mutex::default();
         Conditions(Arc::new(Board { clock, random, state, reports, deferred }))
     }
 
@@ -148,7 +150,7 @@ impl Conditions {
 
     /// The number of conditions that this process holds, announced or not.
     pub fn count(&self) -> usize {
-        let own: usize = self.0.state.lock().names.values().map(|it| it.entries.len()).sum();
+        let own: usize = self.0.state.lock().names.values().map(|name| name.entries.len()).sum();
         own + self.0.reports.lock().conditions().count()
     }
 
@@ -229,7 +231,7 @@ impl Conditions {
         }
         drop(state);
         listing.conditions.extend(self.0.reports.lock().conditions().cloned());
-        listing.conditions.sort_by_key(|it| it.severity);
+        listing.conditions.sort_by_key(|condition| condition.severity);
         listing
     }
 
@@ -346,7 +348,8 @@ impl Conditions {
     fn write(&self, lines: Vec<Line>) {
         for Line { active, has_ended, limit } in lines {
             let Active { name, severity, subject, problem, cause, remedy, .. } = &active;
-            let (condition, subject) = (name.as_str(), Some(subject.to_string()).filter(|it| !it.is_empty()));
+            let condition = name.as_str();
+            let subject = Some(subject.to_string()).filter(|it| !it.is_empty());
             limit.log_up_to(LINES_PER_MINUTE, self.0.clock.monotonic(), |left_out| match severity {
                 _ if has_ended => tracing::info!(target: "conditions", condition, subject, left_out, "cleared"),
                 Severity::Error => {
@@ -362,7 +365,7 @@ impl Conditions {
 
 impl OfName {
     fn announced(&self) -> impl Iterator<Item = &Entry> {
-        self.entries.values().filter(|it| it.due.is_none())
+        self.entries.values().filter(|entry| entry.due.is_none())
     }
 
     /// Those beyond the limit have no timer of their own, so they count only beside an announced one.

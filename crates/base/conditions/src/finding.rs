@@ -36,8 +36,11 @@ pub struct Finding {
 impl Finding {
     /// A finding without cause and remedy.
     pub fn new(severity: Severity, check: &'static str, problem: impl Into<String>) -> Finding {
-        let (cause, remedy) = (String::new(), String::new());
-        let (nodes, partitions, conditions) = (Vec::new(), Vec::new(), Vec::new());
+        let cause = String::new();
+        let remedy = String::new();
+        let nodes = Vec::new();
+        let partitions = Vec::new();
+        let conditions = Vec::new();
         let clients =
             table::kind(check).map_or(ClientImpact::AffectedIf("its cause stops partitions"), |kind| kind.clients);
         Finding { severity, check, problem: problem.into(), cause, remedy, clients, nodes, partitions, conditions }
@@ -45,7 +48,7 @@ impl Finding {
 
     /// When it began, if a part has raised it.
     pub fn since_ms(&self) -> Option<TimestampMs> {
-        self.conditions.first().map(|it| it.since_ms).filter(|since_ms| *since_ms > 0)
+        self.conditions.first().map(|condition| condition.since_ms).filter(|since_ms| *since_ms > 0)
     }
 
     /// The commands in its remedy.
@@ -82,7 +85,7 @@ impl Finding {
     pub fn affecting(self, partitions: impl IntoIterator<Item = TopicPartition>) -> Option<Finding> {
         let mut partitions: Vec<TopicPartition> = partitions.into_iter().collect();
         // A text names only the first few, and users look for their own topics.
-        partitions.shared_sort_by_key(|it| it.topic.starts_with('_'));
+        partitions.shared_sort_by_key(|partition| partition.topic.starts_with('_'));
         (!partitions.is_empty()).then_some(Finding { partitions, ..self })
     }
 }
@@ -110,11 +113,12 @@ fn finding(conditions: Vec<Active>, unlisted: usize) -> Option<Finding> {
     let oldest = conditions.first()?;
     let check = table::kind(&oldest.name).unwrap_or(&table::cluster::UNKNOWN).name;
     let mut remedy = oldest.remedy.clone();
-    if unlisted > 0 || conditions.iter().any(|it| it.remedy != oldest.remedy) {
+    if unlisted > 0 || conditions.iter().any(|condition| condition.remedy != oldest.remedy) {
         let more = conditions.len() - 1 + unlisted;
         remedy += &format!("; `vltava cluster conditions --name {}` has the commands for {more} more", oldest.name);
     }
-    let nodes: BTreeSet<NodeId> = conditions.iter().filter_map(|it| it.subject.node.or(it.reporting_node)).collect();
+    let nodes: BTreeSet<NodeId> =
+        conditions.iter().filter_map(|condition| condition.subject.node.or(condition.reporting_node)).collect();
     let partition = |it: &Active| Some(TopicPartition::new(it.subject.topic.as_deref()?, it.subject.partition?));
     let partitions: BTreeSet<TopicPartition> = conditions.iter().filter_map(partition).collect();
     let finding =

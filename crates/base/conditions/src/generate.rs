@@ -14,7 +14,9 @@ pub fn manual() -> String {
             };
             let repair = if kind.repair.is_empty() { String::new() } else { format!(" {}", kind.repair) };
             let alert = if kind.needs_operator { " Its alert fires at once." } else { "" };
-            let (name, severity, meaning) = (kind.name, kind.severity.name(), kind.meaning.trim());
+            let name = kind.name;
+            let severity = kind.severity.name();
+            let meaning = kind.meaning.trim();
             let runbook =
                 runbooks::page(name).map(|page| format!(" See the [runbook](../{page}).")).unwrap_or_default();
             // Alerts link to the anchor.

@@ -165,7 +165,9 @@ fn parts(finding: &Finding, scope: Scope) -> Vec<Part<'_>> {
         Scope::AnyBroker => vec![Part::AnyBroker],
         Scope::Nodes => nodes.map(Part::Node).collect(),
         Scope::Replicas => nodes.map(Part::Replicas).collect(),
-        Scope::ReporterReplicas => conditions.filter_map(|it| it.reporting_node).map(Part::Replicas).collect(),
+        Scope::ReporterReplicas => {
+            conditions.filter_map(|condition| condition.reporting_node).map(Part::Replicas).collect()
+        }
         Scope::Links => {
             let links: Option<Vec<Part<'_>>> = subjects.map(|subject| subject.node.map(Part::Links)).collect();
             links.unwrap_or_default()
@@ -180,23 +182,25 @@ fn parts(finding: &Finding, scope: Scope) -> Vec<Part<'_>> {
         Scope::Logs => finding.partitions.iter().map(Part::Log).collect(),
         Scope::Partitions => finding.partitions.iter().map(Part::Partition).collect(),
         Scope::Topics => {
-            let of_partitions = finding.partitions.iter().map(|it| &*it.topic);
-            subjects.filter_map(|it| it.topic.as_deref()).chain(of_partitions).map(Part::Topic).collect()
+            let of_partitions = finding.partitions.iter().map(|partition| &*partition.topic);
+            subjects.filter_map(|subject| subject.topic.as_deref()).chain(of_partitions).map(Part::Topic).collect()
         }
         Scope::Inputs => {
-            let inputs: Option<Vec<Part<'_>>> = conditions.map(|it| Some(Part::Topic(it.values.get(INPUT)?))).collect();
+            let inputs: Option<Vec<Part<'_>>> =
+                conditions.map(|condition| Some(Part::Topic(condition.values.get(INPUT)?))).collect();
             inputs.unwrap_or_default()
         }
         Scope::Topic(name) => vec![Part::Topic(name)],
-        Scope::Reporters => conditions.map(|it| Part::Reporter(&it.reporter)).collect(),
-        Scope::Connectors => subjects.filter_map(|it| it.connector.as_deref()).map(Part::Connector).collect(),
-        Scope::Mirrors => subjects.filter_map(|it| it.mirror.as_deref()).map(Part::Mirror).collect(),
+        Scope::Reporters => conditions.map(|condition| Part::Reporter(&condition.reporter)).collect(),
+        Scope::Connectors => subjects.filter_map(|subject| subject.connector.as_deref()).map(Part::Connector).collect(),
+        Scope::Mirrors => subjects.filter_map(|subject| subject.mirror.as_deref()).map(Part::Mirror).collect(),
         Scope::Check => vec![Part::Check(finding.check)],
     }
 }
 
 fn awaits_store(finding: &Finding) -> bool {
-    !finding.conditions.is_empty() && finding.conditions.iter().all(|it| it.values.contains_key(WAITS_FOR_STORE))
+    !finding.conditions.is_empty()
+        && finding.conditions.iter().all(|condition| condition.values.contains_key(WAITS_FOR_STORE))
 }
 
 /// Puts each finding of a health check into exactly one problem. Errors come first, and otherwise the order stays.
@@ -211,9 +215,9 @@ pub fn group(findings: &[Finding]) -> Vec<Problem> {
             let causes = follows.iter().find_map(|scope| {
                 let causes: Option<Vec<usize>> =
                     parts(finding, *scope).iter().map(|part| broken.get(part).copied()).collect();
-                causes.filter(|it| !it.is_empty())
+                causes.filter(|cause| !cause.is_empty())
             });
-            let explained = causes.as_ref().map(|it| it[0]);
+            let explained = causes.as_ref().map(|cause| cause[0]);
             shared.extend(causes.into_iter().flatten().map(|cause| (cause, finding.clients)));
             cause_of[index] = explained.unwrap_or(index);
 
@@ -250,7 +254,7 @@ pub fn group(findings: &[Finding]) -> Vec<Problem> {
             problem.clients = own;
         }
     }
-    problems.shared_sort_by_key(|it| it.severity);
+    problems.shared_sort_by_key(|problem| problem.severity);
     problems
 }
 
@@ -281,7 +285,7 @@ impl Problem {
         for index in &self.effects {
             let effect = &findings[*index];
             let has_stopgap = table::kind(effect.check).is_some_and(|kind| kind.has_stopgap);
-            if has_stopgap && effect.commands().any(|it| !known.contains(&it)) {
+            if has_stopgap && effect.commands().any(|command| !known.contains(&command)) {
                 selected.push(*index);
                 known.extend(effect.commands());
             }
@@ -324,7 +328,7 @@ pub(crate) fn causes_by_problem(findings: &[Finding]) -> BTreeMap<(&str, &str), 
     // A service reports to one broker, which may not be the one that has noticed the outage.
     let of_bucket = RULES.iter().filter(|(.., breaks)| breaks.contains(&Scope::Bucket));
     let of_bucket = of_bucket.flat_map(|(checks, ..)| checks.iter().copied());
-    for finding in findings.iter().filter(|it| awaits_store(it)) {
+    for finding in findings.iter().filter(|finding| awaits_store(finding)) {
         causes.entry((finding.check, &finding.problem)).or_default().extend(of_bucket.clone());
     }
     causes

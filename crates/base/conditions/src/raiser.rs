@@ -40,9 +40,10 @@ impl Raiser {
     /// Raises these conditions, and clears all others of this raiser.
     pub fn set(&self, conditions: impl IntoIterator<Item = Condition>) {
         let conditions: Vec<Condition> = conditions.into_iter().collect();
-        let kept: BTreeSet<(&str, &Subject)> = conditions.iter().map(|it| (it.kind.name, &it.subject)).collect();
+        let kept: BTreeSet<(&str, &Subject)> =
+            conditions.iter().map(|condition| (condition.kind.name, &condition.subject)).collect();
         self.release(|name, subject| !kept.contains(&(name, subject)));
-        conditions.into_iter().for_each(|it| self.raise(it));
+        conditions.into_iter().for_each(|condition| self.raise(condition));
     }
 
     /// Clears the conditions of this kind whose subject matches.

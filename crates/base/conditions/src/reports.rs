@@ -70,7 +70,7 @@ impl Reports {
         let room = MAX_OWNER_BYTES.saturating_sub(of_owner).min(MAX_BYTES.saturating_sub(of_all));
         let mut kept = Kept { conditions: Vec::new(), bytes: 0, expires: now + LIFETIME };
         let mut result = Ok(());
-        for active in conditions.into_iter().filter_map(|it| rendered(it, &key)) {
+        for active in conditions.into_iter().filter_map(|condition| rendered(condition, &key)) {
             if kept.bytes + bytes(&active) > room {
                 result = Err(Rejected);
                 break;
@@ -104,5 +104,5 @@ fn bytes(active: &Active) -> usize {
     let (Some(Owner::Group(owner)) | Some(Owner::Topic(owner))) = &active.owner else { return CONDITION_BYTES };
     let texts = [owner, &active.reporter, &active.problem, &active.cause, &active.remedy, &active.command];
     let values: usize = active.values.iter().map(|(name, value)| VALUE_BYTES + name.len() + value.len()).sum();
-    CONDITION_BYTES + texts.iter().map(|it| it.len()).sum::<usize>() + active.subject.to_string().len() + values
+    CONDITION_BYTES + texts.iter().map(|text| text.len()).sum::<usize>() + active.subject.to_string().len() + values
 }

@@ -131,20 +131,23 @@ pub fn validate_group(
     }
     let options = GroupOptions::resolve(overrides, broker_value);
     if options.consumer_heartbeat_interval_ms >= options.consumer_session_timeout_ms {
-        let (name, value) = ("consumer.heartbeat.interval.ms", options.consumer_heartbeat_interval_ms);
+        let name = "consumer.heartbeat.interval.ms";
+        let value = options.consumer_heartbeat_interval_ms;
         return Err(ConfigError::conflict(name, value.to_string(), "it must be less than consumer.session.timeout.ms"));
     }
     let sets_streams_timing =
         overrides.contains_key("streams.heartbeat.interval.ms") || overrides.contains_key("streams.session.timeout.ms");
     if sets_streams_timing && options.streams_heartbeat_interval_ms >= options.streams_session_timeout_ms {
-        let (name, value) = ("streams.heartbeat.interval.ms", options.streams_heartbeat_interval_ms);
+        let name = "streams.heartbeat.interval.ms";
+        let value = options.streams_heartbeat_interval_ms;
         return Err(ConfigError::conflict(name, value.to_string(), "it must be less than streams.session.timeout.ms"));
     }
     validate_share_group(overrides, &options)
 }
 
 fn validate_share_group(overrides: &BTreeMap<String, String>, options: &GroupOptions) -> Result<(), ConfigError> {
-    let (name, interval) = ("share.heartbeat.interval.ms", options.share_heartbeat_interval_ms);
+    let name = "share.heartbeat.interval.ms";
+    let interval = options.share_heartbeat_interval_ms;
     let sets_timing = overrides.contains_key(name) || overrides.contains_key("share.session.timeout.ms");
     if sets_timing && interval >= options.share_session_timeout_ms {
         return Err(ConfigError::conflict(name, interval.to_string(), "it must be less than share.session.timeout.ms"));

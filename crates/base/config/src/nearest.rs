@@ -35,7 +35,8 @@ fn is_within(edits: usize, a: &[u8], b: &[u8]) -> bool {
         return false;
     }
     let alike = a.iter().zip(b).take_while(|(left, right)| left == right).count();
-    let (a, b) = (&a[alike..], &b[alike..]);
+    let a = &a[alike..];
+    let b = &b[alike..];
     let ([_, rest_of_a @ ..], [_, rest_of_b @ ..]) = (a, b) else { return true };
     let edited = [(rest_of_a, rest_of_b), (rest_of_a, b), (a, rest_of_b)];
     edits > 0 && edited.into_iter().any(|(a, b)| is_within(edits - 1, a, b))

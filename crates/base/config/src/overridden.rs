@@ -8,7 +8,8 @@ impl BrokerLayers<'_> {
     /// One warning for each key of the file that a stored value overrides, with the command that applies the file's value.
     pub fn overridden_keys(&self) -> Vec<String> {
         let node = self.settings.node_id();
-        let (whose, flag) = (format!("broker {node}"), format!("--broker {node}"));
+        let whose = format!("broker {node}");
+        let flag = format!("--broker {node}");
         let of_broker = self.dynamic_broker.iter().filter_map(|(name, value)| self.warning(name, value, &whose, &flag));
 
         let in_force = self.dynamic_default.iter().filter(|(name, _)| !self.dynamic_broker.contains_key(*name));
@@ -58,7 +59,7 @@ impl BrokerLayers<'_> {
 
 /// The text as one word of a shell command.
 pub fn shell_word(text: &str) -> String {
-    let is_plain = text.chars().all(|it| it.is_ascii_alphanumeric() || "-_./=,:@+".contains(it));
+    let is_plain = text.chars().all(|char| char.is_ascii_alphanumeric() || "-_./=,:@+".contains(char));
     if is_plain && !text.is_empty() { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 

@@ -49,7 +49,8 @@ pub fn resolve_variables(
     lookup: &Lookup<'_>,
 ) -> Result<Vec<Warning>, Vec<ConfigError>> {
     let providers = providers(pairs).map_err(|error| vec![error])?;
-    let (mut warnings, mut errors) = (Vec::new(), Vec::new());
+    let mut warnings = Vec::new();
+    let mut errors = Vec::new();
     for (key, value) in pairs.iter_mut().filter(|(key, _)| !is_about_providers(key)) {
         let mut resolved = String::with_capacity(value.len());
         let mut rest = value.as_str();

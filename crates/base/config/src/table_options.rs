@@ -78,7 +78,7 @@ impl std::fmt::Display for ColumnType {
 impl std::fmt::Display for DeclaredColumn {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let quote = |name: &String| {
-            let is_plain = !name.is_empty() && name.chars().all(|it| it.is_alphanumeric() || it == '_');
+            let is_plain = !name.is_empty() && name.chars().all(|char| char.is_alphanumeric() || char == '_');
             if is_plain { name.clone() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
         };
         let names: Vec<String> = self.path.iter().map(quote).collect();

@@ -62,7 +62,8 @@ pub fn has_comment(value: &str) -> bool {
 
 /// The digits of a whole number with thousands separators: `1,234,567`, `1.234.567`, `1 234` or `1'234`.
 pub fn without_separators(text: &str) -> Option<String> {
-    let separator = text.chars().find(|it| !it.is_ascii_digit()).filter(|it| ",._' \u{a0}\u{202f}’".contains(*it))?;
+    let separator =
+        text.chars().find(|char| !char.is_ascii_digit()).filter(|it| ",._' \u{a0}\u{202f}’".contains(*it))?;
     let groups: Vec<&str> = text.split(separator).collect();
     let digits = groups.concat();
     let is_grouped = (1..=3).contains(&groups[0].len()) && groups[1..].iter().all(|group| group.len() == 3);
@@ -158,7 +159,8 @@ fn duration_nanos(text: &str) -> Option<i128> {
 fn parse_signed_parts(text: &str) -> Option<i64> {
     let (sign, text) = text.strip_prefix('-').map_or((1, text), |rest| (-1, rest));
     let parts = text.strip_prefix(['P', 'p']).filter(|parts| parts.contains(['-', '+']))?;
-    let (mut prefix, mut total) = ("P", 0_i64);
+    let mut prefix = "P";
+    let mut total = 0_i64;
     for part in parts.split_inclusive(|character: char| character.is_ascii_alphabetic()) {
         if part.eq_ignore_ascii_case("T") {
             prefix = "PT";

@@ -91,7 +91,9 @@ fn split_label(labels: &str) -> Option<(&str, &str, &str)> {
 pub(crate) fn apply(aliases: &[Alias], families: &mut Families) {
     let mut copies: BTreeMap<String, String> = BTreeMap::new();
     for (name, (_, lines)) in families.iter_mut().filter(|(_, (kind, _))| *kind != "summary") {
-        let Some((alias, new_name)) = aliases.iter().find_map(|it| Some((it, it.name_for(name)?))) else { continue };
+        let Some((alias, new_name)) = aliases.iter().find_map(|alias| Some((alias, alias.name_for(name)?))) else {
+            continue;
+        };
         if new_name == *name {
             alias.copy(&std::mem::take(lines), name, lines);
             continue;

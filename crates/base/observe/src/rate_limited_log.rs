@@ -35,7 +35,8 @@ impl RateLimitedLog {
         let mut state = self.0.lock();
         let minute = now.as_secs() / 60;
         if state.minute != minute {
-            (state.minute, state.written) = (minute, 0);
+            state.minute = minute;
+            state.written = 0;
         }
         if state.written >= limit {
             state.left_out += 1;

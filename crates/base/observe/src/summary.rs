@@ -43,7 +43,8 @@ impl SmallSummary {
             self.buckets.resize(bucket + 1, 0);
         }
         self.buckets[bucket] += 1;
-        (self.sum, self.largest) = (self.sum.wrapping_add(value), self.largest.max(value));
+        self.sum = self.sum.wrapping_add(value);
+        self.largest = self.largest.max(value);
     }
 
     /// A copy for printing.
@@ -147,7 +148,8 @@ fn upper_end(bucket: usize) -> u64 {
     if bucket < BUCKETS_PER_POWER {
         return bucket as u64;
     }
-    let (power, within) = (bucket / BUCKETS_PER_POWER + 1, (bucket % BUCKETS_PER_POWER) as u64);
+    let power = bucket / BUCKETS_PER_POWER + 1;
+    let within = (bucket % BUCKETS_PER_POWER) as u64;
     ((BUCKETS_PER_POWER as u64 + within + 1) << (power - 2)) - 1
 }
 

@@ -50,7 +50,8 @@ pub fn subject(certificate: &[u8]) -> Option<String> {
 fn write_attribute(text: &mut String, attribute: &AttributeTypeAndValue<'_>) -> Option<()> {
     let oid = attribute.attr_type().to_id_string();
     let short = SHORT_NAMES.iter().find(|(known, _)| *known == oid).map(|(_, short)| *short);
-    let (tag, bytes) = (attribute.attr_value().header.tag().0, attribute.attr_value().data);
+    let tag = attribute.attr_value().header.tag().0;
+    let bytes = attribute.attr_value().data;
     write!(text, "{}=", short.unwrap_or(&oid)).ok()?;
     match short.and_then(|_| text_of(tag, bytes)) {
         Some(value) => write_escaped(text, &value),
@@ -91,7 +92,8 @@ fn length_of(content: &[u8]) -> Option<Vec<u8>> {
 /// and NUL.
 fn write_escaped(text: &mut String, value: &str) {
     let is_solid = |character: char| !matches!(character, ' ' | '\r');
-    let (first, last) = (value.find(is_solid).unwrap_or(value.len()), value.rfind(is_solid).unwrap_or(0));
+    let first = value.find(is_solid).unwrap_or(value.len());
+    let last = value.rfind(is_solid).unwrap_or(0);
     for (index, character) in value.char_indices() {
         let is_special = matches!(character, ',' | '=' | '+' | '<' | '>' | '#' | ';' | '"' | '\\');
         if is_special || index < first || index > last {

@@ -76,16 +76,16 @@ pub fn first_expiring_issuer(certificate: &[u8], known: &[&[u8]]) -> Option<(Str
         issuers.push(issuer);
         current = issuer;
     }
-    issuers.into_iter().min_by_key(|it| end(it)).map(|it| (it.subject().to_string(), end(it)))
+    issuers.into_iter().min_by_key(|issuer| end(issuer)).map(|issuer| (issuer.subject().to_string(), end(issuer)))
 }
 
 /// A new CA often has the name of the old one, so the key ids must match too where both certificates have them.
 fn is_issuer_of(issuer: &X509Certificate<'_>, signed: &X509Certificate<'_>) -> bool {
-    let own_key = issuer.iter_extensions().find_map(|it| match it.parsed_extension() {
+    let own_key = issuer.iter_extensions().find_map(|extension| match extension.parsed_extension() {
         ParsedExtension::SubjectKeyIdentifier(key) => Some(key.0),
         _ => None,
     });
-    let signing_key = signed.iter_extensions().find_map(|it| match it.parsed_extension() {
+    let signing_key = signed.iter_extensions().find_map(|extension| match extension.parsed_extension() {
         ParsedExtension::AuthorityKeyIdentifier(authority) => authority.key_identifier.as_ref().map(|key| key.0),
         _ => None,
     });
@@ -96,7 +96,8 @@ fn is_issuer_of(issuer: &X509Certificate<'_>, signed: &X509Certificate<'_>) -> b
 /// Checks that `time` is within the certificate's validity period.
 pub(crate) fn check_dates(certificate: &X509Certificate<'_>, time: UnixTime) -> Result<(), Error> {
     let moment = |it: ASN1Time| UnixTime::since_unix_epoch(Duration::from_secs(it.timestamp().max(0).unsigned_abs()));
-    let (not_before, not_after) = (moment(certificate.validity().not_before), moment(certificate.validity().not_after));
+    let not_before = moment(certificate.validity().not_before);
+    let not_after = moment(certificate.validity().not_after);
     if time < not_before {
         Err(CertificateError::NotValidYetContext { time, not_before }.into())
     } else if time > not_after {

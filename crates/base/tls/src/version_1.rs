@@ -50,7 +50,8 @@ impl<'a> Version1<'a> {
                 && is_authority(root)
                 && matches!(root.name_constraints(), Ok(None))
         });
-        let (signed, signature) = (self.parsed.tbs_certificate.as_ref(), self.parsed.signature_value.data.as_ref());
+        let signed = self.parsed.tbs_certificate.as_ref();
+        let signature = self.parsed.signature_value.data.as_ref();
         let algorithms = || supported.all.iter().filter(|it| it.signature_alg_id().as_ref() == self.signed_with);
         if algorithms().next().is_none() {
             return Err(Error::General(

@@ -95,7 +95,7 @@ pub(crate) fn with_aliases(command: Command) -> Command {
         "user",
     ];
     command.mut_subcommands(|noun| {
-        let singular = SINGULARS.into_iter().find(|it| noun.get_name().strip_suffix('s') == Some(*it));
+        let singular = SINGULARS.into_iter().find(|singular| noun.get_name().strip_suffix('s') == Some(*singular));
         noun.aliases(singular).mut_subcommands(|verb| match verb.get_name() {
             "list" => verb.alias("ls"),
             "delete" => verb.alias("rm"),

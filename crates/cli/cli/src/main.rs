@@ -243,7 +243,7 @@ mod tests {
                     panic!("{path}: {example:?}: {error}");
                 }
             }
-            let speaks_json = verb.get_arguments().any(|it| it.get_long() == Some("json"));
+            let speaks_json = verb.get_arguments().any(|argument| argument.get_long() == Some("json"));
             assert_eq!(
                 speaks_json,
                 !["vltava completion", "vltava proxy serve", "vltava registry serve", "vltava tables serve"]

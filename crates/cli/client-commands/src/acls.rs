@@ -266,7 +266,8 @@ impl Add {
         for acl in for_any_host {
             acls.extend(self.entry.host.iter().map(|host| Acl { host: host.into(), ..acl.clone() }));
         }
-        let (mut report, mut added) = (Report::new(), Vec::new());
+        let mut report = Report::new();
+        let mut added = Vec::new();
         for (acl, outcome) in create_denials_first(admin, acls).await {
             match outcome {
                 Ok(()) => added.push(acl),

@@ -27,7 +27,8 @@ impl ApiVersions {
     pub fn run(self) -> Result<ExitCode, Failure> {
         let ApiVersions { connect, node: wanted } = self;
         connect.run(async |admin: Admin| {
-            let (mut report, mut nodes) = (Report::new(), Vec::new());
+            let mut report = Report::new();
+            let mut nodes = Vec::new();
             let spoken = admin.api_versions().await?;
             let known: Vec<i32> = spoken.keys().copied().collect();
             for (id, outcome) in spoken {

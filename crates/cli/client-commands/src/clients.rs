@@ -195,9 +195,9 @@ fn row(client: &Client) -> [String; 10] {
     let versions = oldest_versions(client);
     let versions: Vec<String> = versions
         .iter()
-        .filter(|it| it.is_old)
+        .filter(|version| version.is_old)
         .take(SHOWN_VERSIONS)
-        .map(|it| format!("{} v{}", it.api, it.version))
+        .map(|version| format!("{} v{}", version.api, version.version))
         .collect();
     let throttled = if client.throttled_ms > 0 { format!("{} ms", client.throttled_ms) } else { String::new() };
 

@@ -177,7 +177,8 @@ async fn update(
     let execution = if validate_only { Execution::ValidateOnly } else { Execution::Apply };
     let updates: BTreeMap<String, FeatureUpdate> =
         levels.into_iter().map(|(name, level)| (name, FeatureUpdate { level, upgrade_type })).collect();
-    let (mut report, mut rows) = (Report::new(), Vec::new());
+    let mut report = Report::new();
+    let mut rows = Vec::new();
     for (name, outcome) in admin.update_features(updates.clone(), execution).await {
         let level = updates.get(&name).map_or(0, |update| update.level);
         let said = match (validate_only, level) {

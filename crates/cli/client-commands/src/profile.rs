@@ -109,7 +109,8 @@ struct Changes {
 impl Profile {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
-        let (store, mut report) = (Store::find()?, Report::new());
+        let store = Store::find()?;
+        let mut report = Report::new();
         match self.verb {
             Verb::Create(changes) => {
                 let name = &changes.name;
@@ -192,10 +193,12 @@ impl Changes {
 
 fn list(store: &Store, report: &mut Report) -> Result<(), Failure> {
     let current = store.current()?;
-    let (mut table, mut profiles) = (Table::new(&["PROFILE", "CURRENT", "BROKERS"]), Vec::new());
+    let mut table = Table::new(&["PROFILE", "CURRENT", "BROKERS"]);
+    let mut profiles = Vec::new();
     for name in store.names()? {
         let pairs = vltava_client::config::with_java_names(store.read(&name)?);
-        let (servers, is_current) = (pairs::value(&pairs, "bootstrap.servers"), current.as_ref() == Some(&name));
+        let servers = pairs::value(&pairs, "bootstrap.servers");
+        let is_current = current.as_ref() == Some(&name);
         table.row([name.as_str(), if is_current { "*" } else { "" }, &dash(servers)]);
         profiles.push(json!({ "name": name, "current": is_current, "bootstrap_servers": servers }));
     }
@@ -208,7 +211,8 @@ fn show(store: &Store, name: Option<String>, report: &mut Report) -> Result<(), 
     let name = name.or(store.current()?);
     let name = name.ok_or_else(|| Failure::new("there is no current profile; give the name of one"))?;
     let file = store.file(&name).display().to_string();
-    let (mut table, mut document) = (Table::new(&["KEY", "VALUE"]), Map::new());
+    let mut table = Table::new(&["KEY", "VALUE"]);
+    let mut document = Map::new();
     for (key, value) in store.read(&name)? {
         let value = Some(value).filter(|value| !is_secret(&key, value));
         table.row([key.as_str(), value.as_deref().unwrap_or("(hidden)")]);

@@ -145,7 +145,8 @@ impl Describe {
         let QuotaEntity(parts) = self.entity_flags.entity();
         let parts = parts.into_iter().map(|(kind, name)| (kind, name.map_or(QuotaMatch::Default, QuotaMatch::Exactly)));
         let filter = QuotaFilter { parts: parts.collect(), is_strict: false };
-        let (mut report, mut documents) = (Report::new(), Vec::new());
+        let mut report = Report::new();
+        let mut documents = Vec::new();
         let mut table = Table::new(&["WHOM", "KEY", "LIMIT"]);
         for (entity, quotas) in admin.describe_client_quotas(&filter).await? {
             quotas.iter().for_each(|(key, value)| {
@@ -177,7 +178,8 @@ impl Alter {
         changes.keys().for_each(|key| parse::warn_of_unknown("quota", &KEYS, key));
         let execution = if self.validate_only { Execution::ValidateOnly } else { Execution::Apply };
         let said = if self.validate_only { "would be changed" } else { "changed" };
-        let (mut report, mut altered) = (Report::new(), Vec::new());
+        let mut report = Report::new();
+        let mut altered = Vec::new();
         for (entity, outcome) in admin.alter_client_quotas([(entity, changes.into_iter().collect())], execution).await {
             match outcome {
                 Ok(()) => {

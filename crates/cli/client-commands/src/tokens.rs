@@ -110,11 +110,13 @@ impl Tokens {
             Verb::Create(verb) => verb.run(&admin, mechanism(&connect.pairs()?)).await,
             Verb::List(verb) => verb.run(&admin).await,
             Verb::Renew(verb) => {
-                let (secret, period) = (verb.secret.read()?, verb.period_ms.map(Duration::from_millis));
+                let secret = verb.secret.read()?;
+                let period = verb.period_ms.map(Duration::from_millis);
                 Ok(valid_until(admin.renew_delegation_token(&secret, period).await?))
             }
             Verb::Expire(verb) => {
-                let (secret, after) = (verb.secret.read()?, verb.after_ms.map(Duration::from_millis));
+                let secret = verb.secret.read()?;
+                let after = verb.after_ms.map(Duration::from_millis);
                 Ok(valid_until(admin.expire_delegation_token(&secret, after).await?))
             }
         })

@@ -162,7 +162,8 @@ impl List {
 
 impl Describe {
     async fn run(self, admin: &Admin) -> Result<Report, Failure> {
-        let (mut report, mut rows) = (Report::new(), Vec::new());
+        let mut report = Report::new();
+        let mut rows = Vec::new();
         for (id, outcome) in admin.describe_transactions(self.ids).await {
             match outcome {
                 Err(error) => report.fail("transactional id", id, &error),
@@ -199,7 +200,7 @@ pub async fn beginning_at(
 ) -> Result<Option<AbortTransaction>, AdminError> {
     let producers = admin.describe_producers([partition.clone()]).await.remove(partition);
     let producers = producers.unwrap_or(Ok(Vec::new()))?;
-    let found = producers.into_iter().find(|it| it.transaction_start_offset == Some(start_offset));
+    let found = producers.into_iter().find(|producer| producer.transaction_start_offset == Some(start_offset));
     Ok(found.map(|it| AbortTransaction {
         partition: partition.clone(),
         producer_id: it.producer_id,

@@ -52,7 +52,8 @@ impl EitherBootstrap {
         if self.bootstrap_server.is_none() && self.bootstrap_controller.is_none() {
             return Err(Failure::new("either --bootstrap-server or --bootstrap-controller is required"));
         }
-        let (server, controller) = (self.bootstrap_server.clone(), self.bootstrap_controller.clone());
+        let server = self.bootstrap_server.clone();
+        let controller = self.bootstrap_controller.clone();
         Ok(connect(server, controller, self.command_config.clone()))
     }
 

@@ -74,7 +74,10 @@ impl ClientMetrics {
             Err("--alter needs either --name or --generate-name.")
         } else if self.delete && self.name.is_none() {
             Err("--delete needs --name.")
-        } else if self.interval.as_ref().is_some_and(|it| !it.is_empty() && plain(KEYS[0], it).parse::<i32>().is_err())
+        } else if self
+            .interval
+            .as_ref()
+            .is_some_and(|interval| !interval.is_empty() && plain(KEYS[0], interval).parse::<i32>().is_err())
         {
             Err("--interval must be a number of milliseconds, or empty for the default.")
         } else {
@@ -108,11 +111,11 @@ impl ClientMetrics {
             if resources.is_empty() {
                 printed.line(String::new());
             }
-            resources.into_iter().for_each(|it| printed.line(it.name));
+            resources.into_iter().for_each(|resource| printed.line(resource.name));
             return Ok(());
         }
         if let Some(name) = &self.name {
-            resources.retain(|it| it.name == *name);
+            resources.retain(|resource| resource.name == *name);
             if resources.is_empty() {
                 printed
                     .line(format!("The client metric resource {name} doesn't exist and doesn't have dynamic config."));

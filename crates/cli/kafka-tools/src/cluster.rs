@@ -90,8 +90,8 @@ async fn endpoints(admin: &Admin, fenced: bool, printed: &mut Printed) -> Result
         return Err(Failure::new(words));
     }
     let nodes = admin.describe_cluster(fenced).await?.nodes;
-    let host_width = nodes.iter().map(|it| it.node.host.len()).max().unwrap_or(100);
-    let rack_width = nodes.iter().filter_map(|it| it.node.rack.as_ref()).map(String::len).max().unwrap_or(10);
+    let host_width = nodes.iter().map(|node| node.node.host.len()).max().unwrap_or(100);
+    let rack_width = nodes.iter().filter_map(|node| node.node.rack.as_ref()).map(String::len).max().unwrap_or(10);
     let mut line = |cells: [&str; 6]| {
         let [id, host, port, rack, state, kind] = cells;
         // Controllers have no state.

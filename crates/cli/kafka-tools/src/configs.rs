@@ -253,7 +253,7 @@ impl Configs {
         // Vltava's loggers are module paths, such as `broker::fetchers`.
         let names_loggers = self.broker_logger.is_some() || self.entity_type.iter().any(|it| it == "broker-loggers");
         let punctuation = if names_loggers { "._-:" } else { "._-" };
-        let legal = |key: &str| key.chars().all(|it| it.is_ascii_alphanumeric() || punctuation.contains(it));
+        let legal = |key: &str| key.chars().all(|char| char.is_ascii_alphanumeric() || punctuation.contains(char));
         if let Some(key) = added.keys().find(|key| !legal(key)) {
             return Err(Failure::new(format!("Invalid character found for config key: {key}")));
         }
@@ -356,8 +356,9 @@ fn is_own(entry: &ConfigEntry, kind: ConfigResourceKind, name: &str) -> bool {
 fn line(entry: &ConfigEntry) -> String {
     let null = |value: &Option<String>| value.clone().unwrap_or_else(|| "null".to_owned());
     let synonyms = entry.synonyms.iter();
-    let synonyms: Vec<String> =
-        synonyms.map(|it| format!("{}:{}={}", it.source.name(), it.name, null(&it.value))).collect();
+    let synonyms: Vec<String> = synonyms
+        .map(|synonym| format!("{}:{}={}", synonym.source.name(), synonym.name, null(&synonym.value)))
+        .collect();
     format!(
         "  {}={} sensitive={} synonyms={{{}}}",
         entry.name,

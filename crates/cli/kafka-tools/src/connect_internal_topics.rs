@@ -31,7 +31,8 @@ impl ConnectInternalTopics {
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
         let Verb::Create { worker_config } = self.verb;
         let config = distributed_config(worker_config)?;
-        let (admin, mut printed) = (Admin::new(AdminConfig::new(config.client().clone()))?, Printed::new());
+        let admin = Admin::new(AdminConfig::new(config.client().clone()))?;
+        let mut printed = Printed::new();
         for topic in config.internal_topics(admin.nodes().await.map_err(failure)?.len()) {
             for (name, result) in admin.create_topics([topic], Execution::Apply).await {
                 match result {

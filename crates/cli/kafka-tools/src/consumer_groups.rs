@@ -270,7 +270,8 @@ const STATES: [&str; 7] =
     ["PreparingRebalance", "CompletingRebalance", "Stable", "Dead", "Empty", "Assigning", "Reconciling"];
 
 fn states(list: &str) -> Result<Vec<String>, Trouble> {
-    let state = |word: &str| STATES.iter().find(|state| state.eq_ignore_ascii_case(word)).map(|it| (*it).to_owned());
+    let state =
+        |word: &str| STATES.iter().find(|state| state.eq_ignore_ascii_case(word)).map(|state| (*state).to_owned());
     let wrong = || Trouble::Call(format!("Invalid state list '{list}'. Valid states are: {}", STATES.join(", ")));
     words(list).map(state).collect::<Option<_>>().ok_or_else(wrong)
 }

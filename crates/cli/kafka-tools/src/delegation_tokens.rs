@@ -80,7 +80,8 @@ impl DelegationTokens {
     }
 
     async fn create(&self, admin: &Admin, printed: &mut Printed) -> Result<(), AdminError> {
-        let (renewers, life) = (self.renewer_principal.clone(), self.max_life_time_period.unwrap_or(-1));
+        let renewers = self.renewer_principal.clone();
+        let life = self.max_life_time_period.unwrap_or(-1);
         let listed = renewers.join(", ");
         printed
             .line(format!("Calling create token operation with renewers :[{listed}] , max-life-time-period :{life}"));
@@ -139,7 +140,8 @@ fn table(tokens: &[DelegationToken], printed: &mut Printed) {
     };
     row(["TOKENID", "HMAC", "OWNER", "REQUESTER", "RENEWERS", "ISSUEDATE", "EXPIRYDATE", "MAXDATE"]);
     for token in tokens {
-        let (hmac, renewers) = (token.password(), format!("[{}]", token.renewers.join(", ")));
+        let hmac = token.password();
+        let renewers = format!("[{}]", token.renewers.join(", "));
         let [issued, expires, last] = [token.issued_ms, token.expires_ms, token.last_ms].map(date);
         row([&token.id, &hmac, &token.owner, &token.requester, &renewers, &issued, &expires, &last]);
     }

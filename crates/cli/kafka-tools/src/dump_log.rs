@@ -77,7 +77,8 @@ struct Mismatches {
 impl DumpLog {
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
         let disk = Disk::os();
-        let (mut printed, mut mismatches) = (Printed::streaming(), Mismatches::default());
+        let mut printed = Printed::streaming();
+        let mut mismatches = Mismatches::default();
         for file in &self.files {
             printed.line(format!("Dumping {}", file.display()));
             let dumped = match FileKind::of(file) {
@@ -116,7 +117,8 @@ impl DumpLog {
         printed.line(title(path));
         let mut file = BatchFile::open(disk, path)?;
         let limit = u64::try_from(self.max_bytes).unwrap_or(0);
-        let (mut valid_bytes, mut last) = (0, None);
+        let mut valid_bytes = 0;
+        let mut last = None;
         // As in Kafka's tool, reading ends at the first bytes that are no batch.
         while let Some(Found::Batch { position, bytes }) = file.next_found()? {
             let end = position + bytes.len() as u64;

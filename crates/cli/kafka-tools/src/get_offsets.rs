@@ -70,7 +70,7 @@ impl GetOffsets {
             .filter(|name| rules.iter().any(|rule| rule.topics.is_match(name)));
         let mut partitions = Vec::new();
         for (name, outcome) in admin.describe_topics(topics.collect::<Vec<_>>()).await {
-            let numbers = outcome?.partitions.into_iter().map(|it| it.partition);
+            let numbers = outcome?.partitions.into_iter().map(|partition| partition.partition);
             let fitting = numbers.filter(|number| rules.iter().any(|rule| rule.fits(&name, *number)));
             partitions.extend(fitting.map(|number| TopicPartition::new(name.as_str(), number)));
         }

@@ -64,7 +64,9 @@ impl LeaderElection {
         let mut connect = self.bootstrap.connect();
         connect.command_config = connect.command_config.or(self.admin_config);
         let admin = connect.admin()?;
-        let (mut elected, mut needless, mut failed) = (Vec::new(), Vec::new(), Vec::new());
+        let mut elected = Vec::new();
+        let mut needless = Vec::new();
+        let mut failed = Vec::new();
         for (key, outcome) in admin.elect_leaders(kind, partitions.as_deref()).await? {
             match outcome {
                 Ok(()) => elected.push(key),

@@ -113,7 +113,8 @@ tools! {
 
 /// Runs the tool that the program's name or its first argument names. Returns `None` if neither names a tool.
 pub fn run(words: &[OsString]) -> Option<ExitCode> {
-    let (own_name, first) = (words.first(), words.get(1));
+    let own_name = words.first();
+    let first = words.get(1);
     let called = own_name.and_then(|path| tool(Path::new(path).file_name()?.to_str()?)).map(|tool| (tool, 1));
     let named = || first.and_then(|name| tool(name.to_str()?)).map(|tool| (tool, 2));
     let (tool, skip) = called.or_else(named)?;

@@ -79,7 +79,8 @@ impl MetadataQuorum {
             }
             Verb::AddController(verb) => verb.run(&self.bootstrap, &mut printed).await?,
             Verb::RemoveController(verb) => {
-                let (id, directory) = (verb.controller_id, verb.controller_directory_id);
+                let id = verb.controller_id;
+                let directory = verb.controller_directory_id;
                 if !verb.dry_run {
                     self.bootstrap.connect()?.admin()?.remove_raft_voter(id, directory).await?;
                 }
@@ -130,9 +131,9 @@ impl Describe {
             Some(ms) => ms.to_string(),
         };
         let is_leader = |it: &&QuorumReplica| it.id == quorum.leader;
-        let leaders = quorum.voters.iter().filter(is_leader).map(|it| (it, "Leader"));
-        let followers = quorum.voters.iter().filter(|it| !is_leader(it)).map(|it| (it, "Follower"));
-        let observers = quorum.observers.iter().map(|it| (it, "Observer"));
+        let leaders = quorum.voters.iter().filter(is_leader).map(|voter| (voter, "Leader"));
+        let followers = quorum.voters.iter().filter(|voter| !is_leader(voter)).map(|voter| (voter, "Follower"));
+        let observers = quorum.observers.iter().map(|observer| (observer, "Observer"));
         let rows = leaders.chain(followers).chain(observers).map(|(it, status)| {
             let log_end = it.log_end_offset.unwrap_or(-1);
             vec![
@@ -153,8 +154,8 @@ impl Describe {
 
 fn status(cluster_id: &str, quorum: &QuorumDescription, printed: &mut Printed) {
     let end = leader_end(quorum).unwrap_or_default();
-    let leader = quorum.voters.iter().find(|it| it.id == quorum.leader);
-    let last = quorum.voters.iter().min_by_key(|it| it.log_end_offset);
+    let leader = quorum.voters.iter().find(|voter| voter.id == quorum.leader);
+    let last = quorum.voters.iter().min_by_key(|voter| voter.log_end_offset);
     let lag = last.map_or(0, |last| end - last.log_end_offset.unwrap_or_default());
     let caught_up = |it: Option<&QuorumReplica>| it.and_then(|it| it.last_caught_up_ms);
     let lag_ms = match last.map(|last| last.id) == leader.map(|leader| leader.id) {

@@ -175,7 +175,9 @@ async fn assignment_of(admin: &Admin, topics: BTreeSet<String>) -> Result<Plan, 
     for (name, outcome) in admin.describe_topics(topics).await {
         let topic = outcome.map_err(|error| Failure::new(format!("Error: {name}: {}", message(&error))))?;
         let partitions = topic.partitions.into_iter();
-        current.extend(partitions.map(|it| (TopicPartition::new(name.as_str(), it.partition), it.replicas)));
+        current.extend(
+            partitions.map(|partition| (TopicPartition::new(name.as_str(), partition.partition), partition.replicas)),
+        );
     }
     Ok(current)
 }
@@ -226,7 +228,8 @@ async fn list_moves(admin: &Admin, printed: &mut Printed) -> Result<(), Failure>
             [] => String::new(),
             nodes => format!(" {name}: {}.", list(nodes)),
         };
-        let (adding, removing) = (part("adding", &it.adding), part("removing", &it.removing));
+        let adding = part("adding", &it.adding);
+        let removing = part("removing", &it.removing);
         printed.line(format!("{key}: replicas: {}.{adding}{removing}", list(&it.replicas)));
     }
     Ok(())

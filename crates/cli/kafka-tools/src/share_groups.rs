@@ -81,7 +81,8 @@ impl ShareGroups {
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
         let mut connect = self.bootstrap.connect();
         connect.timeout_ms = Some(self.timeout);
-        let (admin, mut printed) = (connect.admin()?, Printed::new());
+        let admin = connect.admin()?;
+        let mut printed = Printed::new();
         match self.group.as_slice() {
             _ if self.list => self.list(&admin, &mut printed).await?,
             _ if self.delete => self.delete(&admin, &mut printed).await?,
@@ -125,7 +126,8 @@ impl ShareGroups {
     /// DeleteGroups applies to groups of every type, so the type is checked first.
     async fn delete(&self, admin: &Admin, printed: &mut Printed) -> Result<(), Failure> {
         let known = admin.describe_groups(self.groups(admin).await?).await;
-        let (mut deleted, mut failed) = (Vec::new(), Vec::new());
+        let mut deleted = Vec::new();
+        let mut failed = Vec::new();
         for id in java::copied(known.keys().cloned().collect(), |id: &String| java::string_hash(id)) {
             let name = format!("'{}'", terminal::name(&id));
             let error = match &known[&id] {

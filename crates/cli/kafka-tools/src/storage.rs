@@ -111,7 +111,8 @@ fn info(config: &Path, printed: &mut Printed) -> Result<(), Failure> {
     let (settings, _) = config_file::load(Some(config), &[])?;
     let mut paths: BTreeSet<&str> = settings.log_dirs().iter().map(String::as_str).collect();
     paths.insert(settings.metadata_log_dir());
-    let (mut found, mut problems) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut problems = Vec::new();
     let mut first: Option<MetaProperties> = None;
     for path in paths {
         let directory = Path::new(path);

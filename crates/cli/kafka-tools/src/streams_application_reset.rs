@@ -59,7 +59,8 @@ impl ApplicationReset {
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
         let admin = connect(Some(self.bootstrap_server.clone()), None, self.command_config.clone()).admin()?;
         let exists = self.require_stopped(&admin).await?;
-        let (targets, doomed) = (self.targets(&admin).await?, self.topics_to_delete(&admin).await?);
+        let targets = self.targets(&admin).await?;
+        let doomed = self.topics_to_delete(&admin).await?;
         if !exists {
             terminal::warn(&format!("the group '{}' does not exist; check --application-id", self.application_id));
         }
@@ -107,7 +108,8 @@ impl ApplicationReset {
     }
 
     async fn targets(&self, admin: &Admin) -> Result<Targets, Failure> {
-        let (target, inputs) = (self.target.target(), partitions(admin, &self.input_topics).await?);
+        let target = self.target.target();
+        let inputs = partitions(admin, &self.input_topics).await?;
         let mut targets: Targets = if let Some(path) = &target.from_file {
             let listed = OffsetsFile::read(path)?.targets(&self.application_id);
             listed.into_iter().filter(|(key, _)| inputs.contains(key)).collect()
@@ -168,7 +170,9 @@ pub(super) async fn partitions(admin: &Admin, topics: &[String]) -> Result<Vec<T
         let (topic, named) = parse::topic_and_partitions(text).map_err(Failure::new)?;
         for described in admin.describe_topics([&topic]).await.into_values() {
             let described = described.map_err(|error| Failure::new(format!("topic {topic}: {}", message(&error))))?;
-            let numbers = named.clone().unwrap_or_else(|| described.partitions.iter().map(|it| it.partition).collect());
+            let numbers = named
+                .clone()
+                .unwrap_or_else(|| described.partitions.iter().map(|partition| partition.partition).collect());
             keys.extend(numbers.into_iter().map(|number| TopicPartition::new(topic.as_str(), number)));
         }
     }

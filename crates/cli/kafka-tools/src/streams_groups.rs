@@ -90,7 +90,8 @@ impl StreamsGroups {
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
         let mut connect = self.bootstrap.connect();
         connect.timeout_ms = Some(self.timeout);
-        let (admin, mut printed) = (connect.admin()?, Printed::new());
+        let admin = connect.admin()?;
+        let mut printed = Printed::new();
         if self.list {
             self.list(&admin, &mut printed).await?;
             return Ok(printed);
@@ -141,7 +142,7 @@ impl StreamsGroups {
     fn topics_to_delete(&self, group: &StreamsGroupDescription) -> Result<Vec<String>, Failure> {
         let sources = source_topics(group);
         let parts = group.subtopologies.iter();
-        let internal = parts.flat_map(|it| it.repartition_source_topics.iter().chain(&it.changelog_topics));
+        let internal = parts.flat_map(|part| part.repartition_source_topics.iter().chain(&part.changelog_topics));
         let internal: BTreeSet<&String> =
             internal.filter(|topic| !sources.contains(topic) && is_internal_topic(&group.group_id, topic)).collect();
         if let Some(topic) = self.delete_internal_topic.iter().find(|topic| !internal.contains(topic)) {
@@ -154,7 +155,7 @@ impl StreamsGroups {
     async fn list(&self, admin: &Admin, printed: &mut Printed) -> Result<(), Failure> {
         let list = self.state.as_deref().unwrap_or_default();
         let known =
-            |word: &str| STATES.iter().find(|state| state.eq_ignore_ascii_case(word)).map(|it| (*it).to_owned());
+            |word: &str| STATES.iter().find(|state| state.eq_ignore_ascii_case(word)).map(|state| (*state).to_owned());
         let states: Option<_> = list.split(',').map(str::trim).filter(|word| !word.is_empty()).map(known).collect();
         let invalid = || Failure::new(format!("Invalid state list '{list}'. Valid states are: {}", STATES.join(", ")));
         let groups = listed(admin, states.ok_or_else(invalid)?).await?;
@@ -169,7 +170,7 @@ impl StreamsGroups {
 }
 
 fn source_topics(group: &StreamsGroupDescription) -> BTreeSet<&String> {
-    group.subtopologies.iter().flat_map(|it| &it.source_topics).collect()
+    group.subtopologies.iter().flat_map(|subtopology| &subtopology.source_topics).collect()
 }
 
 async fn listed(admin: &Admin, states: Vec<String>) -> Result<Vec<GroupListing>, Failure> {

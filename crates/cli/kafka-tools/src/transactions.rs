@@ -197,9 +197,13 @@ async fn producers(
     printed: &mut Printed,
 ) -> Result<(), Failure> {
     let leader = admin.describe_topics([&*key.topic]).await.remove(&*key.topic);
-    let leader = leader
-        .and_then(Result::ok)
-        .and_then(|topic| topic.partitions.iter().find(|it| it.partition == key.partition).and_then(|it| it.leader));
+    let leader = leader.and_then(Result::ok).and_then(|topic| {
+        topic
+            .partitions
+            .iter()
+            .find(|partition| partition.partition == key.partition)
+            .and_then(|partition| partition.leader)
+    });
     if broker.is_some() && broker != leader {
         return Err(Failure::new(format!("--broker-id: only the leader of {key} can be queried; remove the flag")));
     }

@@ -75,7 +75,8 @@ impl VerifiableShareConsumer {
         }
         let mut pairs = properties(&self.bootstrap_server, self.command_config.clone(), &[])?;
         set(&mut pairs, "group.id", &self.group_id);
-        let (mut consumer, mut stop) = (ShareConsumer::new(config(pairs)?)?, Stop::new()?);
+        let mut consumer = ShareConsumer::new(config(pairs)?)?;
+        let mut stop = Stop::new()?;
         print("startup_complete", json!({})).await?;
         let mut result = tokio::select! {
             result = self.consume(&mut consumer) => result,
@@ -107,10 +108,12 @@ impl VerifiableShareConsumer {
         consumer.subscribe([&self.topic]);
         let mut left = self.max_messages.and_then(|count| usize::try_from(count).ok()).unwrap_or(usize::MAX);
         // Renewed records stay for another round.
-        let (mut records, mut round) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut round = 0;
         while left > 0 {
             if records.is_empty() {
-                (records, round) = (consumer.poll(POLL_TIMEOUT).await?, 0);
+                records = consumer.poll(POLL_TIMEOUT).await?;
+                round = 0;
                 continue;
             }
             self.print_records(&records).await?;
@@ -162,9 +165,11 @@ impl VerifiableShareConsumer {
                 }
             }
         }
-        let (errors, mut total) = (consumer.commit().await.err().map(|it| it.partitions).unwrap_or_default(), 0);
+        let errors = consumer.commit().await.err().map(|it| it.partitions).unwrap_or_default();
+        let mut total = 0;
         for (key, (offsets, counts)) in sent {
-            let (error, summary) = (errors.get(&key), self.summary(key.partition, &offsets));
+            let error = errors.get(&key);
+            let summary = self.summary(key.partition, &offsets);
             let mut fields = json!({ "count": offsets.len(), "partitions": [summary], "success": error.is_none() });
             match error {
                 Some(code) => fields["error"] = json!(code.name()),

@@ -166,7 +166,8 @@ async fn describe_losses(store: &bucket_client::Store, claimed: &broker::Claimed
     let mut table = Table::new(&["TOPIC", "PARTITION", "LOST", "CAUSE"]);
     let mut rows = Vec::new();
     for it in claimed.lost.iter().chain(&reported.lost) {
-        let (start, end) = (it.offsets.start, it.offsets.end);
+        let start = it.offsets.start;
+        let end = it.offsets.end;
         table.row([it.topic.clone(), it.partition.to_string(), format!("{start}-{}", end - 1), it.cause.to_owned()]);
         rows.push(
             json!({ "topic": it.topic, "partition": it.partition, "start": start, "end": end, "cause": it.cause }),
@@ -215,14 +216,17 @@ impl Dismiss {
 impl Check {
     async fn run(store: &bucket_client::Store, keys: &BTreeMap<String, String>) -> Report {
         let steps = store.check().await;
-        let (mut report, mut table, mut rows) = (Report::new(), Table::new(&["STEP", "RESULT", "TIME"]), Vec::new());
+        let mut report = Report::new();
+        let mut table = Table::new(&["STEP", "RESULT", "TIME"]);
+        let mut rows = Vec::new();
         for step in &steps {
-            let (error, ms) = (step.result.as_ref().err(), step.result.as_ref().ok().map(|it| it.as_secs_f64() * 1e3));
+            let error = step.result.as_ref().err();
+            let ms = step.result.as_ref().ok().map(|it| it.as_secs_f64() * 1e3);
             let result = if error.is_some() { "failed" } else { "ok" };
             table.row([step.name.to_owned(), result.to_owned(), dash(ms.map(|ms| format!("{ms:.1} ms")))]);
             rows.push(json!({
                 "step": step.name, "ok": error.is_none(), "latency_ms": ms,
-                "problem": error.map(|it| it.problem()), "remedy": error.and_then(|it| it.remedy()),
+                "problem": error.map(|it| it.problem()), "remedy": error.and_then(|error| error.remedy()),
             }));
             if let Some(error) = error {
                 report.refuse("step", step.name, error);

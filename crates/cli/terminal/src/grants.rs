@@ -94,7 +94,8 @@ pub fn advise(matches: &ArgMatches) {
 }
 
 fn print(principal: Option<&str>, denial: &Denial) {
-    let (subject, grant) = (principal.unwrap_or("the principal"), denial.grant(principal));
+    let subject = principal.unwrap_or("the principal");
+    let grant = denial.grant(principal);
     screen::note(&screen::visible(&format!("{subject} needs {denial}; an administrator can run `{grant}`")));
     if denial.kind == Cluster && denial.operations.contains(&Alter) {
         screen::warn(

@@ -63,7 +63,8 @@ pub fn document(bytes: &[u8]) -> Result<String, String> {
 
 /// Replaces the `//` and `/* */` comments of JSON text by spaces, so that errors keep their line and column.
 pub fn without_comments(text: &str) -> String {
-    let (mut kept, mut rest) = (String::with_capacity(text.len()), text);
+    let mut kept = String::with_capacity(text.len());
+    let mut rest = text;
     let mut nesting = data::json::Nesting::default();
     while let Some(first) = rest.chars().next() {
         let (length, is_comment) = match (nesting.is_in_string(), rest.as_bytes()) {

@@ -178,7 +178,8 @@ impl JavaOptions {
             let kind = StoreKind::parse(self.get("javax.net.ssl.trustStoreType").unwrap_or("JKS"));
             let kind = kind.ok_or("only PKCS12 and JKS are supported")?;
             let bytes = ask(Elsewhere::File(Path::new(path)))?;
-            tls::store::roots(&bytes, kind, self.get("javax.net.ssl.trustStorePassword")).map_err(|it| it.to_string())
+            tls::store::roots(&bytes, kind, self.get("javax.net.ssl.trustStorePassword"))
+                .map_err(|error| error.to_string())
         };
         Some(read())
     }

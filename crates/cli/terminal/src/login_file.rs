@@ -31,7 +31,7 @@ pub fn of_node(settings: &Settings) -> Result<Vec<(String, String)>, Failure> {
     let of_controllers = listeners.controller_names.first();
     let of_controllers = of_controllers.filter(|name| listeners.protocol_of(name).is_some_and(|it| it.has_sasl()));
     let to_controllers = of_controllers.zip(Mechanism::parse(settings.get_str("sasl.mechanism.controller.protocol")));
-    used.extend(to_controllers.filter(|it| !used.contains(it)));
+    used.extend(to_controllers.filter(|controller| !used.contains(controller)));
     if used.iter().any(|(_, mechanism)| *mechanism == Mechanism::Gssapi) {
         check_realm()?;
     }
@@ -141,7 +141,8 @@ fn unusable(options: &JavaOptions, reason: &dyn std::fmt::Display) -> Failure {
 
 /// Replaces each `${name}` by the value of `-Dname=`, as Java does. `None` if a property is not set.
 fn expand(value: &str, options: &JavaOptions) -> Option<String> {
-    let (mut expanded, mut rest) = (String::new(), value);
+    let mut expanded = String::new();
+    let mut rest = value;
     while let Some((before, after)) = rest.split_once("${")
         && let Some((name, after)) = after.split_once('}')
     {

@@ -42,7 +42,8 @@ fn add_from(pairs: &mut Vec<(String, String)>, variable: &dyn Fn(&str) -> Option
 
 fn options(variable: &dyn Fn(&str) -> Option<String>) -> BTreeMap<String, String> {
     let of = |name: &str| variable(&name.to_uppercase().replace('.', "_")).or_else(|| variable(name));
-    let mut options: BTreeMap<_, _> = strimzi::option_names().filter_map(|it| Some((it.to_owned(), of(it)?))).collect();
+    let mut options: BTreeMap<_, _> =
+        strimzi::option_names().filter_map(|name| Some((name.to_owned(), of(name)?))).collect();
     let java = JavaOptions::read(variable);
     let own = java.properties().filter(|(_, name, _)| name.starts_with("oauth."));
     options.extend(own.map(|(_, name, value)| (name.to_owned(), value.to_owned())));

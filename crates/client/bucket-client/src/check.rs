@@ -113,7 +113,7 @@ pub(crate) fn cost_warnings(config: &StoreConfig, version: Option<&str>, kept: O
     let uses_kms = option("server_side_encryption") == Some("aws:kms");
     let found = [
         (
-            version.is_some_and(|it| it != "null") || kept.is_some_and(|it| it.versions),
+            version.is_some_and(|version| version != "null") || kept.is_some_and(|kept| kept.versions),
             "the bucket keeps versions, so deleted records stay and are billed; turn versioning off, or add a lifecycle \
              rule that expires noncurrent versions and delete markers",
         ),
@@ -122,7 +122,7 @@ pub(crate) fn cost_warnings(config: &StoreConfig, version: Option<&str>, kept: O
             "with aws:kms, every request also calls KMS; set vltava.store.option.sse.bucket.key.enabled=true",
         ),
         (
-            kept.is_some_and(|it| it.deleted_objects),
+            kept.is_some_and(|kept| kept.deleted_objects),
             "soft delete is on, so deleted objects stay and are billed, which for diskless topics is a second copy of \
              all records; turn it off",
         ),

@@ -240,7 +240,8 @@ impl Client {
     }
 
     pub(crate) async fn list_directories(&self, prefix: &str) -> Result<Vec<String>> {
-        let (objects, directory) = (self.provider().objects.clone(), self.directory(prefix)?);
+        let objects = self.provider().objects.clone();
+        let directory = self.directory(prefix)?;
         let request = async move { objects.list_with_delimiter(Some(&directory)).await };
         let listing = self.start(Operation::List, prefix, request.boxed()).await?;
         let mut names: Vec<String> = listing.common_prefixes.iter().filter_map(|path| self.name_of(path)).collect();

@@ -219,7 +219,8 @@ impl Client {
     }
 
     fn arrive<T>(&self, operation: Operation, effect: impl FnOnce(&mut Bucket) -> Result<T>) -> Result<T> {
-        let (store, mut bucket) = (&self.store, self.store.bucket.lock());
+        let store = &self.store;
+        let mut bucket = self.store.bucket.lock();
         if let Some(write) = bucket.late_writes.pop_if(|_| store.happens(LATE_WRITE_ARRIVES)) {
             let _ = bucket.apply(write);
         }
@@ -227,7 +228,7 @@ impl Client {
         let result = if fails { unavailable("HTTP 503") } else { effect(&mut bucket) };
         let result = if store.happens(bucket.faults.lose_response) { unavailable("lost response") } else { result };
         bucket.stats.count(operation, 0);
-        bucket.stats.errors += u64::from(result.as_ref().is_err_and(|it| it.kind() == ErrorKind::Unavailable));
+        bucket.stats.errors += u64::from(result.as_ref().is_err_and(|error| error.kind() == ErrorKind::Unavailable));
         result
     }
 

@@ -32,7 +32,8 @@ pub struct Upload {
 
 impl Upload {
     pub(crate) fn new(store: Store, name: &str) -> Upload {
-        let (name, in_flight) = (name.to_owned(), VecDeque::new());
+        let name = name.to_owned();
+        let in_flight = VecDeque::new();
         Upload { store, name, part: Vec::new(), part_bytes: 0, multipart: None, in_flight, is_broken: false }
     }
 

@@ -176,7 +176,8 @@ impl Endpoint {
     }
 
     async fn follow_redirects(&self, content: &Content<'_>) -> Result<Bytes, EndpointError> {
-        let (mut url, mut redirects) = (self.url.clone(), 0);
+        let mut url = self.url.clone();
+        let mut redirects = 0;
         loop {
             let response = self.send(&url, content).await.map_err(|error| self.unreachable(&url, &error))?;
             let Some(next) = redirect_target(&url, &response) else { return body_of(response).await };
@@ -187,7 +188,8 @@ impl Endpoint {
             } else if redirects == MAX_REDIRECTS {
                 "too many redirects"
             } else {
-                (url, redirects) = (next, redirects + 1);
+                url = next;
+                redirects += 1;
                 continue;
             };
             let to = format!("{}{}", next.origin().ascii_serialization(), printable(next.path()));

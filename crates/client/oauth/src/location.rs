@@ -111,7 +111,8 @@ impl Source {
         match self {
             Source::Endpoint(endpoint) => endpoint.get().await,
             Source::File(disk, path) => {
-                let (disk, path) = (disk.clone(), path.clone());
+                let disk = disk.clone();
+                let path = path.clone();
                 let read = tokio::task::spawn_blocking(move || disk.read_bounded(&path, config::MAX_FILE_BYTES)).await;
                 let bytes = read.map_err(ReadError::rejected)?.map_err(ReadError::rejected)?;
                 let text = config::text::decode(&bytes).map_err(ReadError::rejected)?;

@@ -168,7 +168,9 @@ impl Tokens {
                 self.request_token(endpoint, &TokenRequest::with_secret(credentials)).await?
             }
             Grant::Request(endpoint, request) => self.request_token(endpoint, request).await?,
-            Grant::Given(field) => (field.value(self.clock.now_ms()).await.map_err(|it| self.unavailable(it))?, None),
+            Grant::Given(field) => {
+                (field.value(self.clock.now_ms()).await.map_err(|error| self.unavailable(error))?, None)
+            }
             Grant::File(source) => {
                 let bytes = source.read().await.map_err(|error| self.none(error.message, false))?;
                 (String::from_utf8_lossy(&bytes).trim().to_owned(), None)
@@ -247,7 +249,8 @@ impl RenewalTimes {
     fn use_for(&self, life_ms: u64, chance: f64) -> i64 {
         let share = (self.window_factor + self.window_jitter * chance).clamp(0.0, 1.0);
         let wanted = (life_ms as f64 * share) as u64;
-        let (least, buffer) = (self.least_use.as_millis() as u64, self.buffer.as_millis() as u64);
+        let least = self.least_use.as_millis() as u64;
+        let buffer = self.buffer.as_millis() as u64;
         // If the lifetime is too short for both the minimum use and the buffer, ignore both.
         let used = if least.saturating_add(buffer) > life_ms { wanted } else { wanted.clamp(least, life_ms - buffer) };
         i64::try_from(used).unwrap_or(i64::MAX / 2)

@@ -213,7 +213,8 @@ impl Eq for Config {}
 impl Config {
     /// Checks `properties` against the definitions, and returns all errors.
     pub fn parse(keys: &[Key], properties: &Properties) -> Result<Config, Vec<ConfigError>> {
-        let (mut values, mut errors) = (properties.clone(), Vec::new());
+        let mut values = properties.clone();
+        let mut errors = Vec::new();
         let class = properties.get("connector.class").map_or("", String::as_str);
         for key in keys {
             let given = std::iter::once(&key.name).chain(&key.aliases).find_map(|name| properties.get(name));

@@ -70,7 +70,8 @@ impl TestHost {
             return Err(error.into());
         }
         properties.extend(connector.tasks(&whole, 1).await?.into_iter().next().unwrap_or_default());
-        let (context, warnings) = (context(&properties)?, self.1.clone());
+        let context = context(&properties)?;
+        let warnings = self.1.clone();
         context.config.warnings().forward(move |key, message| warnings.warn(key, message));
         connector.start(TaskContext::new(context, 0, self.clone())).await
     }
@@ -102,7 +103,8 @@ impl TaskHost for TestHost {
     }
 
     fn skip(&self, record: &SinkRecord, reason: &str) {
-        let (partition, offset) = (&record.origin.partition, record.origin.offset);
+        let partition = &record.origin.partition;
+        let offset = record.origin.offset;
         self.skip_at(&format_args!("{}-{}@{offset}", partition.topic, partition.partition), 1, reason);
     }
 

@@ -59,7 +59,8 @@ impl Catalog {
         found.invalid.extend(first_record::check(&self.plugins, direction, &properties));
         let config = Config::parse(&keys, &properties).unwrap_or_else(|errors| {
             // The valid keys may still show something unsupported.
-            let valid: Vec<_> = keys.iter().filter(|key| errors.iter().all(|it| it.key != key.name)).cloned().collect();
+            let valid: Vec<_> =
+                keys.iter().filter(|key| errors.iter().all(|error| error.key != key.name)).cloned().collect();
             found.invalid.extend(errors);
             Config::parse(&valid, &properties).unwrap_or_default()
         });
@@ -78,7 +79,7 @@ impl Catalog {
         let missing = keys.into_iter().filter_map(|(key, kinds)| {
             let class = properties.get(&key).map(|class| class.trim()).filter(|class| !class.is_empty())?;
             // A name with quotes or a comment is invalid in Apache's worker too.
-            let is_java_name = class.chars().all(|it| it.is_alphanumeric() || "._$".contains(it));
+            let is_java_name = class.chars().all(|char| char.is_alphanumeric() || "._$".contains(char));
             let may_be_class = (is_java_name && !class.ends_with('.')) || ::config::has_variable(class);
             (may_be_class && self.plugins.lacks(&kinds, class))
                 .then(|| ConfigError::new(key, format!("this build has no `{class}`")))

@@ -70,7 +70,8 @@ fn symptoms(error: &str) -> String {
 /// Whether the phrase occurs outside names, such as the partition `binlog-0` or the key `ssl.certificate`.
 fn mentions(text: &str, phrase: &str) -> bool {
     text.match_indices(phrase).any(|(start, _)| {
-        let (before, after) = (&text[..start], &text[start + phrase.len()..]);
+        let before = &text[..start];
+        let after = &text[start + phrase.len()..];
         let continues = after.strip_prefix('.').is_some_and(|rest| rest.starts_with(char::is_alphanumeric));
         !before.ends_with(['-', '_', '.']) && !after.starts_with(['-', '_']) && !continues
     })

@@ -99,7 +99,7 @@ fn is_illegal(character: char) -> bool {
 }
 
 fn check_topic_text(key: String, text: &str) -> Option<ConfigError> {
-    let illegal = text.chars().find(|it| is_illegal(*it))?;
+    let illegal = text.chars().find(|char| is_illegal(*char))?;
     let rule = "a topic name has only letters, digits, `.`, `_` and `-`";
     Some(ConfigError::new(key, format!("every topic would contain `{}`; {rule}", illegal.escape_debug())))
 }

@@ -94,7 +94,8 @@ impl Catalog {
     /// The same without resolving placeholders. `scrub` removes the secrets from a message.
     pub(crate) fn key_warnings_of(&self, given: &Properties, scrub: &dyn Fn(&str) -> String) -> Properties {
         let Ok(connector) = self.connector(given) else { return Properties::new() };
-        let (mut rules, description) = (self.stage_rules(given), connector.description());
+        let mut rules = self.stage_rules(given);
+        let description = connector.description();
         self.add_common_rules(&mut rules, &*connector, &Config::parse(&[], given).unwrap_or_default());
         // A source that reads topics uses the consumer's keys, whatever the worker does.
         rules.ineffective.retain(|(pattern, _)| !description.other_keys.contains(pattern));
@@ -149,7 +150,8 @@ impl Catalog {
 
     fn add_common_rules(&self, rules: &mut Rules, connector: &dyn Connector, given: &Config) {
         let is = |key, value| given.text(key).trim().eq_ignore_ascii_case(value);
-        let (has_queue, exactly_once) = (given.get(QUEUE_KEY).is_some(), self.settings.exactly_once);
+        let has_queue = given.get(QUEUE_KEY).is_some();
+        let exactly_once = self.settings.exactly_once;
         rules.needs(QUEUE_KEY, is("errors.tolerance", "all"), "`errors.tolerance` is `all`");
         for name in ["topic.replication.factor", "context.headers.enable"] {
             rules.needs(&format!("errors.deadletterqueue.{name}"), has_queue, &format!("`{QUEUE_KEY}` is set"));
@@ -183,8 +185,9 @@ impl Rules {
     }
 
     fn warning(&self, name: &str, given: &Properties) -> Option<String> {
-        let (key, value) = (self.defined.iter().find(|key| names(key).any(|it| it == name)), given[name].trim());
-        let winner = key.and_then(|key| names(key).find(|it| given.contains_key(*it)));
+        let key = self.defined.iter().find(|key| names(key).any(|it| it == name));
+        let value = given[name].trim();
+        let winner = key.and_then(|key| names(key).find(|name| given.contains_key(*name)));
         if let Some(winner) = winner.filter(|winner| given[*winner].trim() != value) {
             return Some(format!("this key has no effect, because `{winner}` is set too"));
         }

@@ -163,7 +163,9 @@ impl Group {
     }
 
     async fn alter(&self, changes: BTreeMap<TopicPartition, Option<i64>>) -> Result<()> {
-        let (mut set, mut removed, mut outcomes) = (Vec::new(), Vec::new(), Vec::new());
+        let mut set = Vec::new();
+        let mut removed = Vec::new();
+        let mut outcomes = Vec::new();
         for (partition, offset) in changes {
             match offset {
                 Some(offset) => set.push((partition, CommittedOffset::new(offset))),

@@ -263,7 +263,8 @@ impl Plugins {
 
     fn find(&self, kinds: &[PluginType], name: &str) -> Result<&Plugin, String> {
         let candidates = self.plugins.iter().filter(|plugin| kinds.contains(&plugin.kind));
-        let (name, suffix) = (name.trim(), kinds[0].suffix());
+        let name = name.trim();
+        let suffix = kinds[0].suffix();
         if let Some(plugin) = lookup(candidates.clone(), name) {
             return Ok(plugin);
         }

@@ -37,7 +37,9 @@ impl Providers {
         if !config.values().any(|value| config::has_variable(value)) {
             return Ok(config.clone());
         }
-        let (providers, config, mut found) = (self.clone(), config.clone(), secrets.clone());
+        let providers = self.clone();
+        let config = config.clone();
+        let mut found = secrets.clone();
         let resolving = tokio::task::spawn_blocking(move || (providers.resolve_blocking(config, &mut found), found));
         let (resolved, found) = resolving.await.map_err(|error| vec![ConfigError::new("config.providers", error)])?;
         *secrets = found;

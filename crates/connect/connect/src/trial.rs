@@ -209,14 +209,16 @@ fn failed(failure: Failure) -> TrialStep {
 }
 
 fn record_json(record: &Record) -> Value {
-    let headers: Vec<Value> = record.headers.iter().map(|it| json!([*it.key, to_json(&it.data.value)])).collect();
+    let headers: Vec<Value> =
+        record.headers.iter().map(|header| json!([*header.key, to_json(&header.data.value)])).collect();
     json!({ "topic": *record.topic, "key": to_json(&record.key.value), "value": to_json(&record.value.value), "headers": headers })
 }
 
 /// Bytes are shown as text, with escapes if they are not UTF-8.
 fn raw_json(topic: &str, key: Option<&[u8]>, value: Option<&[u8]>, headers: &[RawHeader]) -> Value {
     let text = |bytes: &[u8]| str::from_utf8(bytes).map_or_else(|_| bytes.escape_ascii().to_string(), str::to_owned);
-    let headers: Vec<Value> = headers.iter().map(|it| json!([text(&it.key), it.value.as_deref().map(text)])).collect();
+    let headers: Vec<Value> =
+        headers.iter().map(|header| json!([text(&header.key), header.value.as_deref().map(text)])).collect();
     json!({ "topic": topic, "key": key.map(text), "value": value.map(text), "headers": headers })
 }
 

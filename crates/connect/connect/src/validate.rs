@@ -166,7 +166,8 @@ fn common_group(name: &str) -> &'static str {
 
 /// The definitions of these keys, and their groups in the order of their first keys.
 fn definitions(keys: &[(Option<String>, Key)]) -> (Vec<Value>, Vec<&str>) {
-    let (mut definitions, mut groups) = (Vec::new(), Vec::<(&str, i64)>::new());
+    let mut definitions = Vec::new();
+    let mut groups = Vec::<(&str, i64)>::new();
     for (group, key) in keys {
         let order = group.as_deref().map_or(-1, |group| {
             let index = groups.iter().position(|known| known.0 == group).unwrap_or_else(|| {
@@ -216,7 +217,8 @@ impl Report {
 
     pub(crate) fn to_json(&self) -> Value {
         let value = |name: &str, key: Option<&Key>| {
-            let errors: Vec<&String> = self.errors.iter().filter(|it| it.key == name).map(|it| &it.message).collect();
+            let errors: Vec<&String> =
+                self.errors.iter().filter(|error| error.key == name).map(|error| &error.message).collect();
             let value = self.values.get(name).or(key.and_then(|key| key.default.as_ref()));
             let choices = key.map_or(&[][..], |key| &key.choices);
             json!({"name": name, "value": value, "recommended_values": choices, "errors": errors, "visible": true})
@@ -224,7 +226,7 @@ impl Report {
         let (definitions, groups) = definitions(&self.keys);
         let entry = |(definition, (_, key)): (Value, &(_, Key))| json!({"definition": definition, "value": value(&key.name, Some(key))});
         let mut configs: Vec<Value> = definitions.into_iter().zip(&self.keys).map(entry).collect();
-        let mut undefined: BTreeSet<&str> = self.errors.iter().map(|it| it.key.as_str()).collect();
+        let mut undefined: BTreeSet<&str> = self.errors.iter().map(|error| error.key.as_str()).collect();
         self.keys.iter().for_each(|(_, key)| _ = undefined.remove(key.name.as_str()));
         configs.extend(undefined.into_iter().map(|name| json!({"definition": null, "value": value(name, None)})));
         json!({"name": self.class, "error_count": self.errors.len(), "groups": groups, "configs": configs})

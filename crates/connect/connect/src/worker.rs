@@ -57,7 +57,8 @@ impl Worker {
         let conditions = stall::new_conditions(&url);
         let printed = conditions.clone();
         config.metrics.collect_with(move |page| printed.print(page));
-        let (stop, killed) = (CancellationToken::new(), CancellationToken::new());
+        let stop = CancellationToken::new();
+        let killed = CancellationToken::new();
         let health = watch::Sender::new(Health::Starting("Worker is still starting up.".to_owned()));
         let (opened, herders) = watch::channel(None);
         let service = Arc::new(Service::new(config.clone(), catalog.clone(), health.subscribe(), herders));

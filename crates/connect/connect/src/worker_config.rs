@@ -201,7 +201,7 @@ impl WorkerConfig {
         let mut given = providers.resolve_blocking(given, &mut secrets).map_err(WorkerError::of_keys)?;
         let mut warnings = unknown_keys(&given);
         if mode == Mode::Standalone
-            && given.remove("exactly.once.source.support").is_some_and(|it| it.trim() == "enabled")
+            && given.remove("exactly.once.source.support").is_some_and(|given| given.trim() == "enabled")
         {
             let message = "exactly-once sources need a distributed worker; remove the key, or start one";
             return Err(WorkerError::config(ConfigError::new("exactly.once.source.support", message)));

@@ -34,7 +34,7 @@ impl Stamps {
     pub fn open(&mut self, partition: &TopicPartition, committed: &CommittedOffset) {
         // A tool that resets the offset may keep the metadata. At 0, the target lacks nothing.
         let stamp = committed.metadata.strip_prefix(PREFIX).filter(|_| committed.offset > 0);
-        let Some((id, target)) = stamp.and_then(|it| it.split_once(' ')) else {
+        let Some((id, target)) = stamp.and_then(|stamp| stamp.split_once(' ')) else {
             return;
         };
         if !self.targets.contains_key(&*partition.topic) {

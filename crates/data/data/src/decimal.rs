@@ -50,7 +50,8 @@ impl Decimal {
         if scale.unsigned_abs() > MAX_DIGITS {
             return Err(lossy());
         }
-        let (unscaled, factor) = (self.big(), BigInt::from(10).pow(scale.abs_diff(self.scale)));
+        let unscaled = self.big();
+        let factor = BigInt::from(10).pow(scale.abs_diff(self.scale));
         match scale > self.scale {
             true => Decimal::from_big(&(unscaled * factor), scale),
             false if &unscaled % &factor == BigInt::ZERO => Decimal::from_big(&(unscaled / factor), scale),
@@ -60,7 +61,8 @@ impl Decimal {
 
     /// Like [`Self::with_scale`]. It also fails if the result has more than `precision` digits.
     pub fn fit(&self, precision: u32, scale: i32) -> Result<Decimal> {
-        let (decimal, limit) = (self.with_scale(scale)?, precision as usize);
+        let decimal = self.with_scale(scale)?;
+        let limit = precision as usize;
         // A byte adds fewer than 2.5 digits.
         if decimal.unscaled.len() * 5 > limit * 2 && decimal.big().magnitude().to_string().len() > limit {
             return Err(Error::data(format!("the number does not fit a decimal with the precision {precision}")));

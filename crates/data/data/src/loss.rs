@@ -94,7 +94,9 @@ impl Losses {
         choices: impl Iterator<Item = C>,
         mut convert: impl FnMut(C) -> Result<T, E>,
     ) -> Option<Result<T, E>> {
-        let (mut choices, mut lossy, mut failure) = (choices.peekable(), None, None);
+        let mut choices = choices.peekable();
+        let mut lossy = None;
+        let mut failure = None;
         while let Some(choice) = choices.next() {
             match Losses::of(|| convert(choice)) {
                 (Ok(done), losses) if losses.is_empty() || (lossy.is_none() && choices.peek().is_none()) => {

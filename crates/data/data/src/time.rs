@@ -73,7 +73,8 @@ pub fn write(kind: Temporal, value: i64, out: &mut Vec<u8>) -> Option<()> {
         unit if unit > NANOS_PER_SECOND => (value.checked_mul(SECONDS_PER_DAY)?, 0),
         unit => (value.div_euclid(NANOS_PER_SECOND / unit), value.rem_euclid(NANOS_PER_SECOND / unit) * unit),
     };
-    let (days, second_of_day) = (seconds.div_euclid(SECONDS_PER_DAY), seconds.rem_euclid(SECONDS_PER_DAY));
+    let days = seconds.div_euclid(SECONDS_PER_DAY);
+    let second_of_day = seconds.rem_euclid(SECONDS_PER_DAY);
     if let Temporal::Time(_) = kind {
         return (days == 0).then(|| write_clock(second_of_day, nanos, out));
     }
@@ -115,7 +116,8 @@ pub fn write_fraction(nanos: i64, out: &mut Vec<u8>) {
 fn write_digits(mut value: i64, width: usize, out: &mut Vec<u8>) {
     let mut digits = [0; 9];
     for digit in digits[..width].iter_mut().rev() {
-        (*digit, value) = (b'0' + (value % 10) as u8, value / 10);
+        *digit = b'0' + (value % 10) as u8;
+        value = value / 10;
     }
     out.extend_from_slice(&digits[..width]);
 }

@@ -126,7 +126,7 @@ impl Decoder {
         // TopicRecordNameStrategy appends the record's name, which has no hyphen.
         for subject in self.client.subjects(Some(&name), false).await.unwrap_or_default() {
             let record = subject.strip_prefix(&name).and_then(|rest| rest.strip_prefix('-'));
-            let is_record = record.is_some_and(|it| !it.contains('-') && !["key", "value"].contains(&it));
+            let is_record = record.is_some_and(|record| !record.contains('-') && !["key", "value"].contains(&record));
             if (subject == name || is_record) && has_schema(&subject).await {
                 return true;
             }

@@ -151,7 +151,8 @@ impl Encoder {
         subject: &str,
         own: Option<&ResolvedSchema>,
     ) -> Result<(i32, Option<String>, ResolvedSchema), Error> {
-        let (client, normalize) = (&self.client, self.options.normalize);
+        let client = &self.client;
+        let normalize = self.options.normalize;
         let own =
             || own.ok_or_else(|| Error::Config(format!("no schema is given to register or look up in {subject}")));
         Ok(match self.options.selection {

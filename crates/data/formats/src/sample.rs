@@ -21,7 +21,9 @@ impl Codec {
     /// An example value as JSON, or `None` if it would be too large or the schema has no finite value. For a JSON Schema,
     /// the example can violate keywords such as `pattern`, `format` and `not`.
     pub fn sample_json(&self) -> Option<String> {
-        let (mut budget, mut payload, mut json) = (Budget(MAX_STEPS), Vec::new(), Vec::new());
+        let mut budget = Budget(MAX_STEPS);
+        let mut payload = Vec::new();
+        let mut json = Vec::new();
         match self.schema() {
             Schema::Json(schema) => return json_value(&schema.model, schema.model.root, &[], &mut budget),
             Schema::Avro(schema) if matches!(schema.node(schema.root()).kind, Kind::Bytes) => payload.push(0),
@@ -48,7 +50,9 @@ impl Budget {
 }
 
 fn avro(schema: &AvroSchema, id: NodeId, path: &[NodeId], budget: &mut Budget, out: &mut Vec<u8>) -> Option<()> {
-    let (path, node, start) = (budget.enter(path, id)?, schema.node(id), out.len());
+    let path = budget.enter(path, id)?;
+    let node = schema.node(id);
+    let start = out.len();
     match &node.kind {
         Kind::Null => {}
         Kind::Boolean | Kind::Int | Kind::Long | Kind::Enum(_) => out.push(0),
@@ -60,7 +64,9 @@ fn avro(schema: &AvroSchema, id: NodeId, path: &[NodeId], budget: &mut Budget, o
         }
         Kind::Bytes | Kind::String => write_bytes(out, TEXT.as_bytes()),
         Kind::Fixed(fixed) => budget.spend(fixed.size).map(|()| out.resize(start + fixed.size, 0))?,
-        Kind::Record(record) => record.fields.iter().try_for_each(|it| avro(schema, it.node, &path, budget, out))?,
+        Kind::Record(record) => {
+            record.fields.iter().try_for_each(|field| avro(schema, field.node, &path, budget, out))?
+        }
         Kind::Array(item) | Kind::Map(item) => {
             write_long(out, 1);
             if matches!(node.kind, Kind::Map(_)) {
@@ -85,7 +91,8 @@ fn avro(schema: &AvroSchema, id: NodeId, path: &[NodeId], budget: &mut Budget, o
 }
 
 fn protobuf(kind: &MessageDescriptor, path: &[MessageDescriptor], budget: &mut Budget) -> Option<DynamicMessage> {
-    let (path, mut message) = (budget.enter(path, kind.clone())?, DynamicMessage::new(kind.clone()));
+    let path = budget.enter(path, kind.clone())?;
+    let mut message = DynamicMessage::new(kind.clone());
     if kind.package_name().starts_with("google.") || kind.package_name().starts_with("confluent.") {
         // The fields of these types have rules of their own.
         return (!matches!(kind.name(), "Any" | "Value" | "Decimal")).then_some(message);

@@ -5,7 +5,8 @@ const MAX_LINE_PAIRS: usize = 1 << 31;
 
 /// Puts each member of a JSON text on its own line. Order and digits are kept, and the syntax is not checked.
 pub fn indent_json(text: &str) -> String {
-    let (mut out, mut depth) = (String::new(), 0_usize);
+    let mut out = String::new();
+    let mut depth = 0_usize;
     let mut nesting = data::json::Nesting::default();
     let mut previous = ' ';
     for character in text.chars() {
@@ -19,7 +20,8 @@ pub fn indent_json(text: &str) -> String {
         if character.is_whitespace() {
             continue;
         }
-        let (has_opened, closes) = (matches!(previous, '{' | '['), matches!(character, '}' | ']'));
+        let has_opened = matches!(previous, '{' | '[');
+        let closes = matches!(character, '}' | ']');
         depth = (depth + usize::from(has_opened)).saturating_sub(usize::from(closes));
         if has_opened != closes || previous == ',' {
             out.push('\n');
@@ -42,9 +44,12 @@ pub fn diff_lines<'a>(old: &'a str, new: &'a str, max_pairs: usize) -> Vec<(char
     let same = |(old, new): &(&&str, &&str)| old == new;
     let head = old.iter().zip(&new).take_while(same).count();
     let tail = old[head..].iter().rev().zip(new[head..].iter().rev()).take_while(same).count();
-    let (removed, added) = (&old[head..old.len() - tail], &new[head..new.len() - tail]);
+    let removed = &old[head..old.len() - tail];
+    let added = &new[head..new.len() - tail];
     let marked = |mark: char, lines: &[&'a str]| lines.iter().map(|line| (mark, *line)).collect::<Vec<_>>();
-    let (mut edits, mut i, mut j) = (marked(' ', &old[..head]), 0, 0);
+    let mut edits = marked(' ', &old[..head]);
+    let mut i = 0;
+    let mut j = 0;
     if removed.len().saturating_mul(added.len()) <= max_pairs.min(MAX_LINE_PAIRS) {
         let common = common_lengths(removed, added);
         while i < removed.len() && j < added.len() {
@@ -54,7 +59,8 @@ pub fn diff_lines<'a>(old: &'a str, new: &'a str, max_pairs: usize) -> Vec<(char
                 () => (('+', added[j]), (0, 1)),
             };
             edits.push(edit);
-            (i, j) = (i + steps.0, j + steps.1);
+            i += steps.0;
+            j += steps.1;
         }
     }
     [edits, marked('-', &removed[i..]), marked('+', &added[j..]), marked(' ', &old[old.len() - tail..])].concat()

@@ -110,7 +110,8 @@ fn decode<'a>(schema: &'a AvroSchema, node: NodeId, reader: &mut Reader<'a>) -> 
         }
         Kind::Record(record) => {
             reader.enter(record.fields.len())?;
-            let fields = record.fields.iter().map(|it| Ok((it.name.as_str(), decode(schema, it.node, reader)?)));
+            let fields =
+                record.fields.iter().map(|field| Ok((field.name.as_str(), decode(schema, field.node, reader)?)));
             let fields = fields.collect::<Decoded<_>>()?;
             reader.leave();
             Value::Record(fields)

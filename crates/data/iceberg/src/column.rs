@@ -98,9 +98,11 @@ impl Column {
 
     /// The span of each row.
     pub fn spans(&self) -> impl Iterator<Item = Span> {
-        let (mut level, mut value) = (0, 0);
+        let mut level = 0;
+        let mut value = 0;
         std::iter::from_fn(move || {
-            let (first_level, first_value) = (level, value);
+            let first_level = level;
+            let first_value = value;
             loop {
                 value += usize::from(*self.definitions.get(level)? == self.max_definition);
                 level += 1;
@@ -214,7 +216,8 @@ impl Batch {
 
     /// The same rows in another schema of the table. Leaves are matched by id, and those that `from` lacks are null.
     pub fn convert(self, from: &Schema, to: &Schema) -> Batch {
-        let mut known: HashMap<i32, Column> = from.root().leaves().iter().map(|it| it.id).zip(self.columns).collect();
+        let mut known: HashMap<i32, Column> =
+            from.root().leaves().iter().map(|leave| leave.id).zip(self.columns).collect();
         let mut columns: Vec<Option<Column>> = to.root().leaves().iter().map(|leaf| known.remove(&leaf.id)).collect();
         fill_missing(to.root(), &mut columns, self.rows);
         Batch { columns: columns.into_iter().flatten().collect(), rows: self.rows }
@@ -224,7 +227,8 @@ impl Batch {
 /// A missing child is null wherever its parent exists. Any other column of the parent shows where that is.
 fn fill_missing(parent: &Field, columns: &mut [Option<Column>], rows: usize) {
     let repeats = i16::from(matches!(parent.kind, Kind::List | Kind::Map));
-    let (definition, depth) = (parent.definition + repeats, parent.depth + repeats);
+    let definition = parent.definition + repeats;
+    let depth = parent.depth + repeats;
     for child in &parent.children {
         if columns[child.columns.clone()].iter().any(Option::is_some) {
             fill_missing(child, columns, rows);

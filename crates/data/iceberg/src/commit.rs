@@ -227,7 +227,7 @@ fn summary(change: &Change<'_>, parent: Option<&Snapshot>, manifests: &[Manifest
     }
     // Not every engine keeps the totals right, but the manifest list has these.
     let sum = |has_deletes: bool, count: fn(&Manifest) -> i64| {
-        manifests.iter().filter(|it| it.has_deletes == has_deletes).map(count).fold(0, i64::saturating_add)
+        manifests.iter().filter(|manifest| manifest.has_deletes == has_deletes).map(count).fold(0, i64::saturating_add)
     };
     let equality_deletes = summary.get("total-equality-deletes").and_then(|text| text.parse().ok()).unwrap_or(0);
     let totals = [

@@ -29,7 +29,8 @@ impl Table {
     pub fn expire(&self, expiry: Expiry, commit: &mut Commit) {
         let now_ms = self.files.clock.now_ms();
         let added = commit.updates.iter().filter(|update| matches!(update, Update::AddSnapshot { .. })).count();
-        let by_id: HashMap<i64, &Snapshot> = self.metadata.snapshots.iter().map(|it| (it.snapshot_id, it)).collect();
+        let by_id: HashMap<i64, &Snapshot> =
+            self.metadata.snapshots.iter().map(|snapshot| (snapshot.snapshot_id, snapshot)).collect();
         let mut snapshots: Vec<&Snapshot> = self.metadata.snapshots.iter().collect();
         snapshots.sort_by_key(|snapshot| snapshot.sequence_number);
 

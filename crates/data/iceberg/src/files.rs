@@ -148,7 +148,8 @@ impl Files {
 
     /// A URL that no other file has. It contains the time, because a listing of the store does not.
     pub(crate) fn new_path(&self, directory: &str, extension: &str) -> String {
-        let (now_ms, unique) = (self.clock.now_ms(), u128::from_be_bytes(self.random.next_16()));
+        let now_ms = self.clock.now_ms();
+        let unique = u128::from_be_bytes(self.random.next_16());
         format!("{}/{directory}/{OWN_PREFIX}{now_ms}-{unique:032x}{}.{extension}", self.location, self.suffix)
     }
 

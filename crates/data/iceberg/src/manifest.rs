@@ -169,9 +169,10 @@ impl Manifest {
 fn read_file(row: &Value<'_>, spec_id: i32) -> Option<DataFile> {
     let id = |pair: &Value<'_>| i32::try_from(pair.get("key").long()?).ok();
     let counts =
-        |name| row.get(name).items().iter().filter_map(|it| Some((id(it)?, it.get("value").long()?))).collect();
-    let bounds =
-        |name| row.get(name).items().iter().filter_map(|it| Some((id(it)?, it.get("value").bytes()?.into()))).collect();
+        |name| row.get(name).items().iter().filter_map(|item| Some((id(item)?, item.get("value").long()?))).collect();
+    let bounds = |name| {
+        row.get(name).items().iter().filter_map(|item| Some((id(item)?, item.get("value").bytes()?.into()))).collect()
+    };
     let longs = |name| row.get(name).items().iter().filter_map(Value::long).collect();
     let contents = [Content::Data, Content::PositionDeletes, Content::EqualityDeletes];
     let mut file = DataFile {

@@ -323,7 +323,8 @@ impl Metadata {
 
     /// The current snapshot and those of its ancestors that have not expired, newest first.
     pub fn ancestors(&self) -> impl Iterator<Item = &Snapshot> {
-        let by_id: HashMap<i64, &Snapshot> = self.snapshots.iter().map(|it| (it.snapshot_id, it)).collect();
+        let by_id: HashMap<i64, &Snapshot> =
+            self.snapshots.iter().map(|snapshot| (snapshot.snapshot_id, snapshot)).collect();
         let parent = move |child: &&Snapshot| by_id.get(&child.parent_snapshot_id?).copied();
         // The limit ends a cycle in corrupt metadata.
         std::iter::successors(self.snapshot(), parent).take(self.snapshots.len())

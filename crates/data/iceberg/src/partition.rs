@@ -218,7 +218,8 @@ impl Partitioner {
                     Source { transform, kind: leaf.kind, column: leaf.columns.start }
                 }
                 Some(other) => {
-                    let (column, kind) = (&other.name, other.type_name());
+                    let column = &other.name;
+                    let kind = other.type_name();
                     return Err(Error::Invalid(format!(
                         "the column {column} ({kind}) cannot be partitioned by {name}"
                     )));

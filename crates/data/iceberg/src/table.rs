@@ -95,7 +95,9 @@ impl Table {
         let mut count = 0_i64;
         for manifest in self.manifests().await? {
             let entries = manifest.entries(&self.files).await?;
-            for entry in entries.iter().filter(|it| it.status != Status::Deleted && it.file.content == Content::Data) {
+            for entry in
+                entries.iter().filter(|entry| entry.status != Status::Deleted && entry.file.content == Content::Data)
+            {
                 let Some((_, nulls)) = entry.file.null_counts.iter().find(|(column, _)| *column == id) else {
                     return Ok(None);
                 };

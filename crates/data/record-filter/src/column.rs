@@ -223,7 +223,7 @@ impl<'a> Fields<'a> {
         }
         let headers = self.record.headers.iter();
         let mut paths: Vec<String> =
-            headers.map(|it| format!("header{}", parse::step_to(&String::from_utf8_lossy(&it.key)))).collect();
+            headers.map(|header| format!("header{}", parse::step_to(&String::from_utf8_lossy(&header.key)))).collect();
         for (part, name) in ["key", "value"].into_iter().enumerate() {
             add(name, self.json_of(part).unwrap_or_default(), 0, &mut paths);
         }
@@ -254,9 +254,10 @@ impl<'a> Fields<'a> {
             Some(Field::Offset) => take(Found::Number(record.offset)),
             Some(Field::Timestamp) if record.timestamp_ms < 0 => false,
             Some(Field::Timestamp) => take(Found::Text(time::format(record.timestamp_ms))),
-            Some(Field::Header(name)) => {
-                record.headers.iter().any(|it| it.key == name.as_bytes() && take(Found::Bytes(it.value.as_deref())))
-            }
+            Some(Field::Header(name)) => record
+                .headers
+                .iter()
+                .any(|header| header.key == name.as_bytes() && take(Found::Bytes(header.value.as_deref()))),
             Some(Field::Part(part, path)) if path.is_empty() && column.shape == Shape::Integer => {
                 take(Found::Bytes([&record.key, &record.value][*part].as_deref()))
             }

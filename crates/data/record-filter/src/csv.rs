@@ -96,7 +96,7 @@ fn is_formula(piece: &str) -> bool {
 
 fn needs_guard(piece: &str) -> bool {
     let text = formula_start(piece).trim_end().trim_end_matches(';');
-    let consists_of = |is_plain: fn(char) -> bool| text.chars().all(|it| is_plain(it) || " +-./@".contains(it));
+    let consists_of = |is_plain: fn(char) -> bool| text.chars().all(|char| is_plain(char) || " +-./@".contains(char));
     let calls_nothing = consists_of(|it| it.is_alphanumeric() || ",:?".contains(it))
         || consists_of(|it| it.is_ascii_digit() || "()".contains(it));
     // After an operator, the formula could continue in the next cell.

@@ -158,9 +158,10 @@ impl Condition {
                 (bytes, true) => test.passes(bytes),
                 (Some(bytes), false) => json::any(bytes, path, &mut |it| test.passes_json(it)),
             },
-            Condition::Test(Field::Header(name), test) => {
-                record.headers.iter().any(|it| it.key == name.as_bytes() && test.passes(it.value.as_deref()))
-            }
+            Condition::Test(Field::Header(name), test) => record
+                .headers
+                .iter()
+                .any(|header| header.key == name.as_bytes() && test.passes(header.value.as_deref())),
             Condition::Test(Field::Partition, test) => test.passes_integer(record.partition.partition.into()),
             Condition::Test(Field::Offset, test) => test.passes_integer(record.offset),
             Condition::Test(Field::Timestamp, test) => test.passes_integer(record.timestamp_ms),

@@ -34,7 +34,8 @@ fn search<'j>(json: &'j [u8], path: &[Step], predicate: Predicate<'_, 'j>) -> Op
         (b'[', Step::Index(_) | Step::Every) => false,
         _ => return None,
     };
-    let (mut rest, mut index) = (json[1..].trim_ascii_start(), 0);
+    let mut rest = json[1..].trim_ascii_start();
+    let mut index = 0;
     loop {
         let mut name = &[][..];
         if is_object {

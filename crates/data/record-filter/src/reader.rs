@@ -213,7 +213,8 @@ impl Reader {
                 self.last_round.bytes += records.size();
                 self.last_round.is_throttled |= !records.throttle_time().is_zero();
             }
-            let is_out_of_range = response.as_ref().is_err_and(|it| it.code() == Some(ErrorCode::OffsetOutOfRange));
+            let is_out_of_range =
+                response.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::OffsetOutOfRange));
             let may_skip = is_out_of_range && self.skips_deleted;
             if may_skip && self.skip_deleted(&mut pending).await && !pending.ranges.is_empty() {
                 self.queue.push_front(pending);
@@ -238,7 +239,8 @@ fn skip(pending: &mut Pending, end: Offset, error: &ConsumerError) -> String {
         ConsumerError::Corrupt { offset, reason, .. } => (*offset, reason.clone()),
         other => (end - 1, other.to_string()),
     };
-    let (partition, last) = (pending.partition.partition, end - 1);
+    let partition = pending.partition.partition;
+    let last = end - 1;
     format!("offsets {first} to {last} of partition {partition}: {reason}")
 }
 

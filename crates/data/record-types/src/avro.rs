@@ -55,10 +55,10 @@ fn shape_of(schema: &AvroSchema, id: NodeId, path: &mut Vec<NodeId>, budget: &mu
             Shape::of(Kind::Boolean).with_detail(Detail::Substitute)
         }
         Avro::Record(record) => {
-            let fields = record.fields.iter().map(|it| Shape {
-                aliases: it.aliases.clone(),
-                default: it.default_json(),
-                ..inner(it.node).named(&it.name)
+            let fields = record.fields.iter().map(|field| Shape {
+                aliases: field.aliases.clone(),
+                default: field.default_json(),
+                ..inner(field.node).named(&field.name)
             });
             Shape::nested(Kind::Struct, fields)
         }
@@ -204,7 +204,7 @@ impl<'a> Input<'_, 'a> {
             }
             Avro::Record(record) => {
                 self.reader.enter(record.fields.len())?;
-                let fields = record.fields.iter().map(|it| Ok((it.name.clone(), self.read_json(it.node)?)));
+                let fields = record.fields.iter().map(|field| Ok((field.name.clone(), self.read_json(field.node)?)));
                 let object = fields.collect::<Result<_, DataError>>()?;
                 self.reader.leave();
                 Json::Object(object)

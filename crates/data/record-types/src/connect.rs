@@ -40,10 +40,10 @@ fn shape_of(schema: &Schema, depth: usize, budget: &mut Budget) -> Shape {
         (None, Type::Map(key, value)) => Shape::nested(Kind::Map, [inner(key), inner(value)]),
         // The members of a union have no names in JSON.
         (None, Type::Struct(fields)) if name == UNION => {
-            Shape { alternatives: fields.iter().map(|it| inner(&it.schema).into()).collect(), ..Shape::default() }
+            Shape { alternatives: fields.iter().map(|field| inner(&field.schema).into()).collect(), ..Shape::default() }
         }
         (None, Type::Struct(fields)) => {
-            Shape::nested(Kind::Struct, fields.iter().map(|it| inner(&it.schema).named(&it.name)))
+            Shape::nested(Kind::Struct, fields.iter().map(|field| inner(&field.schema).named(&field.name)))
         }
     };
     let shape = with_logical_name(shape, name, &|key| schema.parameter(key).map(str::to_owned));

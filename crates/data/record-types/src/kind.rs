@@ -89,7 +89,8 @@ impl Kind {
     pub fn parse_primitive(name: &str) -> Option<Kind> {
         if let Some(numbers) = name.strip_prefix("decimal(") {
             let (precision, scale) = numbers.strip_suffix(')')?.split_once(',')?;
-            let (precision, scale) = (precision.trim().parse().ok()?, scale.trim().parse().ok()?);
+            let precision = precision.trim().parse().ok()?;
+            let scale = scale.trim().parse().ok()?;
             let is_valid = (1..=Kind::MAX_PRECISION).contains(&precision) && scale <= precision;
             return is_valid.then_some(Kind::Decimal { precision, scale });
         }

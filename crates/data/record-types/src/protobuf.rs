@@ -147,7 +147,8 @@ fn item_shape(field: &FieldDescriptor, path: &mut Vec<MessageDescriptor>, budget
 
 /// A parameter in the option `confluent.field_meta`.
 fn parameter(field: &FieldDescriptor, key: &str) -> Option<String> {
-    let (extension, options) = (field.parent_pool().get_extension_by_name("confluent.field_meta")?, field.options());
+    let extension = field.parent_pool().get_extension_by_name("confluent.field_meta")?;
+    let options = field.options();
     let (_, meta) = options.extensions().find(|(found, _)| *found == extension)?;
     let parameters = meta.as_message()?.get_field_by_name("params")?;
     Some(parameters.as_map()?.get(&MapKey::String(key.to_owned()))?.as_str()?.to_owned())
@@ -155,7 +156,8 @@ fn parameter(field: &FieldDescriptor, key: &str) -> Option<String> {
 
 /// Decodes a payload to the values of its message's shape.
 pub fn decode(message: &MessageDescriptor, payload: &[u8]) -> Result<Datum<'static>, String> {
-    let message = DynamicMessage::decode(message.clone(), payload).map_err(|it| format!("invalid Protobuf: {it}"))?;
+    let message =
+        DynamicMessage::decode(message.clone(), payload).map_err(|error| format!("invalid Protobuf: {error}"))?;
     if is_json(&message.descriptor()) {
         let copies = nested::data(&message);
         return Ok(Datum::Items([message_datum(message, &mut Vec::new())].into_iter().chain(copies).collect()));
@@ -244,7 +246,8 @@ fn value_datum(value: Value, field: &FieldDescriptor, path: &mut Vec<MessageDesc
         Value::List(items) => Datum::Items(items.into_iter().map(|item| value_datum(item, field, path)).collect()),
         Value::Map(entries) => {
             let Proto::Message(entry) = field.kind() else { return Datum::unfit("it is no map") };
-            let (key_field, value_field) = (entry.map_entry_key_field(), entry.map_entry_value_field());
+            let key_field = entry.map_entry_key_field();
+            let value_field = entry.map_entry_value_field();
             // The same payload must give the same row.
             let mut entries: Vec<(MapKey, Value)> = entries.into_iter().collect();
             entries.sort_by(|(key, _), (other, _)| key.cmp(other));

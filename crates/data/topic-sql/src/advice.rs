@@ -156,7 +156,7 @@ fn unknown_column(written: &str, is_quoted: bool, tables: &[Arc<Table>]) -> Stri
     let start = format!("there is no column {written}");
     let names = || tables.iter().flat_map(|table| &table.columns).map(|column| column.name.as_str());
     let (qualifier, name) = written.rsplit_once('.').unwrap_or(("", written));
-    if names().any(|it| it.eq_ignore_ascii_case(qualifier)) {
+    if names().any(|name| name.eq_ignore_ascii_case(qualifier)) {
         return format!("{start}; for a nested value, write {qualifier} ->> '{name}'");
     }
     if let Some(reason) = tables.iter().find_map(|table| table.decoding_failure.as_ref()) {

@@ -211,7 +211,8 @@ pub(crate) fn of_fields(part_types: [Type; 2], mut fields: Vec<Column>, text_col
     // Which of two similar fields keeps its name must not depend on the order in the sample.
     let mut unique = UniqueNames::default();
     COMMON.iter().for_each(|(name, _)| _ = unique.add(name));
-    let sorted: BTreeMap<_, _> = fields.iter_mut().map(|it| ((it.layer, Reverse(it.name.clone())), it)).collect();
+    let sorted: BTreeMap<_, _> =
+        fields.iter_mut().map(|field| ((field.layer, Reverse(field.name.clone())), field)).collect();
     for field in sorted.into_values() {
         field.name = unique.add(&field.name);
     }

@@ -252,7 +252,8 @@ impl Conversion {
         let members = members_of(json).ok()?;
 
         if let [(label, _)] = &members[..]
-            && let Some(branch) = branches.iter().find(|it| label.rsplit('.').next() == Some(it.written.name.as_str()))
+            && let Some(branch) =
+                branches.iter().find(|branch| label.rsplit('.').next() == Some(branch.written.name.as_str()))
         {
             return Some((branch, true));
         }

@@ -192,7 +192,8 @@ impl Engine {
     fn check_options(&self) -> Result<()> {
         let options = &self.session.options;
         let columns = || self.tables.iter().flat_map(|table| &table.columns);
-        let is_forced = |name: &&String| columns().any(|it| it.is_forced_to_text && it.name.eq_ignore_ascii_case(name));
+        let is_forced =
+            |name: &&String| columns().any(|column| column.is_forced_to_text && column.name.eq_ignore_ascii_case(name));
         if let Some(name) = options.text_columns.iter().find(|name| !is_forced(name)) {
             self.session.warn(format!("no table has a field {name} that could be read as text"))?;
         }

@@ -229,7 +229,8 @@ pub(crate) fn for_each_declared(schema: &Schema, mut take: impl FnMut(Place<'_>,
 
 /// The shape of the row, if this is the shape of a change event.
 pub(crate) fn row_shape(shape: &Shape) -> Option<&Shape> {
-    let field = |name: &str, kind| conversion::fields(shape).find(|it| it.name == name && it.kind == Some(kind));
+    let field =
+        |name: &str, kind| conversion::fields(shape).find(|field| field.name == name && field.kind == Some(kind));
     field("op", Kind::String)?;
     field("source", Kind::Struct)?;
     field(AFTER, Kind::Struct)

@@ -196,7 +196,8 @@ impl Operand {
     }
 
     fn against(&self, operator: &str, other: &Operand) -> Option<String> {
-        let (name, other_name) = (&self.written, &other.written);
+        let name = &self.written;
+        let other_name = &other.written;
         let is_ordered = operator != "=";
         let is_text = |operand: &Operand| {
             matches!(operand.sort, Sort::Text | Sort::Digits(_)) || operand.sort.is_ordered_by_time()

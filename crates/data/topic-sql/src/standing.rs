@@ -94,7 +94,8 @@ pub(crate) fn run(session: &Arc<Session>, text: &str, schedule: &Schedule) -> Re
 }
 
 fn run_steps(standing: &mut Standing<'_>, text: &str) -> Result<Infallible> {
-    let (session, schedule) = (standing.session, standing.schedule);
+    let session = standing.session;
+    let schedule = standing.schedule;
     let uses_time = windows::uses_time(text);
     if windows::has_name(&tokens::of(text), "_timestamp") {
         session.max_age_ms.store(schedule.window_ms, Relaxed);
@@ -289,7 +290,7 @@ impl<'a> Standing<'a> {
     /// Whether a table that was bound without a value has got records, which tell its columns.
     fn has_first_records(&self, tables: &[Arc<Table>]) -> bool {
         let has_changed =
-            |table: &Table| self.topics.get(&table.name).is_some_and(|it| it.topic.ranges != table.topic.ranges);
+            |table: &Table| self.topics.get(&table.name).is_some_and(|topic| topic.topic.ranges != table.topic.ranges);
         tables.iter().any(|table| !table.has_values && has_changed(table))
     }
 

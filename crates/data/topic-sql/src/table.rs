@@ -163,7 +163,7 @@ impl Table {
         for column in plan.used.iter().map(|position| &self.columns[*position]) {
             let is_twin = |other: &&Column| {
                 other.name != column.name
-                    && other.field.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(&column.name))
+                    && other.field.as_ref().is_some_and(|field| field.eq_ignore_ascii_case(&column.name))
             };
             let Some(Column { name, field: Some(field), layer, .. }) = self.columns.iter().find(is_twin) else {
                 continue;

@@ -43,7 +43,7 @@ impl Topic {
         };
 
         let chosen = &session.options.partitions;
-        let all: Vec<i32> = described.partitions.iter().map(|it| it.partition).collect();
+        let all: Vec<i32> = described.partitions.iter().map(|partition| partition.partition).collect();
         if let Some(missing) = chosen.iter().find(|it| !all.contains(it)) {
             return Err(Error::invalid(format!("{name} has no partition {missing}")));
         }
@@ -80,7 +80,9 @@ impl Topic {
     pub(crate) fn is_compacted(&self, session: &Session) -> Result<bool> {
         let request = session.cluster.admin.describe_configs([ConfigResource::topic(&*self.name)], Default::default());
         let mut entries = session.wait(async { Ok(request.await) })?.into_values().flatten().flatten();
-        Ok(entries.any(|it| it.name == "cleanup.policy" && it.value.is_some_and(|policy| policy.contains("compact"))))
+        Ok(entries.any(|entry| {
+            entry.name == "cleanup.policy" && entry.value.is_some_and(|policy| policy.contains("compact"))
+        }))
     }
 
     /// The earliest timestamp among the first records of the partitions.
@@ -123,7 +125,8 @@ fn look_up(
     spec: OffsetSpec,
     isolation: IsolationLevel,
 ) -> Result<BTreeMap<i32, ListedOffset>> {
-    let specs: Vec<_> = partitions.iter().map(|it| (TopicPartition::new(topic.clone(), *it), spec)).collect();
+    let specs: Vec<_> =
+        partitions.iter().map(|partition| (TopicPartition::new(topic.clone(), *partition), spec)).collect();
     let listed = session.wait(async { Ok(session.cluster.admin.list_offsets(specs, isolation).await) })?;
 
     let mut offsets = BTreeMap::new();

@@ -122,7 +122,8 @@ pub(crate) fn walk_directly(
     mut visit: impl FnMut(i32, RecordView<'_>) -> Option<()>,
 ) -> Option<()> {
     batch.check_current_format().ok()?;
-    let (mut index, count) = (0, batch.count());
+    let mut index = 0;
+    let count = batch.count();
     // Visits the whole records at the start of these bytes, and returns their length.
     let mut consume = |bytes: &[u8]| {
         let mut rest = bytes;

@@ -240,7 +240,8 @@ fn check_header(header: &Header) -> Result<(), BatchError> {
     if header.base_offset() != 0 {
         return Err(BatchError::BaseOffset(header.base_offset()));
     }
-    let (count, last_offset_delta) = (header.count(), header.last_offset_delta());
+    let count = header.count();
+    let last_offset_delta = header.last_offset_delta();
     if count <= 0 || last_offset_delta != count - 1 {
         return Err(BatchError::Count { count, last_offset_delta });
     }
@@ -248,7 +249,9 @@ fn check_header(header: &Header) -> Result<(), BatchError> {
         return Err(BatchError::ControlFromClient);
     }
     if header.has_producer_id() {
-        let (producer_id, epoch, sequence) = (header.producer_id(), header.producer_epoch(), header.base_sequence());
+        let producer_id = header.producer_id();
+        let epoch = header.producer_epoch();
+        let sequence = header.base_sequence();
         if epoch < 0 || sequence < 0 {
             return Err(BatchError::Sequence { producer_id, epoch, sequence });
         }
@@ -291,7 +294,8 @@ fn accept_records(
     now_ms: i64,
     mut visit: impl FnMut(i32, &RecordView<'_>),
 ) -> Option<Found> {
-    let (mut found, max_buffered) = (Found::EMPTY, usize::try_from(rules.max_unpacked_bytes).unwrap_or(usize::MAX));
+    let mut found = Found::EMPTY;
+    let max_buffered = usize::try_from(rules.max_unpacked_bytes).unwrap_or(usize::MAX);
     walk_directly(batch, limit, max_buffered, |index, record| {
         visit(index, &record);
         let timestamp = found.add(index, &record, batch);
@@ -321,7 +325,8 @@ fn check_records(
 ) -> Result<Found, BatchError> {
     let mut found = Found::EMPTY;
     let mut errors = Vec::new();
-    let (mut has_timestamp_error, mut without_key) = (false, 0);
+    let mut has_timestamp_error = false;
+    let mut without_key = 0;
     found.is_portable = walk_and_check_portable(batch, limit, |index, record, _| {
         if let Some(scan) = &mut scan {
             scan.visit(index, &record);
@@ -367,7 +372,8 @@ fn refuse(
     if rules.timestamp_type == TimestampType::CreateTime && timestamp != types::NO_TIMESTAMP {
         let age = i128::from(now_ms) - i128::from(timestamp);
         if age > i128::from(rules.timestamp_before_max_ms) || -age > i128::from(rules.timestamp_after_max_ms) {
-            let (before, after) = (rules.timestamp_before_max_ms, rules.timestamp_after_max_ms);
+            let before = rules.timestamp_before_max_ms;
+            let after = rules.timestamp_after_max_ms;
             return Some(Violation::Timestamp(format!(
                 "{timestamp} is out of range: it must be within [{}, {}]",
                 now_ms.saturating_sub(before),

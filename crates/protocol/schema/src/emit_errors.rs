@@ -25,7 +25,8 @@ pub(crate) fn emit_errors(out: &mut String, shape: &Shape<'_>) -> fmt::Result {
     }
     writeln!(out, "impl {} {{\nfn see_errors(&self, see: &mut dyn FnMut(i16)) {{", shape.name)?;
     for member in &shape.fields {
-        let (field, name) = (member.field, &member.name);
+        let field = member.field;
+        let name = &member.name;
         if is_error_code(field) {
             writeln!(out, "if self.{name} != 0 {{ see(self.{name}); }}")?;
         } else if has_error_codes(&field.children) {

@@ -29,7 +29,9 @@ pub fn emit_union(union: &Union<'_>, messages: &[&Message], target: &Target) -> 
 }
 
 fn emit(out: &mut String, union: &Union<'_>, messages: &[&Message], target: &Target) -> fmt::Result {
-    let (name, runtime, numbered) = (union.name, &target.runtime, union.numbered);
+    let name = union.name;
+    let runtime = &target.runtime;
+    let numbered = union.numbered;
     let variant = |message: &&Message| message.name.strip_suffix(union.suffix).unwrap_or(&message.name).to_owned();
     let each = |line: &dyn Fn(&str, &str, i16) -> String| -> String {
         let lines = messages.iter().map(|message| {

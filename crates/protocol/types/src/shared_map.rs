@@ -123,7 +123,8 @@ impl<K: Ord, V> SharedMap<K, V> {
         same: impl Fn(&V, &V) -> bool,
         mut each: impl FnMut(&'m K, Option<&'m V>, Option<&'m V>),
     ) {
-        let (mut old, mut new) = (Walk::new(&self.root), Walk::new(&newer.root));
+        let mut old = Walk::new(&self.root);
+        let mut new = Walk::new(&newer.root);
         loop {
             match (old.top(), new.top()) {
                 (None, None) => return,
@@ -236,7 +237,8 @@ fn remove<K: Ord + Clone + Borrow<Q>, V: Clone, Q: Ord + ?Sized>(link: &mut Link
         Ordering::Greater => remove(&mut node.right, key),
         Ordering::Equal => {
             let value = node.value.clone();
-            let (left, right) = (node.left.take(), node.right.take());
+            let left = node.left.take();
+            let right = node.right.take();
             *link = join(left, right);
             Some(value)
         }
@@ -274,7 +276,8 @@ fn take_first<K: Ord + Clone, V: Clone>(link: &mut Link<K, V>) -> Link<K, V> {
 fn balance<K: Clone, V: Clone>(link: &mut Link<K, V>) {
     let Some(shared) = link else { return };
     let node = Arc::make_mut(shared);
-    let (left, right) = (height(&node.left), height(&node.right));
+    let left = height(&node.left);
+    let right = height(&node.right);
     if left > right + 1 {
         if node.left.as_ref().is_some_and(|child| height(&child.right) > height(&child.left)) {
             rotate_left(&mut node.left);

@@ -272,7 +272,8 @@ impl Reader {
             if size > self.remaining() {
                 return Err(DecodeError::Truncated);
             }
-            let (outer, value_end) = (self.end, self.position + size);
+            let outer = self.end;
+            let value_end = self.position + size;
             self.end = value_end;
             if !known(tag, self)? {
                 self.charge_memory::<(u32, Bytes)>(1)?;

@@ -121,12 +121,12 @@ pub struct Report {
 impl Report {
     /// The problems that are more than a suspicion.
     pub fn established(&self) -> impl Iterator<Item = &Problem> {
-        self.problems.iter().filter(|it| it.is_established())
+        self.problems.iter().filter(|problem| problem.is_established())
     }
 
     /// Whether the node has a problem with this cause, at any stage.
     pub fn has(&self, cause: Cause) -> bool {
-        self.problems.iter().any(|it| it.cause == cause)
+        self.problems.iter().any(|problem| problem.cause == cause)
     }
 }
 

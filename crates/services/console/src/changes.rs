@@ -134,7 +134,7 @@ impl Page {
     /// Each kind of resource, and whether it is selected.
     fn kinds(&self) -> Vec<(&'static str, bool)> {
         let kinds = kind::ALL.into_iter().filter(|it| *it != kind::GAP);
-        kinds.map(|it| (it, self.query.kind.as_deref() == Some(it))).collect()
+        kinds.map(|kind| (kind, self.query.kind.as_deref() == Some(kind))).collect()
     }
 }
 

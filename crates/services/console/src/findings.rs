@@ -105,7 +105,8 @@ impl Findings {
 
     /// A condition may be about a topic or a group that does not exist.
     pub(crate) async fn without_dead_links(mut self, context: &Context) -> Findings {
-        let (topics, groups) = (self.linked(TOPIC), self.linked(GROUP));
+        let topics = self.linked(TOPIC);
+        let groups = self.linked(GROUP);
         let pages = Pages::find(context, topics, groups).await;
         for row in &mut self.rows {
             row.subjects.retain(|(label, _)| {
@@ -124,12 +125,12 @@ impl Findings {
     /// The rows that no other explains, each with its effects.
     pub(crate) fn problems(&self) -> Vec<(&Row, Vec<&Row>)> {
         let causes = self.rows.iter().enumerate().filter(|(_, row)| row.effect_of.is_none());
-        let effects = |index: usize| self.rows.iter().filter(|it| it.effect_of == Some(index)).collect::<Vec<_>>();
+        let effects = |index: usize| self.rows.iter().filter(|row| row.effect_of == Some(index)).collect::<Vec<_>>();
         causes.map(|(index, row)| (row, effects(index))).collect()
     }
 
     pub(crate) fn has_error(&self) -> bool {
-        self.rows.iter().any(|it| it.is_error)
+        self.rows.iter().any(|row| row.is_error)
     }
 
     /// The class that colors a verdict.
@@ -144,19 +145,24 @@ impl Findings {
 
 fn worst_first(mut findings: Vec<Finding>) -> Vec<Finding> {
     let rank = |it: &Finding| WORST_CHECKS.iter().position(|check| *check == it.check).unwrap_or(usize::MAX);
-    findings.shared_sort_by_key(|it| (it.severity, rank(it)));
+    findings.shared_sort_by_key(|finding| (finding.severity, rank(finding)));
     findings
 }
 
 impl Row {
     fn new(context: &Context, mut finding: Finding) -> Row {
         let config = context.config();
-        finding.partitions.shared_sort_by_key(|it| config.is_internal(&it.topic));
-        let is_of_connector = finding.conditions.iter().any(|it| it.subject.connector.is_some());
+        finding.partitions.shared_sort_by_key(|partition| config.is_internal(&partition.topic));
+        let is_of_connector = finding.conditions.iter().any(|condition| condition.subject.connector.is_some());
         let is_masked = is_of_connector && config.masking.hides(context.principal(), None);
         // A name in the remedy's text may contain backticks, so a condition's own command comes first.
         let quoted = finding.commands().next();
-        let command = finding.conditions.first().map(|it| it.command.as_str()).filter(|it| !it.is_empty()).or(quoted);
+        let command = finding
+            .conditions
+            .first()
+            .map(|condition| condition.command.as_str())
+            .filter(|it| !it.is_empty())
+            .or(quoted);
         let cause = if is_masked { MASKED_CAUSE.to_owned() } else { finding.cause.clone() };
         Row {
             is_error: finding.severity == Severity::Error,
@@ -192,7 +198,7 @@ impl Row {
 
 fn subject_links(conditions: &[Active]) -> Vec<(String, String)> {
     let mut links = Vec::new();
-    for Subject { connector, group, topic, mirror, .. } in conditions.iter().map(|it| &it.subject) {
+    for Subject { connector, group, topic, mirror, .. } in conditions.iter().map(|condition| &condition.subject) {
         let pages = [("Connector ", "connect", connector), (GROUP, "groups", group), (TOPIC, "topics", topic)];
         let pages = pages.into_iter().filter_map(|(noun, path, name)| {
             name.as_ref().map(|name| (format!("{noun}{name}"), format!("{path}/{}", url::segment(name))))
@@ -208,9 +214,9 @@ fn subject_links(conditions: &[Active]) -> Vec<(String, String)> {
 
 /// Capitalizes a text about these conditions, unless it starts with one of their names, which are case-sensitive.
 fn sentence(text: &str, conditions: &[Active]) -> String {
-    let mut names = conditions.iter().flat_map(|it| {
-        let Subject { connector, group, topic, mirror, .. } = &it.subject;
-        [connector, group, topic, mirror].into_iter().flatten().chain(it.values.values())
+    let mut names = conditions.iter().flat_map(|condition| {
+        let Subject { connector, group, topic, mirror, .. } = &condition.subject;
+        [connector, group, topic, mirror].into_iter().flatten().chain(condition.values.values())
     });
     let starts_with = |name: &String| {
         !name.is_empty() && text.strip_prefix(name.as_str()).is_some_and(|rest| !rest.starts_with(char::is_alphabetic))

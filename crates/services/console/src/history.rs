@@ -58,7 +58,7 @@ pub(crate) struct Gaps {
 
 impl Gaps {
     pub(crate) fn of(survey: &Survey) -> Gaps {
-        let ids = survey.cluster.nodes.iter().map(|it| it.node.id);
+        let ids = survey.cluster.nodes.iter().map(|node| node.node.id);
         let absent = ids.filter(|id| !survey.results.get(id).is_some_and(Result::is_ok)).collect();
         Gaps::new(absent, survey.responses().map(|(id, response)| (id, response.started_at_ms)).collect())
     }
@@ -82,7 +82,8 @@ impl Gaps {
         }
         let (ids, times): (Vec<i32>, Vec<i64>) = self.restarted.iter().copied().filter(|it| it.1 > start_ms).unzip();
         if let Some(last_ms) = times.into_iter().max() {
-            let (time, brokers) = (fmt::time(last_ms), named("broker", &ids));
+            let time = fmt::time(last_ms);
+            let brokers = named("broker", &ids);
             notes.push(format!(
                 "Before {time} UTC the graphs lack {brokers}: a broker's history begins with its start."
             ));
@@ -144,7 +145,7 @@ impl Reports {
     /// The lags of all brokers, those that need attention most first.
     pub(crate) fn lags(&self) -> Vec<&GroupLag> {
         let mut lags: Vec<&GroupLag> = self.iter().flat_map(|report| &report.lags).collect();
-        lags.shared_sort_by_key(|it| std::cmp::Reverse(GroupLag::rank(it.waited_ms, it.offsets)));
+        lags.shared_sort_by_key(|lag| std::cmp::Reverse(GroupLag::rank(lag.waited_ms, lag.offsets)));
         lags
     }
 
@@ -181,7 +182,7 @@ pub(crate) async fn graphs(context: &Context, subject: Subject) -> Panel {
     let lines = query.graphs.iter().enumerate().map(|(index, graph)| (graph.axis, reports.line(&query, index)));
     let Some((axis, line)) = fit(lines.collect()) else { return Panel::new(context, Vec::new(), &reports.gaps) };
     let chart = |title, unit| Chart::new(title, axis.start_ms, axis.step_ms, unit);
-    let values = |index: usize| line.iter().map(|values| values.map(|it| f64::from(it[index]))).collect();
+    let values = |index: usize| line.iter().map(|values| values.map(|value| f64::from(value[index]))).collect();
     // One broker has all of a group's lag at a time, so what it has lost is a gap in the line already.
     let until_ms = if matches!(subject, Subject::Group(_)) { i64::MIN } else { reports.gaps.until_ms() };
     let charts = match subject {

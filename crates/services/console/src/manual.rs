@@ -147,7 +147,7 @@ fn without_alignment(event: Event<'_>) -> Event<'_> {
 /// The anchor of the heading with which these events start, as mdBook makes it.
 fn anchor(events: &[Event<'_>]) -> String {
     let mut text = String::new();
-    for event in events.iter().take_while(|it| !matches!(it, Event::End(TagEnd::Heading(_)))) {
+    for event in events.iter().take_while(|event| !matches!(event, Event::End(TagEnd::Heading(_)))) {
         if let Event::Text(part) | Event::Code(part) = event {
             text += part;
         }

@@ -60,7 +60,9 @@ async fn list(context: Context) -> Outcome {
         described => described?,
     };
     let known = |number: i64| Some(number).filter(|it| *it >= 0);
-    let (mut listing, mut mirrors, mut topics) = (Listing::new(&context, "name"), Vec::new(), Vec::new());
+    let mut listing = Listing::new(&context, "name");
+    let mut mirrors = Vec::new();
+    let mut topics = Vec::new();
     for mirror in &all {
         mirrors.push(Mirror {
             name: mirror.name.to_string(),
@@ -70,23 +72,23 @@ async fn list(context: Context) -> Outcome {
             groups: mirror.group_count,
             sync_age_ms: known(mirror.sync_age_ms),
         });
-        topics.extend(mirror.topics.iter().filter(|it| listing.matches(&it.name)).map(|it| Topic {
-            name: it.name.to_string(),
+        topics.extend(mirror.topics.iter().filter(|topic| listing.matches(&topic.name)).map(|topic| Topic {
+            name: topic.name.to_string(),
             mirror: mirror.name.to_string(),
-            state: it.state.to_string(),
-            error: it.error.to_string(),
-            partitions: it.partitions.len(),
-            lag: known(it.lag_records),
-            lag_ms: known(it.lag_ms),
+            state: topic.state.to_string(),
+            error: topic.error.to_string(),
+            partitions: topic.partitions.len(),
+            lag: known(topic.lag_records),
+            lag_ms: known(topic.lag_ms),
         }));
     }
-    topics.shared_sort_by_key(|it| it.error.is_empty());
+    topics.shared_sort_by_key(|topic| topic.error.is_empty());
     let topics = listing.page_of(topics);
     let conditions = health::conditions::read(&context.admin(), &Default::default()).await;
     let findings =
         Findings::new(&context, all.iter().flat_map(|it| health::mirrors::findings_with(it, &conditions)).collect());
     let findings = findings.without_dead_links(&context).await;
-    let names = topics.iter().map(|it| it.name.clone()).collect();
+    let names = topics.iter().map(|topic| topic.name.clone()).collect();
     let pages = Pages::of_topics(&context, names).await;
     context.page("Mirrors", &Mirrors { findings, mirrors, listing, topics, pages })
 }

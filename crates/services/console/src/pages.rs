@@ -62,7 +62,7 @@ pub(crate) async fn absent_records(admin: &Admin, mut positions: BTreeSet<Positi
     let mut absent = BTreeSet::new();
     positions.retain(|position| {
         let found = match topics.get(&*position.0.topic) {
-            Some(Ok(topic)) => topic.partitions.iter().find(|it| it.partition == position.0.partition),
+            Some(Ok(topic)) => topic.partitions.iter().find(|partition| partition.partition == position.0.partition),
             Some(Err(error)) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => None,
             _ => return false,
         };
@@ -70,19 +70,20 @@ pub(crate) async fn absent_records(admin: &Admin, mut positions: BTreeSet<Positi
             absent.insert(position.clone());
         }
         // A request for a partition without a leader would wait for its timeout.
-        found.is_some_and(|it| it.leader.is_some())
+        found.is_some_and(|found| found.leader.is_some())
     });
 
     let specs = |spec: OffsetSpec| -> Vec<_> { positions.iter().map(|it| (it.0.clone(), spec)).collect() };
-    let (earliest, latest) = (specs(OffsetSpec::Earliest), specs(OffsetSpec::Latest));
+    let earliest = specs(OffsetSpec::Earliest);
+    let latest = specs(OffsetSpec::Latest);
     let (starts, ends) = tokio::join!(
         admin.list_offsets(earliest, IsolationLevel::ReadUncommitted),
         admin.list_offsets(latest, IsolationLevel::ReadUncommitted),
     );
     for (partition, offset) in positions {
-        let start = starts.get(&partition).and_then(|it| it.as_ref().ok()?.offset);
-        let end = ends.get(&partition).and_then(|it| it.as_ref().ok()?.offset);
-        if start.is_some_and(|it| offset < it) || end.is_some_and(|it| offset >= it) {
+        let start = starts.get(&partition).and_then(|start| start.as_ref().ok()?.offset);
+        let end = ends.get(&partition).and_then(|end| end.as_ref().ok()?.offset);
+        if start.is_some_and(|start| offset < start) || end.is_some_and(|end| offset >= end) {
             absent.insert((partition, offset));
         }
     }

@@ -21,7 +21,7 @@ impl Survey {
             Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => admin.describe_cluster(false).await?,
             described => described?,
         };
-        let unfenced: Vec<i32> = cluster.nodes.iter().filter(|it| !it.is_fenced).map(|it| it.node.id).collect();
+        let unfenced: Vec<i32> = cluster.nodes.iter().filter(|node| !node.is_fenced).map(|node| node.node.id).collect();
         Ok(Survey { results: admin.describe_activity(&unfenced, request).await, cluster })
     }
 
@@ -57,7 +57,7 @@ impl Survey {
 
     /// Adds a notice for each broker without a response. `what` is a plural, such as "clients".
     pub(crate) fn report_missing(&self, context: &Context, what: &str) {
-        for id in self.cluster.nodes.iter().map(|it| it.node.id) {
+        for id in self.cluster.nodes.iter().map(|node| node.node.id) {
             match self.results.get(&id) {
                 Some(Ok(_)) => {}
                 Some(Err(error)) if is_unsupported(error) => {

@@ -134,7 +134,7 @@ async fn get<T: DeserializeOwned>(service: &RestClient, path: &[&str]) -> Result
 async fn table_conditions(context: &Context, topic: Option<&str>) -> Vec<conditions::Active> {
     let subject = Subject { topic: topic.map(str::to_owned), ..Subject::default() };
     let mut conditions = health::conditions::read(&context.admin(), &subject).await;
-    conditions.retain(|it| it.name.starts_with(CONDITION_PREFIX));
+    conditions.retain(|condition| condition.name.starts_with(CONDITION_PREFIX));
     conditions
 }
 
@@ -145,12 +145,12 @@ async fn list(context: Context) -> Outcome {
         None => Vec::new(),
     };
     let mut listing = Listing::new(&context, "topic");
-    tables.retain(|it| listing.matches(&it.topic));
+    tables.retain(|table| listing.matches(&table.topic));
     tables.shared_sort_by(|a, b| a.topic.cmp(&b.topic));
     match listing.sort.as_str() {
-        "rows" => tables.shared_sort_by_key(|it| it.rows),
-        "size" => tables.shared_sort_by_key(|it| it.bytes),
-        "lag" => tables.shared_sort_by_key(|it| it.lag),
+        "rows" => tables.shared_sort_by_key(|table| table.rows),
+        "size" => tables.shared_sort_by_key(|table| table.bytes),
+        "lag" => tables.shared_sort_by_key(|table| table.lag),
         _ => {}
     }
     let tables = listing.page_of(tables);

@@ -124,7 +124,9 @@ impl Caller {
         if self.may(operation, resource) {
             return Ok(());
         }
-        let (principal, operation, kind) = (self.principal(), operation.name(), resource.kind.name());
+        let principal = self.principal();
+        let operation = operation.name();
+        let kind = resource.kind.name();
         Err(HttpError::new(403, format!("{principal} lacks the permission {operation} on {kind} '{}'", resource.name)))
     }
 }

@@ -136,7 +136,11 @@ impl ServerConfig {
         }
         let listeners = urls.iter().map(|url| Listener::parse(url)).collect::<Result<Vec<_>, _>>();
         let listeners = listeners.map_err(|error| ConfigError(format!("`listeners`: {error}")))?;
-        let tls = listeners.iter().any(|it| it.is_https).then(|| ServerTls::from_properties(properties)).transpose()?;
+        let tls = listeners
+            .iter()
+            .any(|listener| listener.is_https)
+            .then(|| ServerTls::from_properties(properties))
+            .transpose()?;
         let mut limits = Limits::default();
         limits.max_connections = positive(properties, "http.max.connections")?.unwrap_or(limits.max_connections);
         limits.max_body_bytes = positive(properties, "http.max.request.bytes")?.unwrap_or(limits.max_body_bytes);
@@ -155,7 +159,9 @@ impl ServerConfig {
             allowed_hosts: list(properties, "http.allowed.hosts"),
             allowed_origins: list(properties, "access.control.allow.origin"),
             cors,
-            compresses: !properties.get("compression.enable").is_some_and(|it| it.trim().eq_ignore_ascii_case("false")),
+            compresses: !properties
+                .get("compression.enable")
+                .is_some_and(|property| property.trim().eq_ignore_ascii_case("false")),
             leaves_host_to_service: false,
         })
     }

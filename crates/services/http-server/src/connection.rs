@@ -200,7 +200,8 @@ async fn call_router(server: &Shared, request: Request<Incoming>) -> Result<Resp
 
 /// Gives the router's own errors (unknown path, wrong method, undecodable path) the form of all others.
 fn with_json_error(response: Response) -> Response {
-    let (status, content_type) = (response.status(), response.headers().get(header::CONTENT_TYPE));
+    let status = response.status();
+    let content_type = response.headers().get(header::CONTENT_TYPE);
     let is_routers = match status {
         StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => content_type.is_none(),
         StatusCode::BAD_REQUEST => content_type.is_some_and(|it| it.as_bytes().starts_with(b"text/plain")),

@@ -174,7 +174,8 @@ impl<'a> Keys<'a> {
     }
 
     fn store(&self, files: &Files, name: &str, need: &str) -> Result<(Vec<u8>, StoreKind), ConfigError> {
-        let (location_key, type_key) = (format!("{name}.location"), format!("{name}.type"));
+        let location_key = format!("{name}.location");
+        let type_key = format!("{name}.type");
         let location = self.get(&location_key).ok_or_else(|| self.error(&location_key, &format!("not set: {need}")))?;
         let kind = StoreKind::parse(self.get(&type_key).unwrap_or("JKS"));
         let kind = kind.ok_or_else(|| self.error(&type_key, &"PEM, PKCS12 and JKS are supported"))?;

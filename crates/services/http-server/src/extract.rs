@@ -114,7 +114,8 @@ async fn read_body(request: Request) -> Result<Body, HttpError> {
         return Err(too_large());
     }
     let read = async {
-        let (mut bytes, mut memory) = (Vec::new(), None::<OwnedSemaphorePermit>);
+        let mut bytes = Vec::new();
+        let mut memory = None::<OwnedSemaphorePermit>;
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|error| HttpError::new(400, format!("cannot read the request body: {error}")))?;
             let Some(data) = frame.data_ref() else { continue };

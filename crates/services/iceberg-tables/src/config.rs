@@ -83,7 +83,7 @@ impl StoreKeys {
         let pairs = self.others.iter().map(|(key, value)| (key.as_str(), value.as_str())).chain([("url", url)]);
         let pairs = pairs.map(|(key, value)| (format!("vltava.store.{key}"), value.to_owned())).collect();
         let config = StoreConfig::from_pairs(&pairs)
-            .map_err(|it| ConfigError(it.to_string().replace("vltava.store.", "store.")));
+            .map_err(|error| ConfigError(error.to_string().replace("vltava.store.", "store.")));
         config?.ok_or_else(|| ConfigError("`store.url` is empty".to_owned()))
     }
 
@@ -165,12 +165,15 @@ impl TablesConfig {
                 "`namespace` cannot be `{namespace}`: expected letters, digits, `_` and `-`"
             )));
         }
-        let (store, catalog) = (keys.store(cluster_store)?, keys.catalog()?);
+        let store = keys.store(cluster_store)?;
+        let catalog = keys.catalog()?;
         if store.home.is_none() && catalog.is_none() {
             let text = "tables need a location: set `store.url` or `catalog.uri`, or `vltava.store.url` in a node";
             return Err(ConfigError(text.to_owned()));
         }
-        let (selection, registry, maintenance) = (keys.selection()?, keys.registry()?, keys.maintenance()?);
+        let selection = keys.selection()?;
+        let registry = keys.registry()?;
+        let maintenance = keys.maintenance()?;
         let group = keys.text("group.id").unwrap_or_default();
         let session_timeout = Duration::from_millis(keys.number::<u32>("session.timeout.ms", 1000)?.into());
         let placeholder = keys.text("unavailable.value.placeholder").unwrap_or_default();
@@ -255,7 +258,7 @@ impl Keys {
                 return Err(ConfigError(format!("the key `table.{name}` is unknown{hint}")));
             }
             ::config::validate(Scope::Topic, &key, value)
-                .map_err(|it| ConfigError(it.to_string().replace(PREFIX, "table.")))?;
+                .map_err(|error| ConfigError(error.to_string().replace(PREFIX, "table.")))?;
         }
         Ok(Selection { pattern, service_topics: Vec::new(), defaults })
     }
@@ -263,9 +266,10 @@ impl Keys {
     fn store(&mut self, cluster: Vec<(String, String)>) -> Result<StoreKeys, ConfigError> {
         const CREDENTIALS: [&str; 3] = ["access.key.id", "secret.access.key", "session.token"];
         let own_url = self.text("store.url");
-        let (own, mut others) = (self.with_prefix("store."), Properties::from_iter(cluster));
-        if let Some(key) = own.keys().find(|it| {
-            !it.starts_with("option.") && ::config::find(Scope::Broker, &format!("vltava.store.{it}")).is_none()
+        let own = self.with_prefix("store.");
+        let mut others = Properties::from_iter(cluster);
+        if let Some(key) = own.keys().find(|key| {
+            !key.starts_with("option.") && ::config::find(Scope::Broker, &format!("vltava.store.{key}")).is_none()
         }) {
             return Err(ConfigError(format!("the key `store.{key}` is unknown")));
         }

@@ -116,7 +116,8 @@ pub struct Tables {
 impl Tables {
     /// Opens the listeners, and starts to look for topics. It does not wait for the cluster, the store or a catalog.
     pub async fn start(config: TablesConfig) -> Result<Tables, StartError> {
-        let (clock, random) = (Clock::system(), Random::system());
+        let clock = Clock::system();
+        let random = Random::system();
         let lake = Arc::new(open_lake(&config, &clock, &random)?);
         let client = &config.consumer.client;
         Consumer::new(config.consumer.clone()).map_err(invalid)?;
@@ -143,7 +144,8 @@ impl Tables {
             buffered_bytes: AtomicUsize::default(),
             scanning: tokio::sync::Mutex::default(),
         });
-        let (mut tasks, stop) = (JoinSet::new(), CancellationToken::new());
+        let mut tasks = JoinSet::new();
+        let stop = CancellationToken::new();
         let owner = Owner::Group(shared.config.group.clone());
         tasks.spawn(health::conditions::keep_reported(shared.admin.clone(), shared.conditions.clone(), owner));
         tasks.spawn(shared.clone().follow_topics());

@@ -199,7 +199,12 @@ impl Progress {
         let Some(mut progress): Option<Progress> = parsed.transpose().map_err(corrupt)? else { return Ok(None) };
         if in_snapshot.is_none() {
             let current = table.metadata.snapshot().map_or(0, |snapshot| snapshot.sequence_number);
-            if table.metadata.snapshots.iter().any(|it| it.sequence_number > current && it.summary.contains_key(KEY)) {
+            if table
+                .metadata
+                .snapshots
+                .iter()
+                .any(|snapshot| snapshot.sequence_number > current && snapshot.summary.contains_key(KEY))
+            {
                 progress.difference.get_or_insert_with(|| ROLLED_BACK.to_owned());
             }
         }
@@ -227,7 +232,11 @@ impl Progress {
             is_own(snapshot) && (self.is_edited.is_some() || may_be_reset)
         };
         let keeps_rows = |snapshot: &Snapshot| snapshot.summary.get("operation").is_some_and(|it| it == "replace");
-        table.metadata.ancestors().take_while(|it| !is_covered(it)).any(|it| !is_own(it) && !keeps_rows(it))
+        table
+            .metadata
+            .ancestors()
+            .take_while(|it| !is_covered(it))
+            .any(|ancestor| !is_own(ancestor) && !keeps_rows(ancestor))
     }
 
     /// Why a rebuild may bring deleted rows back, or undo other changes of rows.
@@ -319,7 +328,8 @@ impl Progress {
         }
         // A later leader can report where its log diverges, and the consumer queries it for that.
         let order = log.leader_epoch.zip(epoch).map(|(leader, stored)| leader.cmp(&stored));
-        let is_ahead = order.is_some_and(|it| it.is_lt()) || (offset > log.end && !order.is_some_and(|it| it.is_gt()));
+        let is_ahead =
+            order.is_some_and(|order| order.is_lt()) || (offset > log.end && !order.is_some_and(|order| order.is_gt()));
         is_ahead
             .then(|| format!("the table has read partition {partition} up to offset {offset} from a log that is gone"))
     }

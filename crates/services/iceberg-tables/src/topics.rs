@@ -109,7 +109,8 @@ impl Topic {
     }
 
     fn new(description: &TopicDescription, entries: &[ConfigEntry], selection: &Selection, now_ms: i64) -> Topic {
-        let value = |name: &str| entries.iter().find(|entry| entry.name == name).and_then(|it| it.value.as_deref());
+        let value =
+            |name: &str| entries.iter().find(|entry| entry.name == name).and_then(|entry| entry.value.as_deref());
         let mut values = selection.defaults.clone();
         for entry in entries.iter().filter(|entry| entry.source == ConfigSource::DynamicTopic) {
             values.extend(entry.name.strip_prefix(PREFIX).map(str::to_owned).zip(entry.value.clone()));
@@ -189,7 +190,8 @@ impl Shared {
         topics.retain(|topic| topic.is_enabled);
         describe_logs(&self.admin, &mut topics).await;
         let mut topics: Topics = topics.into_iter().map(|topic| (topic.name.clone(), Arc::new(topic))).collect();
-        let (previous, mut cause) = (self.topics.borrow().clone(), None);
+        let previous = self.topics.borrow().clone();
+        let mut cause = None;
         for (name, error) in failures {
             // A principal may see topics that are unrelated to this service.
             let is_denied = error.code() == Some(ErrorCode::TopicAuthorizationFailed);
@@ -205,7 +207,8 @@ impl Shared {
     }
 
     async fn with_configs(&self, descriptions: &[TopicDescription]) -> (Vec<Topic>, Vec<(String, AdminError)>) {
-        let (mut topics, mut failures) = (Vec::new(), Vec::new());
+        let mut topics = Vec::new();
+        let mut failures = Vec::new();
         for chunk in descriptions.chunks(TOPICS_PER_REQUEST) {
             let resources: Vec<ConfigResource> = chunk.iter().map(|topic| ConfigResource::topic(&topic.name)).collect();
             let mut configs = self.admin.describe_configs(resources, DescribeConfigs::default()).await;
@@ -219,7 +222,8 @@ impl Shared {
                 }
             }
         }
-        let (published, interval) = (self.topics.borrow().clone(), interval_for(descriptions.len()));
+        let published = self.topics.borrow().clone();
+        let interval = interval_for(descriptions.len());
         for topic in &mut topics {
             topic.is_enabled &= !(topic.is_matched && self.service_topics.lock().contains(&topic.id));
             if let Some(previous) = published.get(&topic.name) {
@@ -277,7 +281,7 @@ impl Shared {
 pub(crate) async fn describe_logs(admin: &Admin, topics: &mut [Topic]) {
     let partition = |topic: &Topic, index: usize| TopicPartition::new(topic.name.as_str(), index as i32);
     let all: Vec<TopicPartition> =
-        topics.iter().flat_map(|it| (0..it.logs.len()).map(|index| partition(it, index))).collect();
+        topics.iter().flat_map(|topic| (0..topic.logs.len()).map(|index| partition(topic, index))).collect();
     let list = |spec, isolation| {
         let partitions: Vec<_> = all.iter().map(|partition| (partition.clone(), spec)).collect();
         admin.list_offsets(partitions, isolation)
@@ -293,7 +297,8 @@ pub(crate) async fn describe_logs(admin: &Admin, topics: &mut [Topic]) {
     for topic in topics {
         let log = |index| {
             let partition = partition(topic, index);
-            let (start, end) = (starts.get(&partition)?.as_ref().ok()?, ends.get(&partition)?.as_ref().ok()?);
+            let start = starts.get(&partition)?.as_ref().ok()?;
+            let end = ends.get(&partition)?.as_ref().ok()?;
             let high_watermark = highs.get(&partition)?.as_ref().ok()?.offset?;
             Some((Log { start: start.offset?, end: end.offset?, leader_epoch: end.leader_epoch }, high_watermark))
         };

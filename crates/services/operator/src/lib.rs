@@ -93,7 +93,7 @@ struct Term<'a> {
 
 impl Term<'_> {
     fn collection(&self, kind: Kind) -> &Collection<'_> {
-        self.collections.iter().find(|it| it.kind == kind).expect("only watched kinds have resources")
+        self.collections.iter().find(|collection| collection.kind == kind).expect("only watched kinds have resources")
     }
 
     /// Follows a change of the inventory.
@@ -104,7 +104,9 @@ impl Term<'_> {
 
     fn update_metrics(&self) {
         let inventory = self.inventory.borrow();
-        self.collections.iter().for_each(|it| self.metrics.set_counts(it.kind, inventory.counts(it.kind)));
+        self.collections
+            .iter()
+            .for_each(|collection| self.metrics.set_counts(collection.kind, inventory.counts(collection.kind)));
     }
 }
 
@@ -183,7 +185,7 @@ async fn reconcile(
 
     let report = |kind, event| {
         term.inventory.borrow_mut().apply(kind, event, tokio::time::Instant::now());
-        metrics.set_ready(term.collections.iter().all(|it| term.inventory.borrow().is_listed(it.kind)));
+        metrics.set_ready(term.collections.iter().all(|collection| term.inventory.borrow().is_listed(collection.kind)));
         term.notify();
     };
     let mut tasks: Vec<Pin<Box<dyn Future<Output = ()>>>> = Vec::new();

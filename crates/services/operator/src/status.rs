@@ -70,7 +70,7 @@ impl Outcome {
         for condition in &mut conditions {
             let is_same = |it: &&Value| it["type"] == condition["type"] && it["status"] == condition["status"];
             let earlier = old["conditions"].as_array().into_iter().flatten().find(is_same);
-            let since = earlier.and_then(|it| it["lastTransitionTime"].as_str());
+            let since = earlier.and_then(|earlier| earlier["lastTransitionTime"].as_str());
             condition["lastTransitionTime"] = since.map_or_else(|| format!("{now:.0}"), str::to_owned).into();
         }
         status.insert("conditions".to_owned(), conditions.into());

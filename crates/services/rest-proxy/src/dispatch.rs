@@ -114,7 +114,8 @@ async fn start(
     check_fetch_site(route, &parts)?;
     // With HTTPS, the certificate does not match a name that a page has pointed at this proxy.
     let server = &shared.config.http.server;
-    let is_exposed = !shared.access.requires_authentication() && server.listeners.iter().any(|it| !it.is_https);
+    let is_exposed =
+        !shared.access.requires_authentication() && server.listeners.iter().any(|listener| !listener.is_https);
     // Browsers send `Origin` with every method but GET and HEAD. Apps on phones share their other headers.
     if is_exposed && (parts.method.is_safe() || parts.headers.contains_key(header::ORIGIN)) {
         http_server::check_host_of_page(&parts.headers, server)?;

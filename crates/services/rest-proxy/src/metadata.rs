@@ -72,7 +72,7 @@ fn partition_json(partition: &PartitionDescription) -> Value {
 
 pub(crate) async fn brokers(call: Call) -> Result<Response> {
     let cluster = call.clients()?.admin.describe_cluster(false).await?;
-    call.ok(&json!({"brokers": Vec::from_iter(cluster.nodes.iter().map(|it| it.node.id))}))
+    call.ok(&json!({"brokers": Vec::from_iter(cluster.nodes.iter().map(|node| node.node.id))}))
 }
 
 pub(crate) async fn topics(call: Call) -> Result<Response> {

@@ -199,7 +199,7 @@ impl Shared {
         path_and_query: &str,
     ) -> Result<reqwest::RequestBuilder> {
         let client =
-            self.peers.client.get_or_init(|| self.config.http.peer_client().map_err(|it| Code::Failed.with(it)));
+            self.peers.client.get_or_init(|| self.config.http.peer_client().map_err(|error| Code::Failed.with(error)));
         let url = peer.url_of(path_and_query)?;
         let acting = ACTING.iter().position(|it| *it == who.acting).unwrap_or_default();
         let principal = URL_SAFE_NO_PAD.encode(who.caller.principal().to_string());

@@ -106,8 +106,10 @@ pub(crate) fn payload(record: &ConsumerRecord) -> usize {
 
 /// The memory of a detached record.
 pub(crate) fn memory(record: &ConsumerRecord) -> usize {
-    let headers =
-        record.headers.iter().map(|it| size_of_val(it) + it.key.len() + it.value.as_ref().map_or(0, Bytes::len));
+    let headers = record
+        .headers
+        .iter()
+        .map(|header| size_of_val(header) + header.key.len() + header.value.as_ref().map_or(0, Bytes::len));
     size_of_val(record) + payload(record) + headers.sum::<usize>()
 }
 

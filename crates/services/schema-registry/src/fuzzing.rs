@@ -21,7 +21,8 @@ pub fn load_topic(lines: &[u8]) {
             check_indexes(&state);
         }
         let mut parts = line.splitn(2, |byte| *byte == b'\t');
-        let (key, value) = (parts.next().unwrap_or_default(), parts.next());
+        let key = parts.next().unwrap_or_default();
+        let value = parts.next();
         if let Ok(Some(record)) = Record::decode(key, value) {
             let (key, value) = record.encode();
             assert_eq!(Record::decode(&key, value.as_deref()), Ok(Some(record)));
@@ -46,7 +47,8 @@ pub fn load_topic(lines: &[u8]) {
 
 fn check_indexes(state: &State) {
     for version in state.versions_in(GLOBAL) {
-        let (context, id) = (context_of(&version.subject), version.id);
+        let context = context_of(&version.subject);
+        let id = version.id;
         assert!(state.uses(context, id).any(|it| ptr::eq(it, version)));
         let is_stored = |it: &Version| state.version(&it.subject, it.number).is_some_and(|stored| ptr::eq(stored, it));
         assert!(state.uses(context, id).all(is_stored));
@@ -55,7 +57,7 @@ fn check_indexes(state: &State) {
         assert!(
             state.ids(context, version.guid()).all(|id| state.uses(context, id).any(|it| it.guid() == version.guid()))
         );
-        assert!(state.referrers(version).all(|it| !it.definition.references.is_empty()));
+        assert!(state.referrers(version).all(|referrer| !referrer.definition.references.is_empty()));
         assert_eq!(version.guid(), version.definition.guid());
     }
 }

@@ -211,7 +211,8 @@ impl RuleSet {
     }
 
     pub(crate) fn validate(&self) -> Result<()> {
-        let (migration, data) = (["UPGRADE", "DOWNGRADE", "UPDOWN"], ["WRITE", "READ", "WRITEREAD"]);
+        let migration = ["UPGRADE", "DOWNGRADE", "UPDOWN"];
+        let data = ["WRITE", "READ", "WRITEREAD"];
         for (rules, modes) in
             [(&self.migration_rules, migration), (&self.domain_rules, data), (&self.encoding_rules, data)]
         {

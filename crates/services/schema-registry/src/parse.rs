@@ -118,7 +118,11 @@ pub(crate) fn find_equivalent<'a>(
         Schema::Avro(old) => old.inlined_text(),
         old => Some(old.stored_text(true)),
     };
-    candidates.into_iter().rev().take(MAX_EQUIVALENT_CANDIDATES).find(|it| text_of(it).as_ref() == Some(&text))
+    candidates
+        .into_iter()
+        .rev()
+        .take(MAX_EQUIVALENT_CANDIDATES)
+        .find(|candidate| text_of(candidate).as_ref() == Some(&text))
 }
 
 /// The definition with the metadata and rules of the latest version, unless it has its own, between the configured
@@ -237,7 +241,11 @@ pub(crate) fn incompatibilities(
         for direction in level.directions() {
             let name = if *direction == Direction::Backward { "backward" } else { "forward" };
             let differences = schema.check(&old, *direction, policy).map_err(invalid)?;
-            messages.extend(differences.iter().map(|it| format!("not {name} compatible with version {number}: {it}")));
+            messages.extend(
+                differences
+                    .iter()
+                    .map(|difference| format!("not {name} compatible with version {number}: {difference}")),
+            );
         }
         if !messages.is_empty() {
             messages.truncate(MAX_DIFFERENCES);

@@ -33,7 +33,8 @@ pub(crate) fn may_read(caller: &Caller, state: &State, version: &Version) -> boo
     if may_describe(caller, &version.subject) {
         return true;
     }
-    let (mut pending, mut seen) = (vec![version], HashSet::new());
+    let mut pending = vec![version];
+    let mut seen = HashSet::new();
     while let Some(version) = pending.pop() {
         for referrer in state.referrers(version).filter(|it| seen.insert((&it.subject, it.number))) {
             if may_describe(caller, &referrer.subject) {

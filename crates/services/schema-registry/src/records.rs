@@ -107,7 +107,8 @@ struct SchemaValue<Text> {
 impl<Text> SchemaValue<Text> {
     fn into_change(self, text: impl FnOnce(Text) -> String) -> Change {
         let SchemaValue { id, schema_type, references, metadata, rule_set, schema, deleted } = self;
-        let (schema_type, schema) = (schema_type.unwrap_or_default(), text(schema));
+        let schema_type = schema_type.unwrap_or_default();
+        let schema = text(schema);
         let definition = Arc::new(Definition { schema_type, references, metadata, rule_set, schema });
         Change::Schema { id, definition, is_deleted: deleted }
     }

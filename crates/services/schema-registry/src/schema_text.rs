@@ -25,13 +25,16 @@ pub(crate) fn split(value: &[u8]) -> Option<Split> {
 
 /// The contents of a JSON string, and the index of its closing quote. `None` if it is invalid or has a rare escape.
 fn unescape(escaped: &[u8]) -> Option<(String, usize)> {
-    let (mut text, mut read, mut written) = (vec![0; escaped.len() + WORD], 0, 0);
+    let mut text = vec![0; escaped.len() + WORD];
+    let mut read = 0;
+    let mut written = 0;
     loop {
         // The whole word is copied. Later words overwrite what follows its plain bytes.
         let word = first_word(&escaped[read..]);
         text[written..written + WORD].copy_from_slice(&word);
         let plain = plain_bytes(word);
-        (read, written) = (read + plain, written + plain);
+        read += plain;
+        written += plain;
         if plain == WORD {
             continue;
         }
@@ -41,7 +44,8 @@ fn unescape(escaped: &[u8]) -> Option<(String, usize)> {
             [b'"', ..] => return Some((str::from_utf8(&text[..written]).ok()?.to_owned(), read)),
             _ => return None,
         };
-        (read, written) = (read + 2, written + 1);
+        read += 2;
+        written += 1;
     }
 }
 
@@ -52,7 +56,8 @@ fn first_word(bytes: &[u8]) -> [u8; WORD] {
 
 /// The number of bytes before the first quote, backslash or control character.
 fn plain_bytes(word: [u8; WORD]) -> usize {
-    let (word, each) = (u64::from_le_bytes(word), |byte: u8| u64::from_le_bytes([byte; WORD]));
+    let word = u64::from_le_bytes(word);
+    let each = |byte: u8| u64::from_le_bytes([byte; WORD]);
     // A subtraction sets the top bit of the first byte that is below the limit. Its borrow affects only later bytes.
     let below = |word: u64, limit: u8| word.wrapping_sub(each(limit));
     let special = below(word ^ each(b'"'), 1) | below(word ^ each(b'\\'), 1) | below(word, b' ');

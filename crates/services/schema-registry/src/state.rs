@@ -37,7 +37,8 @@ impl Version {
 
     /// The subjects and versions that this one refers to.
     fn targets(&self) -> impl Iterator<Item = VersionKey> {
-        let (context, references) = (context_of(&self.subject), self.definition.references.iter());
+        let context = context_of(&self.subject);
+        let references = self.definition.references.iter();
         references.map(move |reference| (subject::qualify(context, &reference.subject).into(), reference.version))
     }
 }
@@ -111,7 +112,9 @@ impl State {
     /// Applies a record. It makes none of the API's checks, because compaction may have removed any earlier record.
     pub(crate) fn apply(&mut self, record: Record, timestamp_ms: i64) {
         if let Some(owner) = self.other_owner_of_id(&record) {
-            let (id, key, owner) = (owner.id, &record.key, &*owner.subject);
+            let id = owner.id;
+            let key = &record.key;
+            let owner = &*owner.subject;
             tracing::warn!(id, ?key, owner, "skipped a schema whose id belongs to another schema");
             return;
         }
@@ -194,7 +197,8 @@ impl State {
     }
 
     fn insert(&mut self, version: Version) {
-        let (key, version) = ((version.subject.clone(), version.number), Arc::new(version));
+        let key = (version.subject.clone(), version.number);
+        let version = Arc::new(version);
         if let Some(replaced) = self.versions.insert(key.clone(), version.clone()) {
             self.remove_from_indexes(&replaced);
         }
@@ -216,7 +220,8 @@ impl State {
     }
 
     fn remove_from_indexes(&mut self, version: &Version) {
-        let (key, name) = ((version.subject.clone(), version.number), context_of(&version.subject));
+        let key = (version.subject.clone(), version.number);
+        let name = context_of(&version.subject);
         for target in version.targets() {
             self.referrers.remove(&(target, key.clone()));
         }
@@ -235,7 +240,8 @@ impl State {
 
     /// The subjects that start with `prefix`, in order, including soft-deleted ones.
     pub(crate) fn subjects<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
-        let (names, mut previous) = (self.versions_from(prefix, i32::MIN).map(|version| &*version.subject), None);
+        let names = self.versions_from(prefix, i32::MIN).map(|version| &*version.subject);
+        let mut previous = None;
         names.take_while(move |name| name.starts_with(prefix)).filter(move |name| previous.replace(*name) != Some(name))
     }
 
@@ -277,7 +283,7 @@ impl State {
 
     /// The versions that have an id, ordered by subject and number, including soft-deleted ones.
     pub(crate) fn uses<'a>(&'a self, context: &str, id: i32) -> impl Iterator<Item = &'a Version> + use<'a> {
-        let context = self.contexts.get(context).filter(|it| id <= it.highest_id);
+        let context = self.contexts.get(context).filter(|context| id <= context.highest_id);
         let from = context.into_iter().flat_map(move |it| it.uses.iter_from(|(other, _)| lowest(other, &id)));
         from.map(|(_, version)| version.as_ref()).take_while(move |version| version.id == id)
     }
@@ -313,7 +319,7 @@ impl State {
     }
 
     pub(crate) fn is_declared(&self, context: &str) -> bool {
-        self.contexts.get(context).is_some_and(|it| it.is_declared)
+        self.contexts.get(context).is_some_and(|context| context.is_declared)
     }
 
     pub(crate) fn highest_id(&self, context: &str) -> i32 {

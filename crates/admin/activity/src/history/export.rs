@@ -31,7 +31,7 @@ pub fn take_entries(history: &mut ChangeHistory, limit_note: &str, now_ms: Times
     let mut entries = std::mem::take(&mut history.changes);
     // Each node writes its own changes, so the order of the topic is not quite that of time.
     entries.reverse();
-    entries.shared_sort_by_key(|it| it.at_ms);
+    entries.shared_sort_by_key(|entry| entry.at_ms);
 
     let end = history.failure.as_deref().or(history.next_offset.map(|_| limit_note));
     let causes = history.notes.iter().map(String::as_str).chain(end);

@@ -74,10 +74,10 @@ async fn add_missing_steps(
     history: &mut ChangeHistory,
 ) -> Result<bool, AdminError> {
     let rest = ChangeQuery { before_offset: history.next_offset, ..query.clone() };
-    let earliest_ms = history.changes.iter().map(|it| it.at_ms.saturating_sub(MOVE_PAUSE_MS)).min();
+    let earliest_ms = history.changes.iter().map(|change| change.at_ms.saturating_sub(MOVE_PAUSE_MS)).min();
     let search = ChangeQuery { since_ms: query.since_ms.max(earliest_ms), limit: SEARCHED_STEPS, ..rest.clone() };
     let mut older = read(admin, &search, on_page).await?;
-    older.changes.retain(|it| !query.is_later_gap(it));
+    older.changes.retain(|change| !query.is_later_gap(change));
     let missing = missing_steps(&history.changes, &older.changes);
     if missing == 0 {
         history.failure = older.failure;
@@ -86,8 +86,8 @@ async fn add_missing_steps(
 
     // Entries have no offsets, so only a read of exactly these gives the offset of the next page.
     let mut steps = read(admin, &ChangeQuery { limit: missing, ..rest }, on_page).await?;
-    let known = BTreeSet::from_iter(history.changes.iter().map(|it| it.id.as_str()));
-    steps.changes.retain(|it| !known.contains(it.id.as_str()));
+    let known = BTreeSet::from_iter(history.changes.iter().map(|change| change.id.as_str()));
+    steps.changes.retain(|change| !known.contains(change.id.as_str()));
     steps.notes.retain(|note| !history.notes.contains(note));
 
     history.changes.extend(steps.changes);
@@ -128,7 +128,8 @@ async fn read_until(
         };
 
         // A broker of an earlier version ignores some filters.
-        for change in page.changes.into_iter().filter(|it| query.matches(it) && seen.insert(it.id.clone())) {
+        for change in page.changes.into_iter().filter(|change| query.matches(change) && seen.insert(change.id.clone()))
+        {
             if query.is_later_gap(&change) {
                 later_gaps.insert(change.reported_by.clone().ok_or(change.node), change);
             } else {
@@ -168,7 +169,8 @@ fn late_start(age_ms: TimestampMs) -> String {
 /// A broker marks the gap of its crash only when it starts again.
 async fn fenced_note(admin: &Admin) -> Option<String> {
     let cluster = admin.describe_cluster(true).await.ok()?;
-    let fenced: Vec<String> = cluster.nodes.iter().filter(|it| it.is_fenced).map(|it| it.node.id.to_string()).collect();
+    let fenced: Vec<String> =
+        cluster.nodes.iter().filter(|node| node.is_fenced).map(|node| node.node.id.to_string()).collect();
     let note = format!("broker {} is down, so the last changes that it received may be missing", fenced.join(", "));
     (!fenced.is_empty()).then_some(note)
 }

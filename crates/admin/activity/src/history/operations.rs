@@ -38,7 +38,7 @@ pub(super) fn missing_steps(newer: &[Change], older: &[Change]) -> usize {
 /// The steps of each operation. The entries, the operations and their steps are ordered with the oldest first.
 fn group(mut changes: Vec<&Change>) -> Vec<Vec<&Change>> {
     // Each node writes its own entries, so the order of the topic is not quite that of time.
-    changes.shared_sort_by_key(|it| it.at_ms);
+    changes.shared_sort_by_key(|change| change.at_ms);
 
     let mut groups: Vec<Vec<&Change>> = Vec::new();
     // The index of each caller's latest operation. Gaps have no caller.
@@ -114,7 +114,8 @@ fn is_throttle(key: &str) -> bool {
 }
 
 fn combine(steps: &[&Change]) -> Change {
-    let (first, last) = (steps[0], steps[steps.len() - 1]);
+    let first = steps[0];
+    let last = steps[steps.len() - 1];
     if steps.len() == 1 || first.is_gap() || first.kind == kind::MIRROR {
         return last.clone();
     }
@@ -165,8 +166,8 @@ fn add_step(all: &mut Change, key: String, before: Option<&str>, after: Option<&
 fn combine_moves(steps: &[&Change]) -> Change {
     let mut all = Change { before: BTreeMap::new(), after: BTreeMap::new(), ..steps[0].clone() };
     let topics =
-        BTreeSet::from_iter(steps.iter().filter(|it| it.action == action::REASSIGN).map(|it| it.name.as_str()));
-    let only_throttles = steps.iter().all(|it| it.action == action::ALTER);
+        BTreeSet::from_iter(steps.iter().filter(|step| step.action == action::REASSIGN).map(|step| step.name.as_str()));
+    let only_throttles = steps.iter().all(|step| step.action == action::ALTER);
     for step in steps {
         for (key, before, after) in step.differences() {
             if only_throttles {

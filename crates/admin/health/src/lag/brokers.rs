@@ -56,13 +56,13 @@ async fn ask(
     let mut request = DescribeActivityRequest::default();
     request.set_traffic_query(serde_json::to_vec(&query).unwrap_or_default());
     let nodes = admin.describe_cluster(false).await.map(|cluster| cluster.nodes).unwrap_or_default();
-    let brokers: Vec<NodeId> = nodes.iter().map(|it| it.node.id).collect();
+    let brokers: Vec<NodeId> = nodes.iter().map(|node| node.node.id).collect();
 
     let mut by_index: BTreeMap<usize, Vec<BacklogReport>> = BTreeMap::new();
     for response in admin.describe_activity(&brokers, &request).await.into_values().flatten() {
         let report: ActivityReport =
             serde_json::from_str(response.traffic_report().unwrap_or_default()).unwrap_or_default();
-        for backlog in report.backlogs.into_iter().filter(|it| it.index < wanted.len()) {
+        for backlog in report.backlogs.into_iter().filter(|backlog| backlog.index < wanted.len()) {
             by_index.entry(backlog.index).or_default().push(backlog);
         }
     }
@@ -71,10 +71,11 @@ async fn ask(
 
 /// `None` without the leader's report.
 fn combine(mut reports: Vec<BacklogReport>) -> Option<Backlog> {
-    let leader = reports.iter().position(|it| it.unread.is_some())?;
+    let leader = reports.iter().position(|report| report.unread.is_some())?;
     let unread = reports[leader].unread?;
-    let counted_ms = reports.iter().filter_map(|it| it.waiting).filter(|it| it.0 == unread).map(|it| it.1).max();
-    let absent_ms = reports.iter().filter_map(|it| it.absent_ms).max();
+    let counted_ms =
+        reports.iter().filter_map(|report| report.waiting).filter(|it| it.0 == unread).map(|it| it.1).max();
+    let absent_ms = reports.iter().filter_map(|report| report.absent_ms).max();
 
     let BacklogReport { timestamp_ms, gaps, gaps_end, .. } = reports.swap_remove(leader);
     // Producers choose timestamps. A record has not waited since before it was appended.

@@ -77,7 +77,9 @@ impl Cluster {
             }
             entries => entries?,
         };
-        Ok(entries.iter().any(|it| it.name == "vltava.backup.all.topics" && it.value.as_deref() == Some("true")))
+        Ok(entries
+            .iter()
+            .any(|entry| entry.name == "vltava.backup.all.topics" && entry.value.as_deref() == Some("true")))
     }
 
     async fn read_all_topics(&self, snapshot: &mut Snapshot, denied: &mut Vec<String>) -> Result<(), Problem> {
@@ -123,7 +125,7 @@ impl Export {
         let replicas = (lowest == highest).then_some(lowest);
         let mut topic = Topic { partitions: Some(state.partitions), replicas, ..Topic::default() };
         let is_backed_up = has_backup && may_be_backed_up(state);
-        for setting in state.settings.iter().filter(|it| it.is_override) {
+        for setting in state.settings.iter().filter(|setting| setting.is_override) {
             // A throttle names the brokers of this cluster, and the backup needs its object store.
             let is_of_backup = is_backed_up && is_set_by_backup(setting, state);
             if !is_of_backup && !THROTTLE_LISTS.contains(&setting.key.as_str()) {
@@ -135,9 +137,9 @@ impl Export {
 
     /// The documents of `User:a` and `User:CN=a` would both have the name `a`.
     fn separate_user_names(&mut self) {
-        let plain = self.documents.iter().filter_map(|it| it.id.user_name());
+        let plain = self.documents.iter().filter_map(|document| document.id.user_name());
         let plain: BTreeSet<String> = plain.map(str::to_owned).collect();
-        for document in self.documents.iter_mut().filter(|it| plain.contains(&it.name)) {
+        for document in self.documents.iter_mut().filter(|document| plain.contains(&document.name)) {
             if document.id.user_name().is_some_and(|name| name != document.name) {
                 let name = &document.name;
                 self.omitted

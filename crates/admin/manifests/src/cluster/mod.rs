@@ -89,7 +89,7 @@ impl Cluster {
             let mut snapshot = Snapshot { claims: self.known_claims(request.scope()), ..Snapshot::default() };
 
             let mut ids = request.removed(&snapshot.claims);
-            let managed = || request.documents.iter().filter(|it| it.mode == Mode::Managed);
+            let managed = || request.documents.iter().filter(|document| document.mode == Mode::Managed);
             ids.extend(managed().map(|it| it.id.clone()));
             let names = |kind| ids.iter().filter(|id| id.kind == kind).map(|id| id.name.clone()).collect::<Vec<_>>();
 

@@ -114,7 +114,7 @@ impl Cluster {
     async fn check_compacted(&self) -> Result<(), Problem> {
         let described = self.describe_configs(vec![ConfigResource::topic(OWNERS_TOPIC)]).await;
         let mut entries = described.into_values().flatten().flatten();
-        match entries.find(|it| it.name == CLEANUP_POLICY).and_then(|it| it.value) {
+        match entries.find(|entry| entry.name == CLEANUP_POLICY).and_then(|it| it.value) {
             Some(policy) if policy.contains("delete") => Err(Problem::new(format!(
                 "the topic {OWNERS_TOPIC} would lose its records; run `vltava configs alter --topic {OWNERS_TOPIC} \
                  --set {CLEANUP_POLICY}=compact`"
@@ -238,8 +238,8 @@ impl Cluster {
 
     /// Adds a credential to the claims of the users that have just got or lost it.
     pub(super) async fn record_credential(&mut self, plan: &mut Plan, credential: Credential) {
-        let steps = plan.steps.values_mut().filter(|it| it.problem.is_none());
-        for step in steps.filter(|it| it.change.user.credential == Some(credential)) {
+        let steps = plan.steps.values_mut().filter(|step| step.problem.is_none());
+        for step in steps.filter(|step| step.change.user.credential == Some(credential)) {
             let Ownership::Claim(claim) = &mut step.ownership else { continue };
             claim.credential = Some(credential);
             if claim.is_reservation() {
@@ -254,7 +254,8 @@ impl Cluster {
         let mut records = Vec::new();
         for (id, step) in plan.runnable().into_iter().filter(|(_, step)| step.ownership == Ownership::Release) {
             let claims = self.owners.claims_on(id.kind.name(), &id.name);
-            let (own, others): (Vec<&Claim>, _) = claims.iter().partition(|it| Some(&it.owner) == plan.owner.as_ref());
+            let (own, others): (Vec<&Claim>, _) =
+                claims.iter().partition(|claim| Some(&claim.owner) == plan.owner.as_ref());
             if self.claim_on(id).is_none_or(|claim| Some(&claim.owner) != plan.owner.as_ref()) {
                 continue;
             }

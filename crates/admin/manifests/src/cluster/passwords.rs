@@ -86,7 +86,7 @@ impl Cluster {
 fn candidates<'a>(request: &'a Request, snapshot: &Snapshot) -> Vec<Candidate<'a>> {
     // Of several documents for one user, the first with a password counts.
     let mut passwords = BTreeMap::new();
-    for document in request.documents.iter().filter(|it| it.mode == Mode::Managed) {
+    for document in request.documents.iter().filter(|document| document.mode == Mode::Managed) {
         let Spec::User(user) = &document.spec else { continue };
         if let Some(password) = &user.password {
             passwords.entry(&document.id).or_insert(password);

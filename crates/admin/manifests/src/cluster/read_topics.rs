@@ -114,7 +114,8 @@ impl Cluster {
                 resized.push(document.id.name.clone());
             }
             let is_removed = |it: &Setting| it.is_override && !desired.config.contains_key(&it.key);
-            if state.settings.iter().any(|it| is_removed(it) && WATCHED_KEYS.contains(&it.key.as_str())) {
+            if state.settings.iter().any(|setting| is_removed(setting) && WATCHED_KEYS.contains(&setting.key.as_str()))
+            {
                 inheriting.push(document.id.name.clone());
             }
             let loses_replicas = desired.replicas.is_some_and(|replicas| replicas < state.replicas.1);
@@ -150,10 +151,12 @@ impl Cluster {
     /// Finds the topics without any record among those whose adoption sets a watched key that they inherit.
     async fn read_unused(&self, request: &Request, snapshot: &mut Snapshot) {
         let mut partitions = Vec::new();
-        for document in request.documents.iter().filter(|it| request.owner.is_some() && snapshot.is_adoption(&it.id)) {
+        for document in
+            request.documents.iter().filter(|document| request.owner.is_some() && snapshot.is_adoption(&document.id))
+        {
             let name = document.id.name.as_str();
             let (Spec::Topic(desired), Some(state)) = (&document.spec, snapshot.topics.get(name)) else { continue };
-            if state.settings.iter().any(|it| !it.is_override && desired.config.contains_key(&it.key)) {
+            if state.settings.iter().any(|setting| !setting.is_override && desired.config.contains_key(&setting.key)) {
                 partitions.extend((0..state.partitions).map(|it| (TopicPartition::new(name, it), OffsetSpec::Latest)));
             }
         }
@@ -164,7 +167,7 @@ impl Cluster {
         let mut is_unused: BTreeMap<String, bool> = BTreeMap::new();
         let admin = self.admin.within(OFFSETS_TIMEOUT);
         for (partition, listed) in admin.list_offsets(partitions, IsolationLevel::ReadUncommitted).await {
-            let is_empty = listed.is_ok_and(|it| it.offset == Some(0));
+            let is_empty = listed.is_ok_and(|listed| listed.offset == Some(0));
             *is_unused.entry(partition.topic.to_string()).or_insert(true) &= is_empty;
         }
         for (name, state) in &mut snapshot.topics {
@@ -181,11 +184,11 @@ impl Cluster {
         match health::mirrors::describe(&self.admin).await {
             Err(error) => {
                 let operation = "it came through a mirror, and whether that still copies it is unknown";
-                copies.iter().for_each(|it| self.note_failure(it, &error, operation, snapshot));
+                copies.iter().for_each(|copy| self.note_failure(copy, &error, operation, snapshot));
             }
             Ok(mirrors) => {
                 for mirror in &mirrors {
-                    for topic in mirror.topics.iter().filter(|it| it.state != "stopped") {
+                    for topic in mirror.topics.iter().filter(|topic| topic.state != "stopped") {
                         let Some(state) = snapshot.topics.get_mut(topic.name.as_str()) else { continue };
                         state.mirror = Some(mirror.name.to_string());
                     }
@@ -213,7 +216,7 @@ impl Cluster {
         let entries = self.broker_config().await?;
         let mut defaults = BTreeMap::new();
         for (key, broker_key, factor) in BROKER_KEYS.into_iter().rev() {
-            let value = entries.iter().find(|it| it.name == broker_key).and_then(|it| it.value.clone());
+            let value = entries.iter().find(|entry| entry.name == broker_key).and_then(|entry| entry.value.clone());
             let Some(value) = value else { continue };
             let scaled = value.parse::<i64>().map(|number| number.saturating_mul(factor).max(-1).to_string());
             defaults.insert(key.to_owned(), scaled.unwrap_or(value));

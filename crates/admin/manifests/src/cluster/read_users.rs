@@ -40,7 +40,7 @@ impl Cluster {
 
     /// Reads the super users if one of these principals may be adopted. Apache Kafka hides them.
     pub(super) async fn read_super_users(&self, principals: &[String], snapshot: &mut Snapshot) {
-        let mut ids: Vec<ObjectId> = principals.iter().map(|it| ObjectId::new(Kind::User, it)).collect();
+        let mut ids: Vec<ObjectId> = principals.iter().map(|principal| ObjectId::new(Kind::User, principal)).collect();
         ids.retain(|id| snapshot.is_adoption(id) && !snapshot.failures.contains_key(id));
         if ids.is_empty() {
             return;
@@ -67,7 +67,7 @@ impl Cluster {
         if !request.issues_certificates || !snapshot.maps_certificates {
             return;
         }
-        for id in request.documents.iter().map(|it| &it.id) {
+        for id in request.documents.iter().map(|document| &document.id) {
             let Some(mapped) = id.without_cn().filter(|_| snapshot.is_adoption(id)) else { continue };
             if let Err(problem) = self.read_users(Some(&mapped.name), snapshot).await {
                 snapshot.failures.insert(id.clone(), problem);
@@ -84,7 +84,7 @@ impl Cluster {
         let failed = |operation, error: AdminError| self.problem(&error).during(operation);
         self.read_acls(principal, snapshot).await.map_err(|error| failed("cannot list ACLs", error))?;
 
-        let name = principal.and_then(|it| it.strip_prefix("User:"));
+        let name = principal.and_then(|principal| principal.strip_prefix("User:"));
         if principal.is_some() && name.is_none() {
             return Ok(Vec::new());
         }

@@ -95,7 +95,7 @@ impl Cluster {
     async fn read_layout(&self) -> Result<Snapshot, Problem> {
         let parts = Parts { disks: true, broker_configs: true, reassignments: true };
         let style = Style { error: self.explain, size: format_size, progress: |_, _, _| {} };
-        let layout = Snapshot::read(&self.admin, parts, style).await.map_err(|it| self.problem(&it.error))?;
+        let layout = Snapshot::read(&self.admin, parts, style).await.map_err(|error| self.problem(&error.error))?;
 
         // The planner would wait for these moves, and then remove their throttle.
         if let Some(other) = run::in_progress(&layout).iter().find(|it| !self.owners.is_moving(&it.key.topic)) {
@@ -119,24 +119,25 @@ impl Cluster {
 
         let mut throttle = Throttle::new(layout, self.throttle);
         let moved = run::execute(&self.admin, &Relay(observer), &mut throttle, moves, MAX_MOVES, false).await;
-        moved.map_err(|it| self.problem(&it.error))?;
+        moved.map_err(|error| self.problem(&error.error))?;
         self.write_owners(&marks(false)).await
     }
 }
 
 /// Later topics must not count on the disk space that this move takes.
 fn reserve(brokers: &mut [reassignment::plan::Broker], planned: &Move) {
-    for broker in brokers.iter_mut().filter(|it| planned.added().any(|id| id == it.id)) {
+    for broker in brokers.iter_mut().filter(|broker| planned.added().any(|id| id == broker.id)) {
         broker.free_bytes = broker.free_bytes.saturating_sub(planned.bytes);
     }
 }
 
 /// Rejects a move that would delete a complete replica and keep an incomplete one.
 fn check_isr(layout: &Snapshot, topic: &str, moves: &[Move]) -> Result<(), Problem> {
-    let partitions: Vec<_> = layout.partitions.iter().filter(|it| *it.key.topic == *topic).collect();
+    let partitions: Vec<_> = layout.partitions.iter().filter(|partition| *partition.key.topic == *topic).collect();
     for planned in moves.iter().filter(|it| it.to.len() < it.from.len()) {
-        let settled = partitions.iter().find(|it| it.key == planned.key && it.reassignment.is_none());
-        if let Some(id) = settled.and_then(|it| planned.to.iter().find(|id| !it.isr.contains(id))) {
+        let settled =
+            partitions.iter().find(|partition| partition.key == planned.key && partition.reassignment.is_none());
+        if let Some(id) = settled.and_then(|settled| planned.to.iter().find(|id| !settled.isr.contains(id))) {
             let key = &planned.key;
             return Err(Problem::new(format!("broker {id} would keep {key} but is not in its ISR; wait until it is")));
         }

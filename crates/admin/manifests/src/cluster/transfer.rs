@@ -70,7 +70,7 @@ impl Cluster {
                 // The new claim has the old one's rank, and comes first. So the object is never without an owner.
                 records.push(claim.record(id.kind.name(), &id.name, old.map(|it| it.since)));
                 let others = self.owners.claims_on(id.kind.name(), &id.name).iter().filter(|it| it.owner != owner);
-                records.extend(others.map(|it| it.tombstone(id.kind.name(), &id.name)));
+                records.extend(others.map(|other| other.tombstone(id.kind.name(), &id.name)));
             }
             self.write_owners(&records).await?;
 

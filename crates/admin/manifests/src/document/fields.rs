@@ -142,7 +142,9 @@ impl<'a> Field<'a> {
         for (key, value) in field.entries()? {
             let mut texts = Vec::new();
             match value.items() {
-                Ok(items) => items.iter().try_for_each(|it| it.config_value(numbers).map(|text| texts.push(text)))?,
+                Ok(items) => {
+                    items.iter().try_for_each(|item| item.config_value(numbers).map(|text| texts.push(text)))?
+                }
                 Err(_) => texts.push(value.config_value(numbers)?),
             }
             config.insert(key.to_owned(), texts.join(","));

@@ -134,7 +134,7 @@ impl Input {
     ) -> Result<Loaded, Vec<Problem>> {
         let mut loaded = std::mem::take(&mut self.loaded);
         (loaded.documents, loaded.deselected) = loaded.documents.into_iter().partition(is_selected);
-        for document in loaded.documents.iter_mut().filter(|it| it.mode == Mode::Managed) {
+        for document in loaded.documents.iter_mut().filter(|document| document.mode == Mode::Managed) {
             if let Err(problem) = self.add_password(document, lookup) {
                 self.report(problem);
             }
@@ -145,12 +145,12 @@ impl Input {
 
     /// With a misnamed Secret or key, a user would keep its old password.
     fn unused_secrets(&self, loaded: &Loaded) -> Vec<Problem> {
-        let selected = loaded.documents.iter().map(|it| (it, it.mode == Mode::Managed));
+        let selected = loaded.documents.iter().map(|document| (document, document.mode == Mode::Managed));
         let mut used = BTreeSet::new();
         for (document, is_applied) in selected.chain(loaded.deselected.iter().map(|it| (it, false))) {
             let Spec::User(user) = &document.spec else { continue };
             // Strimzi's Secret for a TLS user has its certificate.
-            let is_tls = user.authentication.is_some_and(|it| it != Authentication::Scram);
+            let is_tls = user.authentication.is_some_and(|authentication| authentication != Authentication::Scram);
             if user.password.is_some() || is_tls || !is_applied {
                 used.insert(user.password_from.as_ref().map_or(&document.name, |it| &it.name));
             }
@@ -184,7 +184,7 @@ impl Input {
 
         let found = match (candidates.next(), candidates.next()) {
             (Some(_), Some(_)) => return Err(problem(format!("the input has two Secrets named {name}; remove one"))),
-            (Some((secret, file)), None) => secret_value(secret, key, lookup).map_err(|it| match it {
+            (Some((secret, file)), None) => secret_value(secret, key, lookup).map_err(|error| match error {
                 NoPassword::Invalid(problem) => NoPassword::Invalid(in_file(problem, file)),
                 NoPassword::Unavailable(problem) => NoPassword::Unavailable(in_file(problem, file)),
             }),
@@ -266,7 +266,7 @@ fn resolve(field: &Field<'_>, lookup: &Lookup<'_>) -> Result<String, NoPassword>
         return Ok(text.to_owned());
     }
     let unresolved = |reason: &str| field.problem(&format!("cannot be resolved: {reason}"));
-    let value = config::resolve_argument(text, lookup).map_err(|it| NoPassword::Unavailable(unresolved(&it)))?;
+    let value = config::resolve_argument(text, lookup).map_err(|error| NoPassword::Unavailable(unresolved(&error)))?;
     if value == text {
         return Err(unresolved("write a variable as ${env:NAME}").into());
     }

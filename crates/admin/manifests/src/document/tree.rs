@@ -109,7 +109,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Node>, Problem> {
         match reader.next().map_err(|problem| with_advice(problem, text))? {
             (Event::StreamEnd, _) => return Ok(documents),
             (Event::StreamStart | Event::DocumentStart | Event::DocumentEnd | Event::Nothing, _) => {}
-            (event, line) => documents.push(reader.node(event, line, 0).map_err(|it| with_advice(it, text))?),
+            (event, line) => documents.push(reader.node(event, line, 0).map_err(|error| with_advice(error, text))?),
         }
     }
 }
@@ -250,7 +250,7 @@ impl Reader<'_> {
 }
 
 fn scalar(text: String, style: TScalarStyle, tag: Option<&Tag>) -> Content {
-    if style != TScalarStyle::Plain || tag.is_some_and(|it| it.suffix == "str") {
+    if style != TScalarStyle::Plain || tag.is_some_and(|tag| tag.suffix == "str") {
         return Content::Quoted(text);
     }
     match text.as_str() {

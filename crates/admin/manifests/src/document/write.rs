@@ -153,7 +153,7 @@ fn write_value(value: &Value, indent: usize, yaml: &mut String) {
             }
         }
         Value::Array(items) => {
-            let items: Vec<String> = items.iter().map(|it| it.as_str().map_or(it.to_string(), scalar)).collect();
+            let items: Vec<String> = items.iter().map(|item| item.as_str().map_or(item.to_string(), scalar)).collect();
             *yaml += &format!(" [{}]", items.join(", "));
         }
         Value::String(text) => *yaml += &format!(" {}", scalar(text)),
@@ -165,8 +165,8 @@ fn write_value(value: &Value, indent: usize, yaml: &mut String) {
 fn scalar(text: &str) -> String {
     const KEYWORDS: [&str; 9] = ["true", "false", "yes", "no", "on", "off", "y", "n", "null"];
     let is_word = text.starts_with(|it: char| it.is_ascii_alphabetic())
-        && text.chars().all(|it| it.is_ascii_alphanumeric() || "-_./".contains(it));
-    if is_word && !KEYWORDS.iter().any(|it| it.eq_ignore_ascii_case(text)) {
+        && text.chars().all(|char| char.is_ascii_alphanumeric() || "-_./".contains(char));
+    if is_word && !KEYWORDS.iter().any(|keyword| keyword.eq_ignore_ascii_case(text)) {
         return text.to_owned();
     }
 

@@ -38,7 +38,7 @@ pub(super) fn reject_takeover(step: &mut Step, id: &ObjectId, state: &UserState,
     }
 
     let mapped = id.without_cn().filter(|_| request.issues_certificates && all.maps_certificates);
-    let is_own = |id: &ObjectId| all.claims.get(id).is_some_and(|it| Some(&it.owner) == request.owner.as_ref());
+    let is_own = |id: &ObjectId| all.claims.get(id).is_some_and(|claim| Some(&claim.owner) == request.owner.as_ref());
     let mapped = mapped.filter(|mapped| all.users.contains_key(&mapped.name) && !is_own(mapped));
     let what = match (privilege(id, state, all), mapped) {
         (Some(privilege), _) => privilege.to_owned(),
@@ -58,8 +58,8 @@ pub(super) fn privilege(id: &ObjectId, state: &UserState, all: &Snapshot) -> Opt
         return Some("a super user");
     }
     let mut acls =
-        state.acls.iter().filter(|it| it.permission == Permission::Allow && it.kind == ResourceType::Cluster);
-    let acts_as_node = acls.any(|it| matches!(it.operation, Granted::All | Granted::One(Operation::ClusterAction)));
+        state.acls.iter().filter(|acl| acl.permission == Permission::Allow && acl.kind == ResourceType::Cluster);
+    let acts_as_node = acls.any(|acl| matches!(acl.operation, Granted::All | Granted::One(Operation::ClusterAction)));
     acts_as_node.then_some("a node's or an administrator's user, because it has ClusterAction")
 }
 
@@ -99,13 +99,14 @@ pub(super) fn reject_returning_user(step: &mut Step, id: &ObjectId, request: &Re
 /// Whether the user is one of the cluster's own services. TLS users count too, because of the brokers' mapping rules.
 pub(super) fn is_reserved(id: &ObjectId, request: &Request) -> bool {
     let id = id.without_cn().unwrap_or_else(|| id.clone());
-    id.user_name().is_some_and(|name| request.reserved_users.iter().any(|it| it == name))
+    id.user_name().is_some_and(|name| request.reserved_users.iter().any(|user| user == name))
 }
 
 /// A run for one topic's file, as one would give it to kubectl, must not delete passwords that no file has.
 pub(super) fn reject_removal_of_all_users(plan: &mut Plan, request: &Request) {
     let is_whole_input = matches!(request.removal, super::Removal::Unnamed);
-    if !is_whole_input || request.allow_empty || request.documents.iter().any(|it| it.id.kind == Kind::User) {
+    if !is_whole_input || request.allow_empty || request.documents.iter().any(|document| document.id.kind == Kind::User)
+    {
         return;
     }
     for (_, step) in plan.steps.iter_mut().filter(|(id, step)| id.kind == Kind::User && step.action == Action::Remove) {

@@ -65,7 +65,7 @@ pub enum Removal {
 impl Request {
     /// The objects whose owners matter, or `None` for all.
     pub(crate) fn scope(&self) -> Option<Vec<&ObjectId>> {
-        let named = self.documents.iter().map(|it| &it.id);
+        let named = self.documents.iter().map(|document| &document.id);
         match &self.removal {
             Removal::Nothing => Some(named.collect()),
             Removal::Only(ids) => Some(named.chain(ids).collect()),
@@ -75,7 +75,7 @@ impl Request {
 
     /// The objects to remove.
     pub(crate) fn removed(&self, claims: &BTreeMap<ObjectId, Claim>) -> Vec<ObjectId> {
-        let mut named: Vec<&ObjectId> = self.documents.iter().map(|it| &it.id).collect();
+        let mut named: Vec<&ObjectId> = self.documents.iter().map(|document| &document.id).collect();
         named.sort();
         let candidates: Vec<&ObjectId> = match &self.removal {
             _ if self.add_only => Vec::new(),
@@ -83,7 +83,7 @@ impl Request {
             Removal::Only(ids) => ids.iter().collect(),
             Removal::Unnamed => claims.keys().collect(),
         };
-        let is_owned = |id: &ObjectId| claims.get(id).is_some_and(|it| Some(&it.owner) == self.owner.as_ref());
+        let is_owned = |id: &ObjectId| claims.get(id).is_some_and(|claim| Some(&claim.owner) == self.owner.as_ref());
         candidates.into_iter().filter(|id| is_owned(id) && named.binary_search(id).is_err()).cloned().collect()
     }
 }
@@ -306,7 +306,7 @@ fn named(documents: &[&Document], request: &Request, snapshot: &Snapshot) -> Ste
     let mut step = Step {
         origin: document.origin.clone(),
         notes: document.notes.clone(),
-        topic_id: snapshot.topics.get(&id.name).filter(|_| id.kind == Kind::Topic).map(|it| it.id),
+        topic_id: snapshot.topics.get(&id.name).filter(|_| id.kind == Kind::Topic).map(|topic| topic.id),
         field_lines: document.lines.clone(),
         ..Step::default()
     };

@@ -80,7 +80,7 @@ fn lost_permission(plan: &Plan, snapshot: &Snapshot, caller: &Caller, ids: &[Obj
 /// The caller's address is unknown. So an allowance for any host counts, and a denial only if it is for all hosts.
 fn authorizer(acls: Vec<&Acl>) -> Authorizer {
     let mut index = AclIndex::default();
-    for acl in acls.into_iter().filter(|it| it.permission == Permission::Allow || it.host == "*") {
+    for acl in acls.into_iter().filter(|acl| acl.permission == Permission::Allow || acl.host == "*") {
         index.insert(&Acl { host: "*".into(), ..acl.clone() });
     }
     Authorizer::Standard(StandardAuthorizer { acls: Arc::new(index), ..StandardAuthorizer::default() })

@@ -115,8 +115,8 @@ fn is_mirrored(step: &mut Step, state: &TopicState) -> bool {
 
 fn create(step: &mut Step, id: &ObjectId, desired: &Topic) {
     step.action = Action::Create;
-    step.add_value("partitions", None, desired.partitions.map(|it| it.to_string()).as_deref(), None);
-    step.add_value("replicas", None, desired.replicas.map(|it| it.to_string()).as_deref(), None);
+    step.add_value("partitions", None, desired.partitions.map(|partition| partition.to_string()).as_deref(), None);
+    step.add_value("replicas", None, desired.replicas.map(|replica| replica.to_string()).as_deref(), None);
     step.notes.extend(desired.partitions.and_then(health::doubts::partitions));
     for (key, value) in &desired.config {
         step.add_value(key, None, Some(value), None);
@@ -204,7 +204,8 @@ fn is_unmanaged_strategy(key: &str, desired: &Topic) -> bool {
 }
 
 fn remove_keys(step: &mut Step, desired: &Topic, state: &TopicState, is_adoption: bool, snapshot: &Snapshot) {
-    for old in state.settings.iter().filter(|it| it.is_override && !desired.config.contains_key(&it.key)) {
+    for old in state.settings.iter().filter(|setting| setting.is_override && !desired.config.contains_key(&setting.key))
+    {
         if let Some(note) = note_on_kept_storage(old, desired, state) {
             step.notes.push(note);
             continue;
@@ -274,7 +275,8 @@ pub(crate) fn is_set_by_backup(setting: &Setting, state: &TopicState) -> bool {
 
 /// Brokers return a value in its normal form, such as `0.5` for `0.50`.
 fn is_same(old: &Setting, new: &str) -> bool {
-    let (old_text, new) = (old.value.trim(), new.trim());
+    let old_text = old.value.trim();
+    let new = new.trim();
     old_text == new
         || match old.kind {
             ConfigValueKind::Boolean => old_text.eq_ignore_ascii_case(new),
@@ -333,7 +335,7 @@ fn risk(key: &str, old: &str, new: Option<&str>) -> Option<&'static str> {
         (PROTECTION, Some(new)) if old == "true" && !new.trim().eq_ignore_ascii_case(old) => {
             Some("allows its deletion")
         }
-        (REMOTE, new) if old == "true" && !new.is_some_and(|it| it.trim().eq_ignore_ascii_case("true")) => {
+        (REMOTE, new) if old == "true" && !new.is_some_and(|new| new.trim().eq_ignore_ascii_case("true")) => {
             Some("deletes the records in the object store")
         }
         (_, Some(new)) if SchemaOptions::STRATEGY_KEYS.contains(&key) => {

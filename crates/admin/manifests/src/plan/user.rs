@@ -59,7 +59,12 @@ pub(super) fn compare(
         step.reject_as("ResourceConflict", security::RESERVED_NAME_REASON.to_owned());
     }
 
-    if desired.password.as_ref().and_then(|it| it.text.as_ref()).is_some_and(|it| it.ends_with(['\n', '\r'])) {
+    if desired
+        .password
+        .as_ref()
+        .and_then(|password| password.text.as_ref())
+        .is_some_and(|it| it.ends_with(['\n', '\r']))
+    {
         let remedy = "encode it with `printf %s`, not `echo`, or write `|-` for `|`";
         step.notes.push(format!("its password ends in a line break, which clients must send too; {remedy}"));
     }
@@ -72,7 +77,7 @@ pub(super) fn compare(
     let is_restored = is_own_copy(id, request, snapshot);
     if !is_restored {
         let denials = step.change.user.added.iter().filter(|it| it.permission == Permission::Deny);
-        step.losses.extend(denials.map(|it| format!("add `{}`", acl::describe(it))));
+        step.losses.extend(denials.map(|denial| format!("add `{}`", acl::describe(denial))));
     }
     compare_quotas(step, &desired, state, request.add_only, is_restored || *state == absent);
     if *state == absent && step.differs() {
@@ -90,7 +95,7 @@ pub(super) fn compare(
     if is_adoption || snapshot.claims.get(id).is_some_and(is_set_by_others) {
         reject_generated_password(step, id, state);
     }
-    let is_provided = desired.password.is_some_and(|it| it.is_provided);
+    let is_provided = desired.password.is_some_and(|password| password.is_provided);
     Some(format!("{}{}", snapshot.cluster_id, if is_provided { PROVIDED } else { "" }))
 }
 
@@ -184,8 +189,10 @@ fn compare_credentials(step: &mut Step, desired: &User, state: &UserState, reque
         _ if has_credential && !request.add_only => {
             revoke(step, ScramMechanism::Sha512);
             // As in Strimzi, a document says nothing about SCRAM-SHA-256. But an owner has set the same password there.
-            match state.mechanisms.iter().position(|it| *it == ScramMechanism::Sha256) {
-                Some(index) if state.iterations.get(index).is_some_and(|it| OWNER_ITERATIONS.contains(it)) => {
+            match state.mechanisms.iter().position(|mechanism| *mechanism == ScramMechanism::Sha256) {
+                Some(index)
+                    if state.iterations.get(index).is_some_and(|iteration| OWNER_ITERATIONS.contains(iteration)) =>
+                {
                     revoke(step, ScramMechanism::Sha256);
                 }
                 Some(_) => step.notes.push("its SCRAM-SHA-256 password stays; `vltava users delete` deletes it".into()),
@@ -197,7 +204,7 @@ fn compare_credentials(step: &mut Step, desired: &User, state: &UserState, reque
 }
 
 fn is_set_by_hand(state: &UserState) -> bool {
-    state.iterations.iter().any(|it| !OWNER_ITERATIONS.contains(it))
+    state.iterations.iter().any(|iteration| !OWNER_ITERATIONS.contains(iteration))
 }
 
 /// Decides which credential the claim records, and rejects a password that may have been deleted or replaced by hand.
@@ -218,7 +225,7 @@ fn track_credential(
     let is_copied = claim.is_some_and(|claim| !snapshot.is_about(claim, id));
     let at_source = snapshot.at_source.get(id).copied();
     let is_changed = !has_password || is_set_by_hand(state) || at_source.is_some();
-    let is_renewed = is_changed && password.is_some_and(|it| it.is_new);
+    let is_renewed = is_changed && password.is_some_and(|password| password.is_new);
     if at_source == Some(AtSource::Intact) || is_renewed || !step.change.user.revoked.is_empty() {
         recorded.take_if(|it| *it == Credential::Password);
     }
@@ -229,7 +236,7 @@ fn track_credential(
             mark_password(step, "replaces a password that was set by hand, perhaps after a leak");
         }
         // A dry run without the password cannot tell whether the Secret already has the one that was set by hand.
-        let is_known = password.is_some_and(|it| it.text.is_some());
+        let is_known = password.is_some_and(|password| password.text.is_some());
         let event = match at_source {
             Some(AtSource::Deleted) => Some("was deleted by hand in the mirror's source"),
             Some(AtSource::Replaced) => Some("was replaced by hand in the mirror's source"),
@@ -245,10 +252,10 @@ fn track_credential(
 
     // Without its claim, a user whose password was deleted looks like a new one. But it leaves its ACLs and quotas
     // behind, and an owner's first users after the loss are probably its old ones.
-    let was_applied = password.is_some_and(|it| it.is_of_applied_user);
+    let was_applied = password.is_some_and(|password| password.is_of_applied_user);
     let may_be_former = was_applied || *state != UserState::default() || !snapshot.owner_has_users;
     let is_unrecorded = snapshot.may_lack_claims && request.owner.is_some() && claim.is_none() && may_be_former;
-    if is_unrecorded && !has_password && password.is_some_and(|it| !it.is_new) && !request.force_adoption {
+    if is_unrecorded && !has_password && password.is_some_and(|password| !password.is_new) && !request.force_adoption {
         let cause = format!("a restore or a mirror has left out the records of {OWNERS_TOPIC}");
         let remedy = guards::how_to_force(id, request);
         step.reject(format!(
@@ -267,7 +274,7 @@ fn track_credential(
 
 /// `event` is what has happened to the password that the owner had set. It continues "its password".
 fn reject_former_password(step: &mut Step, id: &ObjectId, event: &str, desired: &User, request: &Request) {
-    let is_provided = desired.password.as_ref().is_some_and(|it| it.is_provided);
+    let is_provided = desired.password.as_ref().is_some_and(|password| password.is_provided);
     let remedy = match &desired.password_from {
         Some(source) => format!("make sure that the Secret {} has a new one; if this stays, run", source.name),
         None if request.issues_certificates && !is_provided => {
@@ -288,12 +295,12 @@ fn revoke(step: &mut Step, mechanism: ScramMechanism) {
 }
 
 fn compare_acls(step: &mut Step, desired: &User, state: &UserState, add_only: bool) {
-    for added in desired.acls.iter().filter(|it| !state.acls.contains(it)) {
+    for added in desired.acls.iter().filter(|acl| !state.acls.contains(acl)) {
         step.add_line('+', acl::describe(added), None);
         step.change.user.added.push(added.clone());
     }
-    let mut keeps_access = desired.acls.iter().any(|it| it.permission == Permission::Allow);
-    for removed in state.acls.iter().filter(|it| !add_only && !desired.acls.contains(it)) {
+    let mut keeps_access = desired.acls.iter().any(|acl| acl.permission == Permission::Allow);
+    for removed in state.acls.iter().filter(|acl| !add_only && !desired.acls.contains(acl)) {
         // One mark is enough for all allowances.
         let is_marked = removed.permission == Permission::Allow && !std::mem::replace(&mut keeps_access, true);
         let risk = match removed.permission {
@@ -330,7 +337,7 @@ fn compare_quotas(step: &mut Step, desired: &User, state: &UserState, add_only: 
 /// Returns whether the owner's record is deleted.
 pub(super) fn remove(step: &mut Step, id: &ObjectId, claim: &Claim, snapshot: &Snapshot) -> bool {
     let state = snapshot.users.get(&id.name);
-    let privilege = state.filter(|_| snapshot.is_adoption(id)).and_then(|it| guards::privilege(id, it, snapshot));
+    let privilege = state.filter(|_| snapshot.is_adoption(id)).and_then(|state| guards::privilege(id, state, snapshot));
     if let Some(privilege) = privilege {
         step.notes.push(format!("it stays, because it is {privilege}, and this owner has never applied it here"));
         return true;

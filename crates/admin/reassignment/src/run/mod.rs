@@ -65,7 +65,7 @@ pub struct Load {
 
 /// The reassignments in progress.
 pub fn in_progress(snapshot: &Snapshot) -> Vec<Move> {
-    let moving = snapshot.partitions.iter().filter(|it| it.reassignment.is_some());
+    let moving = snapshot.partitions.iter().filter(|partition| partition.reassignment.is_some());
     moving
         .map(|it| Move {
             key: it.key.clone(),
@@ -86,7 +86,8 @@ pub fn targets(resumed: &[Move], moves: &[Move]) -> BTreeMap<TopicPartition, Vec
 pub fn loads(snapshot: &Snapshot, targets: &BTreeMap<TopicPartition, Vec<NodeId>>) -> BTreeMap<NodeId, [Load; 2]> {
     let mut loads: BTreeMap<NodeId, [Load; 2]> = snapshot.brokers.keys().map(|id| (*id, Default::default())).collect();
     for partition in &snapshot.partitions {
-        let (before, bytes) = (partition.origin(), snapshot.size_of(partition));
+        let before = partition.origin();
+        let bytes = snapshot.size_of(partition);
         let traffic = traffic_of(snapshot, &partition.key);
         for (time, replicas) in [&before, targets.get(&partition.key).unwrap_or(&before)].into_iter().enumerate() {
             for (position, id) in replicas.iter().enumerate() {
@@ -183,10 +184,10 @@ async fn describe(admin: &Admin, keys: &[TopicPartition]) -> BTreeMap<TopicParti
     if keys.is_empty() {
         return described;
     }
-    let topics = admin.describe_topics(BTreeSet::from_iter(keys.iter().map(|it| &*it.topic))).await;
+    let topics = admin.describe_topics(BTreeSet::from_iter(keys.iter().map(|key| &*key.topic))).await;
     for key in keys {
         let Some(Ok(topic)) = topics.get(&*key.topic) else { continue };
-        if let Some(partition) = topic.partitions.iter().find(|it| it.partition == key.partition) {
+        if let Some(partition) = topic.partitions.iter().find(|partition| partition.partition == key.partition) {
             described.insert(key.clone(), partition.clone());
         }
     }

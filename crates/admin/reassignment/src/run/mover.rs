@@ -63,7 +63,9 @@ impl<'a> Mover<'a> {
     pub(super) async fn run(mut self, throttle: &mut Throttle<'_>, max_moves: usize) -> Result<(), Error> {
         let resumed: Vec<&Move> = self.running.values().copied().collect();
         throttle.apply(self.admin, &resumed, &resumed).await?;
-        let (mut measured, mut advanced, mut furthest) = (Instant::now(), Instant::now(), 0);
+        let mut measured = Instant::now();
+        let mut advanced = Instant::now();
+        let mut furthest = 0;
         while !self.pending.is_empty() || !self.running.is_empty() {
             self.start_next(throttle, max_moves).await?;
             sleep(POLL_INTERVAL).await;
@@ -80,7 +82,8 @@ impl<'a> Mover<'a> {
             }
             let done = self.show_progress();
             if done > furthest {
-                (furthest, advanced) = (done, Instant::now());
+                furthest = done;
+                advanced = Instant::now();
             } else if advanced.elapsed() > STALL_TIMEOUT {
                 self.warn_of_stall();
                 advanced = Instant::now();
@@ -91,7 +94,8 @@ impl<'a> Mover<'a> {
 
     /// Starts as many moves as the limits allow. A move waits for a running reassignment of the same partition.
     async fn start_next(&mut self, throttle: &mut Throttle<'_>, max_moves: usize) -> Result<(), Error> {
-        let (mut copies, mut reorders) = (max_moves.saturating_sub(self.running.len()), PARTITIONS_PER_REQUEST);
+        let mut copies = max_moves.saturating_sub(self.running.len());
+        let mut reorders = PARTITIONS_PER_REQUEST;
         let mut starting: Vec<&'a Move> = Vec::new();
         self.pending.retain(|&it| {
             let slots = if it.added().next().is_some() { &mut copies } else { &mut reorders };
@@ -169,9 +173,9 @@ pub(super) async fn verify(admin: &Admin, mut targets: BTreeMap<TopicPartition, 
         let topics: BTreeSet<String> = targets.keys().map(|key| key.topic.to_string()).collect();
         for (name, described) in admin.describe_topics(topics).await {
             match described {
-                Ok(topic) => topic.partitions.iter().for_each(|it| {
-                    let key = TopicPartition::new(name.as_str(), it.partition);
-                    if targets.get(&key) == Some(&it.replicas) {
+                Ok(topic) => topic.partitions.iter().for_each(|partition| {
+                    let key = TopicPartition::new(name.as_str(), partition.partition);
+                    if targets.get(&key) == Some(&partition.replicas) {
                         targets.remove(&key);
                     }
                 }),
@@ -210,7 +214,8 @@ pub async fn elect_preferred(
     admin: &Admin,
     partitions: &[TopicPartition],
 ) -> Result<Vec<(TopicPartition, AdminError)>, AdminError> {
-    let (mut awaited, mut failed) = (BTreeSet::new(), Vec::new());
+    let mut awaited = BTreeSet::new();
+    let mut failed = Vec::new();
     for chunk in partitions.chunks(PARTITIONS_PER_REQUEST) {
         for (key, outcome) in admin.elect_leaders(ElectionType::Preferred, Some(chunk)).await? {
             match outcome {
@@ -227,8 +232,9 @@ pub async fn elect_preferred(
         let mut displaced = BTreeSet::new();
         // The elections have succeeded, so a topic that cannot be described is no failure.
         for topic in admin.describe_topics(topics).await.into_values().flatten() {
-            let partitions = topic.partitions.iter().filter(|it| it.leader != it.replicas.first().copied());
-            displaced.extend(partitions.map(|it| TopicPartition::new(topic.name.as_str(), it.partition)));
+            let partitions =
+                topic.partitions.iter().filter(|partition| partition.leader != partition.replicas.first().copied());
+            displaced.extend(partitions.map(|partition| TopicPartition::new(topic.name.as_str(), partition.partition)));
         }
         awaited.retain(|key| displaced.contains(key));
         if !awaited.is_empty() {

@@ -22,7 +22,7 @@ const RATES: [&str; 2] = ["leader.replication.throttled.rate", "follower.replica
 
 /// A rate that is set for this broker alone.
 fn own_rate(configs: &[ConfigEntry]) -> Option<&ConfigEntry> {
-    configs.iter().find(|it| RATES.contains(&it.name.as_str()) && it.source == ConfigSource::DynamicBroker)
+    configs.iter().find(|config| RATES.contains(&config.name.as_str()) && config.source == ConfigSource::DynamicBroker)
 }
 
 /// The throttle of one run.
@@ -40,7 +40,8 @@ impl<'a> Throttle<'a> {
     /// Without `rate`, the rate of an unfinished run stays in force.
     pub fn new(snapshot: &'a Snapshot, rate: Option<u64>) -> Throttle<'a> {
         let topics = throttled_topics(snapshot);
-        let found = snapshot.brokers.values().find_map(|it| own_rate(&it.configs)?.value.as_ref()?.parse::<u64>().ok());
+        let found =
+            snapshot.brokers.values().find_map(|broker| own_rate(&broker.configs)?.value.as_ref()?.parse::<u64>().ok());
         let registered = snapshot.brokers.iter().filter(|(_, broker)| broker.liveness != Liveness::Unlisted);
         let brokers = registered.map(|(id, _)| *id).filter(|_| !topics.is_empty()).collect();
         Throttle {

@@ -278,7 +278,8 @@ impl Crashes {
     pub fn of(reports: &BTreeMap<NodeId, UsageReport>) -> Crashes {
         let mut crashes = Vec::new();
         for (broker, report) in reports.iter().filter(|(_, report)| report.started_ms.is_some()) {
-            let spared = report.topics.iter().filter_map(|it| it.spared_since_ms.map(|ms| (it.topic.clone(), ms)));
+            let spared =
+                report.topics.iter().filter_map(|topic| topic.spared_since_ms.map(|ms| (topic.topic.clone(), ms)));
             crashes.push(Crashed { broker: *broker, restarted_ms: report.since_ms, spared: spared.collect() });
         }
         Crashes(crashes)

@@ -224,7 +224,9 @@ impl UsageTracker {
         topic.last.now.add(last);
 
         let is_sibling = |user: &User| user.host == host && user.principal == principal;
-        if let Some(known) = topic.users.iter_mut().find(|it| it.now.client_id == client_id && is_sibling(&it.now)) {
+        if let Some(known) =
+            topic.users.iter_mut().find(|user| user.now.client_id == client_id && is_sibling(&user.now))
+        {
             known.now.last.add(last);
             return;
         }
@@ -234,7 +236,7 @@ impl UsageTracker {
         self.user_bytes += memory_of(&user);
         topic.users.push(Stored { now: user, saved: None });
 
-        if topic.users.iter().filter(|it| is_sibling(&it.now)).count() > MAX_IDS {
+        if topic.users.iter().filter(|user| is_sibling(&user.now)).count() > MAX_IDS {
             self.user_bytes -= topic.displace_oldest(&is_sibling);
         } else if topic.users.len() > MAX_USERS_PER_TOPIC {
             self.user_bytes -= topic.displace_oldest(&|_| true);
@@ -285,7 +287,7 @@ impl UsageTracker {
 
     /// The bytes by which this broker's replicas of a topic grow in a day, given their size now.
     pub fn growth_per_day(&self, topic: Uuid, bytes: u64, now_ms: TimestampMs) -> Option<i64> {
-        let earlier = self.sizes.front().filter(|it| now_ms - it.at_ms >= MIN_GROWTH_WINDOW_MS)?;
+        let earlier = self.sizes.front().filter(|size| now_ms - size.at_ms >= MIN_GROWTH_WINDOW_MS)?;
         let growth = bytes as f64 - earlier.bytes.get(&topic).copied().unwrap_or(0) as f64;
         Some((growth * DAY_MS as f64 / (now_ms - earlier.at_ms) as f64) as i64)
     }

@@ -105,7 +105,8 @@ fn secret_in_parameter(parameter: &str) -> Option<usize> {
     let named = parameter.trim_start_matches('?');
     let (name, text) = named.split_once('=').unwrap_or(("", named));
     let name = name.trim().to_ascii_lowercase();
-    let has_secret_name = SECRET_PARAMETERS.contains(&name.as_str()) || SECRET_PARTS.iter().any(|it| name.contains(it));
+    let has_secret_name =
+        SECRET_PARAMETERS.contains(&name.as_str()) || SECRET_PARTS.iter().any(|part| name.contains(part));
     if has_secret_name || is_token(text) {
         Some(parameter.len() - text.len())
     } else {

@@ -65,7 +65,8 @@ impl Masker {
 
     /// Replaces each secret in a value with [`MASK`].
     pub fn mask(&self, key: &str, value: &str) -> String {
-        let (mut masked, mut copied) = (String::new(), 0);
+        let mut masked = String::new();
+        let mut copied = 0;
         for secret in self.find(key, value) {
             masked.extend([&value[copied..secret.start], MASK]);
             copied = secret.end;

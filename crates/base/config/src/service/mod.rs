@@ -122,7 +122,7 @@ fn matches(pattern: &str, key: &str) -> bool {
 fn name_in<'a>(pattern: &str, key: &'a str) -> Option<&'a str> {
     let (prefix, suffix) = pattern.split_once("NAME")?;
     let name = key.strip_prefix(prefix)?.strip_suffix(suffix)?;
-    (!name.is_empty() && name.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it))).then_some(name)
+    (!name.is_empty() && name.chars().all(|char| char.is_ascii_alphanumeric() || "-_".contains(char))).then_some(name)
 }
 
 /// A table's rows: `"name" [| "alias"] = default; "words"`.

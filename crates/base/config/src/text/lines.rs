@@ -56,7 +56,8 @@ impl<'a> Lines<'a> {
             Encoding::Utf16 { big_endian } => Box::new(BufReader::new(Utf16::new(input, big_endian))),
             Encoding::Utf32 => return Err(io::Error::new(io::ErrorKind::InvalidData, TextError::Utf32)),
         };
-        let (is_converted, looks_like_utf16) = (encoding != Encoding::Narrow, guessed != Encoding::Narrow);
+        let is_converted = encoding != Encoding::Narrow;
+        let looks_like_utf16 = guessed != Encoding::Narrow;
         Ok(Lines { input, content, limit, is_converted, looks_like_utf16, is_after_cr: false, is_in_long_line: false })
     }
 

@@ -67,7 +67,8 @@ fn marked(start: &[u8]) -> Option<(Encoding, usize)> {
 fn unmarked(start: &[u8]) -> Encoding {
     let (units, _) = start[..start.len().min(SAMPLE_BYTES)].as_chunks::<2>();
     let is_text = |byte: u8| !byte.is_ascii_control() || byte.is_ascii_whitespace();
-    let has_zero_at = |zero: usize| units.len() > 1 && units.iter().all(|it| it[zero] == 0 && is_text(it[1 - zero]));
+    let has_zero_at =
+        |zero: usize| units.len() > 1 && units.iter().all(|unit| unit[zero] == 0 && is_text(unit[1 - zero]));
     match (has_zero_at(0), has_zero_at(1)) {
         (false, false) => Encoding::Narrow,
         (big_endian, _) => Encoding::Utf16 { big_endian },

@@ -91,7 +91,7 @@ impl Calls {
     pub fn has_late(&self, call: Call) -> bool {
         let generation = &self.generations[call as usize];
         let previous = 1 - generation.load(Ordering::Relaxed);
-        let is_late = self.counts.iter().any(|it| it[call as usize][previous].load(Ordering::Relaxed) > 0);
+        let is_late = self.counts.iter().any(|count| count[call as usize][previous].load(Ordering::Relaxed) > 0);
         if !is_late {
             generation.store(previous, Ordering::Relaxed);
         }

@@ -45,7 +45,7 @@ impl Disk {
 
         // The kernel creates this directory at the first mount, and does not reuse its inode number.
         let directories = ["/sys/fs/ext4", "/sys/fs/xfs", "/sys/fs/f2fs"].map(|it| Path::new(it).join(name));
-        directories.iter().find_map(|it| std::fs::metadata(it).ok()).map(|it| it.ino())
+        directories.iter().find_map(|directory| std::fs::metadata(directory).ok()).map(|it| it.ino())
     }
 
     /// A number that is equal for two paths on one file system of this machine. It may change when the file system is

@@ -113,7 +113,7 @@ impl Disk {
     /// Returns a handle to the same files that counts the system calls in flight under each of `directories`. An
     /// in-memory disk counts nothing.
     pub fn watching(&self, directories: &[PathBuf]) -> Disk {
-        let watched = || directories.iter().map(|it| Arc::new(Calls::new(it))).collect();
+        let watched = || directories.iter().map(|directory| Arc::new(Calls::new(directory))).collect();
         Disk(self.0.clone(), (!self.is_memory()).then(watched))
     }
 

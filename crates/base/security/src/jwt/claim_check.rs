@@ -57,7 +57,11 @@ impl Filter {
     /// Evaluates from left to right. `None` fails the whole filter.
     fn evaluate(&self, claims: &Claims) -> Option<bool> {
         let first_other_than = |filters: &[Filter], neutral: bool| {
-            filters.iter().map(|it| it.evaluate(claims)).find(|it| *it != Some(neutral)).unwrap_or(Some(neutral))
+            filters
+                .iter()
+                .map(|filter| filter.evaluate(claims))
+                .find(|it| *it != Some(neutral))
+                .unwrap_or(Some(neutral))
         };
         match self {
             Filter::Any(filters) => first_other_than(filters, false),

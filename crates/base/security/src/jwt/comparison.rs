@@ -113,7 +113,8 @@ impl Pattern {
         let flags = String::from_iter(flags);
         let folds_only_ascii = flags.contains('i') && !flags.contains(['u', 'U']);
 
-        let has_other_letter = text.chars().any(|it| !it.is_ascii() && (it.is_lowercase() || it.is_uppercase()));
+        let has_other_letter =
+            text.chars().any(|char| !char.is_ascii() && (char.is_lowercase() || char.is_uppercase()));
         let has_code_point = text.contains(r"\u") || text.contains(r"\x");
         if folds_only_ascii && (has_other_letter || has_code_point) {
             return None;

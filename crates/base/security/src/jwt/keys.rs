@@ -115,7 +115,8 @@ impl KeySet {
     /// Verifies the token's signature with the key that its header selects.
     pub(super) fn verify(&self, jwt: &Jwt<'_>) -> Result<(), TokenError> {
         let (algorithm, key) = self.find(jwt)?;
-        let (signed, signature) = (jwt.signed.as_bytes(), jwt.signature.as_slice());
+        let signed = jwt.signed.as_bytes();
+        let signature = jwt.signature.as_slice();
         let verdict = match (&algorithm.family, &key.public) {
             (Family::Rsa(parameters), Public::Rsa { modulus, exponent }) => {
                 RsaPublicKeyComponents { n: modulus, e: exponent }.verify(parameters, signed, signature)

@@ -52,7 +52,8 @@ impl UnsecuredRules {
             return Err(TokenError::Algorithm);
         }
         let valid_for = claims.valid_for(now_ms, self.clock_skew)?;
-        let scopes: Vec<&str> = claims.texts(&self.scope_claim)?.iter().flat_map(|it| it.split_whitespace()).collect();
+        let scopes: Vec<&str> =
+            claims.texts(&self.scope_claim)?.iter().flat_map(|text| text.split_whitespace()).collect();
         if !self.required_scope.iter().all(|required| scopes.contains(&required.as_str())) {
             return Err(TokenError::Scope(self.required_scope.join(" ")));
         }

@@ -28,9 +28,11 @@ pub(crate) fn normalized(bytes: &[u8], wanted: &str) -> Result<String, StoreErro
     let text = config::text::decode(bytes).map_err(StoreError::Encoding)?;
     let mut blocks = String::new();
     let mut open: Option<Open<'_>> = None;
-    let (mut line_start, mut scanned) = (0, 0);
+    let mut line_start = 0;
+    let mut scanned = 0;
     for captures in MARKER.captures_iter(&text) {
-        let (marker, (_, [kind, label])) = (captures.get_match(), captures.extract());
+        let marker = captures.get_match();
+        let (_, [kind, label]) = captures.extract();
         let line_end = text[scanned..marker.start()].rfind(['\n', '\r']);
         line_start = line_end.map_or(line_start, |index| scanned + index + 1);
         scanned = marker.start();

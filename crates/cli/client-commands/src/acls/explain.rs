@@ -127,7 +127,7 @@ impl Explain {
             super_users: Arc::new(super_users.filter_map(|user| Principal::parse(user.trim()).ok()).collect()),
             allow_without_acl: settings
                 .get("allow.everyone.if.no.acl.found")
-                .is_some_and(|it| it.eq_ignore_ascii_case("true")),
+                .is_some_and(|setting| setting.eq_ignore_ascii_case("true")),
             acls: Arc::new(AclIndex::new(acls)),
             epoch: 0,
         }))

@@ -88,7 +88,8 @@ impl Consume {
 pub(super) async fn all_partitions(connect: &Connect, topic: &str) -> Result<Vec<TopicPartition>, Failure> {
     let mut partitions = Vec::new();
     for described in connect.admin()?.describe_topics([topic]).await.into_values() {
-        partitions.extend(described?.partitions.iter().map(|it| TopicPartition::new(topic, it.partition)));
+        partitions
+            .extend(described?.partitions.iter().map(|partition| TopicPartition::new(topic, partition.partition)));
     }
     Ok(partitions)
 }

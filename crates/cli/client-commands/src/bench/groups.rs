@@ -123,8 +123,8 @@ async fn leave(member: Member) -> Result<(), Failure> {
 /// Waits until every member has a partition, and all partitions are assigned.
 async fn settle(shares: &Shares, partitions: usize) -> Result<(), Failure> {
     let mut shares = shares.subscribe();
-    let settled =
-        shares.wait_for(|shares| shares.values().all(|&it| it > 0) && shares.values().sum::<usize>() == partitions);
+    let settled = shares
+        .wait_for(|shares| shares.values().all(|&share| share > 0) && shares.values().sum::<usize>() == partitions);
     match tokio::time::timeout(REBALANCE_TIMEOUT, settled).await {
         Ok(settled) => {
             settled?;

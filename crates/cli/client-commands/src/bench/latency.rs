@@ -115,7 +115,8 @@ async fn send(
 }
 
 async fn receive(consumer: &mut Consumer, warm_up: u64, total: u64, began: Instant) -> Result<Times, Failure> {
-    let (mut times, mut received) = (Times::new()?, 0);
+    let mut times = Times::new()?;
+    let mut received = 0;
     let mut told = Duration::ZERO;
     while received < total {
         let records = consumer.poll(ARRIVAL_TIMEOUT).await?;

@@ -140,7 +140,8 @@ async fn create(admin: &Admin, topic: NewTopic) -> Result<(), Failure> {
 /// Adds the rates per second to the text and to the JSON document.
 fn rates(report: &mut Report, count: u64, bytes: u64, seconds: f64) {
     let seconds = seconds.max(f64::MIN_POSITIVE);
-    let (records, megabytes) = (count as f64 / seconds, bytes as f64 / seconds / 1e6);
+    let records = count as f64 / seconds;
+    let megabytes = bytes as f64 / seconds / 1e6;
     report.line(format!(
         "{} in {seconds:.2} s: {records:.0} records/s, {megabytes:.1} MB/s",
         terminal::output::counted(count, "record")

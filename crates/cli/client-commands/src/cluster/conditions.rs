@@ -51,7 +51,7 @@ impl Conditions {
         }
         let filter = Subject { topic, group, mirror, connector, ..Subject::default() };
         let (mut listing, failures) = health::conditions::read_all(admin, &filter).await?;
-        listing.conditions.retain(|it| name.as_ref().is_none_or(|name| *name == it.name));
+        listing.conditions.retain(|condition| name.as_ref().is_none_or(|name| *name == condition.name));
         listing.unlisted.retain(|it| name.as_ref().is_none_or(|name| *name == it.name));
         let mut report = Report::new();
         listing.conditions.iter().for_each(|active| crate::conditions::print(&mut report, active));

@@ -129,7 +129,8 @@ impl Drain {
         }
 
         // The balancer drains only brokers. Without a registration, nothing would take the id out of its list again.
-        let is_registered = |id: &NodeId| snapshot.brokers.get(id).is_some_and(|it| it.liveness != Liveness::Unlisted);
+        let is_registered =
+            |id: &NodeId| snapshot.brokers.get(id).is_some_and(|broker| broker.liveness != Liveness::Unlisted);
         let registered: Vec<NodeId> = self.ids.iter().copied().filter(is_registered).collect();
         if registered == self.ids && !self.flags.needs_own_run() {
             return run.delegate(admin).await;
@@ -174,11 +175,12 @@ async fn check_voters(
     }
     let level = admin.describe_features(None).await?.finalized.get(KRAFT_VERSION).copied();
 
-    let (mut voters, mut findings) = (voters.clone(), Vec::new());
+    let mut voters = voters.clone();
+    let mut findings = Vec::new();
     for &id in removed {
         findings.extend(needed_voter(&voters, id, level.is_some_and(|level| level > 0)));
         findings.extend(rejoining_voter(snapshot, id));
-        voters.members.retain(|it| it.id != id);
+        voters.members.retain(|member| member.id != id);
     }
     Ok(findings)
 }
@@ -251,7 +253,7 @@ fn needed_voter(voters: &Voters, id: NodeId, is_dynamic: bool) -> Option<Finding
 /// An error if the node would make itself a voter again. Only a running broker shows its configuration.
 fn rejoining_voter(snapshot: &Snapshot, id: NodeId) -> Option<Finding> {
     let configs = &snapshot.brokers.get(&id)?.configs;
-    configs.iter().find(|it| it.name == AUTO_JOIN && it.value.as_deref() == Some("true"))?;
+    configs.iter().find(|config| config.name == AUTO_JOIN && config.value.as_deref() == Some("true"))?;
     let finding = Finding::error("auto-join", format!("node {id} would join the voters again")).nodes([id]);
     let remedy = format!("pass --keep-voter, then stop the node and run `vltava quorum remove {id}`");
     Some(finding.cause(format!("it runs with {AUTO_JOIN}=true")).remedy(remedy))
@@ -259,7 +261,8 @@ fn rejoining_voter(snapshot: &Snapshot, id: NodeId) -> Option<Finding> {
 
 /// The controller places new partitions on the node while it runs, also during the drain.
 async fn ensure_empty(admin: &Admin, ids: &[NodeId], run: &Run<'_>) -> Result<(), Failure> {
-    let (moved, snapshot) = (run.targets(), read_snapshot(admin, Parts::default()).await?);
+    let moved = run.targets();
+    let snapshot = read_snapshot(admin, Parts::default()).await?;
     for id in ids {
         let added =
             snapshot.select(|it| it.replicas.contains(id) && it.leader.is_some() && !moved.contains_key(&it.key));

@@ -66,7 +66,7 @@ fn document(finding: &Finding) -> Value {
 }
 
 pub(super) fn has_error(findings: &[Finding]) -> bool {
-    findings.iter().any(|it| it.severity == Severity::Error)
+    findings.iter().any(|finding| finding.severity == Severity::Error)
 }
 
 /// Adds the findings to the text and to the document, errors first.
@@ -191,7 +191,8 @@ impl CheckFlags {
                 Ok((findings, _)) => self.blocker(findings).map(|it| it.problem.clone()),
                 Err(failure) => Some(failure.to_string()),
             };
-            let (waited, limit) = (began.elapsed().as_secs(), u64::from(self.wait));
+            let waited = began.elapsed().as_secs();
+            let limit = u64::from(self.wait);
             let Some(reason) = reason.filter(|_| waited < limit) else { break result? };
             progress::show(waited, limit, &format!("waiting: {reason}"));
             tokio::time::sleep(RETRY_INTERVAL.max(began.elapsed() / 20).min(20 * RETRY_INTERVAL)).await;
@@ -208,7 +209,7 @@ impl CheckFlags {
     }
 
     fn blocker<'a>(&self, findings: &'a [Finding]) -> Option<&'a Finding> {
-        let mut counted = findings.iter().filter(|it| !self.ignore.iter().any(|check| check == it.check));
+        let mut counted = findings.iter().filter(|finding| !self.ignore.iter().any(|check| check == finding.check));
         counted.find(|it| self.strict || it.severity == Severity::Error)
     }
 }

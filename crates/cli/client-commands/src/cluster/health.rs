@@ -42,7 +42,8 @@ pub(super) struct Health {
 impl Health {
     pub(super) async fn run(mut self, admin: &Admin) -> Result<Outcome, Failure> {
         require_brokers(admin)?;
-        let (mut passed, failed) = ("the cluster is healthy".to_owned(), "the cluster is not healthy".to_owned());
+        let mut passed = "the cluster is healthy".to_owned();
+        let failed = "the cluster is not healthy".to_owned();
         if !self.ignore.is_empty() {
             passed += &format!(" (ignored: {})", self.ignore.join(", "));
         }
@@ -86,7 +87,7 @@ fn uneven(snapshot: &Snapshot) -> Option<Finding> {
     let (brokers, partitions) = planner_input(snapshot, &Placement::default());
     let moves = plan(&brokers, &partitions, Goal::Rebalance).ok()?;
     let copies: usize = moves.iter().map(|it| it.added().count()).sum();
-    let replicas: usize = partitions.iter().map(|it| it.replicas.len()).sum();
+    let replicas: usize = partitions.iter().map(|partition| partition.replicas.len()).sum();
     let finding = Finding::warning("uneven", "replicas are spread unevenly over the brokers")
         .cause(format!("an even cluster would have {copies} of the {replicas} replicas on other brokers"))
         .remedy("review `vltava cluster rebalance --dry-run`");

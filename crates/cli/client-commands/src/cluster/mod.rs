@@ -128,7 +128,7 @@ impl Describe {
         let unreachable = probed.as_ref().map(Nodes::unreachable).unwrap_or_default();
         // Brokers name an arbitrary broker as the controller, because each of them forwards requests.
         let controller = cluster.controller.filter(|_| admin.is_for_controllers() || cluster.nodes.len() == 1);
-        let active: Vec<i32> = cluster.nodes.iter().filter(|it| !it.is_fenced).map(|it| it.node.id).collect();
+        let active: Vec<i32> = cluster.nodes.iter().filter(|node| !node.is_fenced).map(|node| node.node.id).collect();
         for it in cluster.nodes {
             let responds = (!has_failed_probe).then(|| !unreachable.contains(&it.node.id));
             let role = state_of(it.is_fenced, responds, controller == Some(it.node.id));
@@ -160,7 +160,9 @@ impl Describe {
             if let Some(probed) = probed.filter(|_| is_in_doubt)
                 && let Some(no_quorum) = probed.lost_quorum(&unrecorded, STYLE).await
             {
-                let (problem, cause, remedy) = (&no_quorum.problem, &no_quorum.cause, &no_quorum.remedy);
+                let problem = &no_quorum.problem;
+                let cause = &no_quorum.cause;
+                let remedy = &no_quorum.remedy;
                 admin
                     .unknowns()
                     .note(format!("{problem} ({cause}), so the brokers' metadata may be outdated; {remedy}"));
@@ -215,12 +217,12 @@ impl Unregister {
             if admin.is_for_controllers() { Vec::new() } else { admin.list_topics().await.unwrap_or_default() };
         let described = admin.describe_topics(topics.into_iter().map(|topic| topic.name)).await;
         let partitions = described.values().flatten().flat_map(|topic| &topic.partitions);
-        let count = partitions.filter(|it| it.replicas.contains(&id)).count();
+        let count = partitions.filter(|partition| partition.replicas.contains(&id)).count();
         if count > 0 {
             let replicas = counted(count, "replica");
             terminal::warn(&format!("broker {id} still has {replicas}: run `vltava cluster drain {id}`"));
         }
-        if admin.describe_quorum().await.is_ok_and(|quorum| quorum.voters.iter().any(|it| it.id == id)) {
+        if admin.describe_quorum().await.is_ok_and(|quorum| quorum.voters.iter().any(|voter| voter.id == id)) {
             terminal::warn(&format!("node {id} is still a voter: if it is gone, run `vltava quorum remove {id}`"));
         }
     }

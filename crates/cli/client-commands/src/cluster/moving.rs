@@ -121,7 +121,7 @@ impl<'a> Run<'a> {
     /// possible; the balancer may choose other brokers.
     pub(super) async fn delegate(&mut self, admin: &Admin) -> Result<Status, Failure> {
         // The balancer replaces a lost target of its own moves, and may keep a replica on a cordoned broker.
-        self.findings.retain(|it| !matches!(it.check, "stuck-reassignment" | "cordoned"));
+        self.findings.retain(|finding| !matches!(finding.check, "stuck-reassignment" | "cordoned"));
         if !has_error(&self.findings) {
             self.findings.extend(too_full_for_balancer(self.snapshot, self.goal.leaving()));
         }
@@ -174,7 +174,8 @@ impl<'a> Run<'a> {
     }
 
     async fn move_all(&mut self, admin: &Admin) -> Result<(), Failure> {
-        let (max_moves, elects_all) = (self.flags.max_moves.into(), self.goal == Goal::Rebalance);
+        let max_moves = self.flags.max_moves.into();
+        let elects_all = self.goal == Goal::Rebalance;
         run::execute(admin, &Screen, &mut self.throttle, &self.moves, max_moves, elects_all).await.map_err(failure)
     }
 
@@ -241,7 +242,8 @@ impl<'a> Run<'a> {
 
     fn summary(&self, status: Status) -> String {
         let moved = self.targets().len();
-        let (partitions, bytes) = (counted(moved, "partition"), size::format(self.copied_bytes()));
+        let partitions = counted(moved, "partition");
+        let bytes = size::format(self.copied_bytes());
         match status {
             Status::Rejected => "the plan is impossible; nothing was changed".to_owned(),
             Status::Interrupted if self.is_delegated => {

@@ -31,7 +31,8 @@ impl SafeToStop {
         require_brokers(admin)?;
         let id = self.id;
         let unavoidable = if self.accept_unavoidable { Severity::Warning } else { Severity::Error };
-        let (passed, failed) = (format!("node {id} is safe to stop"), format!("node {id} is not safe to stop"));
+        let passed = format!("node {id} is safe to stop");
+        let failed = format!("node {id} is not safe to stop");
         let check = async || health::safe_to_stop::examine(admin, id, unavoidable, STYLE).await.map_err(failure);
         self.flags.run(admin, Verdict { field: "safe", passed, failed }, check).await
     }

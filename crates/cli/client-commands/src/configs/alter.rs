@@ -80,7 +80,8 @@ impl Alter {
 
         let execution = if self.validate_only { Execution::ValidateOnly } else { Execution::Apply };
         let all = resources.into_iter().map(|resource| (resource, changes.clone()));
-        let (mut report, mut altered) = (Report::new(), Vec::new());
+        let mut report = Report::new();
+        let mut altered = Vec::new();
         let mut topics = Vec::new();
         for (resource, outcome) in admin.alter_configs(all, execution).await {
             match outcome {

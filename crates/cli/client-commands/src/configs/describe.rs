@@ -34,7 +34,8 @@ impl Describe {
         let resources = self.owner.resources();
         warn_of_unknown(&resources, &self.key.iter().map(String::as_str).collect::<Vec<_>>());
         let options = DescribeConfigs { synonyms: true, documentation: self.documentation };
-        let (mut report, mut documents) = (Report::new(), Vec::new());
+        let mut report = Report::new();
+        let mut documents = Vec::new();
         for (resource, outcome) in admin.describe_configs(resources, options).await {
             match outcome {
                 Ok(entries) => {
@@ -106,7 +107,7 @@ fn document(entry: &ConfigEntry) -> Value {
     let synonyms: Vec<Value> = entry
         .synonyms
         .iter()
-        .map(|it| json!({ "name": it.name, "value": it.value, "source": it.source.name() }))
+        .map(|synonym| json!({ "name": synonym.name, "value": synonym.value, "source": synonym.source.name() }))
         .collect();
     json!({
         "name": entry.name, "value": entry.value, "source": entry.source.name(), "sensitive": entry.is_sensitive,

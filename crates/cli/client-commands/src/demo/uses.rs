@@ -191,7 +191,8 @@ fn metrics(data: &mut Generator) {
 fn activity(data: &mut Generator) {
     const PAGES_OF_VISITS: [u64; 7] = [4, 2, 3, 1, 2, 4, 3];
 
-    let (visit, step) = (data.ticks / 4, data.ticks % 4);
+    let visit = data.ticks / 4;
+    let step = data.ticks % 4;
     let user = format!("user-{}", visit % 100);
     if step < PAGES_OF_VISITS[(visit % 7) as usize] {
         let page = ["/", data.pick(&["/tea", "/coffee"]), "/cart", "/checkout"][step as usize];

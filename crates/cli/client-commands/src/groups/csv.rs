@@ -34,9 +34,11 @@ pub(crate) struct Row {
 pub(crate) fn offsets(bytes: &[u8]) -> Result<Vec<Row>, String> {
     let text = decode(bytes).map_err(|error| error.to_string())?;
     let mut reader = Reader::new(&text);
-    let (mut rows, mut header) = (Vec::new(), None);
+    let mut rows = Vec::new();
+    let mut header = None;
     while !reader.fields.rest.is_empty() {
-        let (line, start) = (reader.line, reader.fields.rest);
+        let line = reader.line;
+        let start = reader.fields.rest;
         let text = start.split(['\n', '\r']).next().unwrap_or_default();
         let may_be_split = has_split_offset(text);
         let wrong = |reason: &str| {

@@ -23,7 +23,8 @@ pub(crate) struct Delete {
 
 impl Delete {
     pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
-        let (mut report, mut groups) = (Report::new(), Vec::new());
+        let mut report = Report::new();
+        let mut groups = Vec::new();
         let names = named_or_all(admin, &self.groups, &mut report).await?;
         for (id, outcome) in admin.delete_groups(names).await {
             match outcome {

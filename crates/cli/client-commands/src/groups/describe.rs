@@ -29,7 +29,8 @@ pub(crate) struct Describe {
 
 impl Describe {
     pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
-        let (mut report, mut documents) = (Report::new(), Vec::new());
+        let mut report = Report::new();
+        let mut documents = Vec::new();
         let names = named_or_all(admin, &self.groups, &mut report).await?;
         let subjects: Vec<_> =
             names.iter().map(|id| Subject { group: Some(id.clone()), ..Subject::default() }).collect();
@@ -199,7 +200,7 @@ fn document(group: &GroupDescription, lags: &Each<TopicPartition, Position>, tot
         let committed = lag.committed.as_ref();
         Some(json!({
             "topic": *key.topic, "partition": key.partition,
-            "offset": committed.map(|it| it.offset), "leader_epoch": committed.and_then(|it| it.leader_epoch),
+            "offset": committed.map(|it| it.offset), "leader_epoch": committed.and_then(|committed| committed.leader_epoch),
             "metadata": committed.map(|it| &it.metadata), "end": lag.end, "lag": lag.kafka_lag,
             "lag_records": lag.records(), "lag_seconds": lag.seconds(),
             "member": lag.member.and_then(|place| group.members.get(place)).map(|member| &member.member_id),

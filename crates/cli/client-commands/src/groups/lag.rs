@@ -147,12 +147,16 @@ impl Total {
         let topics: BTreeSet<String> = positions.keys().map(|key| key.topic.to_string()).collect();
         let mut others: BTreeSet<TopicPartition> = positions.keys().cloned().collect();
         for topic in admin.describe_topics(topics).await.into_values().flatten() {
-            others.extend(topic.partitions.iter().map(|it| TopicPartition::new(topic.name.as_str(), it.partition)));
+            others.extend(
+                topic.partitions.iter().map(|partition| TopicPartition::new(topic.name.as_str(), partition.partition)),
+            );
         }
         others.retain(|key| !positions.get(key).is_some_and(|it| it.as_ref().is_ok_and(|it| it.lag.is_some())));
 
         let is_uncommitted = |key: &&TopicPartition| {
-            positions.get(key).is_none_or(|position| position.as_ref().is_ok_and(|it| it.committed.is_none()))
+            positions
+                .get(key)
+                .is_none_or(|position| position.as_ref().is_ok_and(|position| position.committed.is_none()))
         };
         let uncommitted = |spec| list(admin, others.iter().filter(is_uncommitted), spec);
         let (starts, ends) = tokio::join!(uncommitted(OffsetSpec::Earliest), uncommitted(OffsetSpec::Latest));

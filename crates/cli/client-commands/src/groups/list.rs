@@ -113,10 +113,10 @@ impl List {
                 if repeats.is_some() {
                     cells[3] += " (keeps rebalancing)";
                 }
-                document["keeps_rebalancing"] = repeats.map(|it| it.to_json()).into();
+                document["keeps_rebalancing"] = repeats.map(|repeat| repeat.to_json()).into();
                 let lag = lag.as_ref();
                 let text = lag.map(|it| format!("{}{}", if it.is_partial() { "≥" } else { "" }, it.records));
-                let seconds = lag.and_then(|it| it.seconds);
+                let seconds = lag.and_then(|lag| lag.seconds);
                 cells.extend([dash(members), dash(text), dash(seconds)]);
                 document["members"] = members.into();
                 document["lag"] = lag.map(|it| it.kafka_lag).into();

@@ -85,7 +85,7 @@ pub async fn partitions_of(
     for (topic, outcome) in admin.describe_topics(whole).await {
         match outcome {
             Ok(described) => {
-                let numbers = described.partitions.iter().map(|it| it.partition);
+                let numbers = described.partitions.iter().map(|partition| partition.partition);
                 found.extend(numbers.map(|partition| TopicPartition::new(topic.as_str(), partition)));
             }
             Err(error) => fail(topic, error),

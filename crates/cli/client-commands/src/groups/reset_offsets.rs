@@ -122,7 +122,8 @@ struct Row {
 impl ResetOffsets {
     pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         let time_ms = self.checked_time()?;
-        let (mut report, mut rows) = (Report::new(), Vec::new());
+        let mut report = Report::new();
+        let mut rows = Vec::new();
         let file = self.target.from_file.as_deref().map(OffsetsFile::read).transpose()?;
         let file = file.as_ref();
         match &self.group {

@@ -97,7 +97,7 @@ impl Apply {
     pub fn run(mut self) -> Result<ExitCode, Failure> {
         self.connect.is_destructive = !self.dry_run;
         let request = self.request()?;
-        self.worker.is_needed = request.documents.iter().any(|it| it.id.kind == manifests::Kind::Connector);
+        self.worker.is_needed = request.documents.iter().any(|document| document.id.kind == manifests::Kind::Connector);
         block_on(async {
             let mut cluster = super::open(&self.connect, &self.worker)?;
             cluster.throttle = self.throttle.0;
@@ -159,7 +159,7 @@ impl Apply {
                 return show::end(report, &plan, outcome, self.connect.json);
             } else if self.dry_run {
                 let code = show::end(report.read_by(cluster.admin()), &plan, Outcome::Planned, self.connect.json)?;
-                return Ok(if plan.steps.values().any(|it| it.differs()) { ExitCode::from(DIFFERS) } else { code });
+                return Ok(if plan.steps.values().any(|step| step.differs()) { ExitCode::from(DIFFERS) } else { code });
             }
 
             self.confirm(&plan, &mut confirmed, has_started)?;
@@ -182,7 +182,7 @@ impl Apply {
     fn confirm(&self, plan: &Plan, confirmed: &mut Vec<String>, has_started: bool) -> Result<(), Failure> {
         let mut marked = Vec::new();
         for (id, step) in &plan.steps {
-            marked.extend(step.lines().iter().filter(|it| it.risk.is_some()).map(|line| format!("{id}: {line}")));
+            marked.extend(step.lines().iter().filter(|line| line.risk.is_some()).map(|line| format!("{id}: {line}")));
         }
         marked.retain(|line| !confirmed.contains(line));
         if marked.is_empty() || self.yes || !question::can_ask_after_input() {

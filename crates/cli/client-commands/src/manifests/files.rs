@@ -54,7 +54,8 @@ pub(super) fn load(
         document.cluster.as_ref().zip(labels.of(document)).is_none_or(|(own, wanted)| own == wanted)
     };
     let loaded = input.finish(&is_selected, &pairs::ask).map_err(|problems| {
-        let mut messages: Vec<String> = problems.iter().take(MAX_PROBLEMS).map(|it| visible(&it.to_string())).collect();
+        let mut messages: Vec<String> =
+            problems.iter().take(MAX_PROBLEMS).map(|problem| visible(&problem.to_string())).collect();
         messages.extend(
             (problems.len() > MAX_PROBLEMS).then(|| format!("and at least {} more", problems.len() - MAX_PROBLEMS)),
         );
@@ -102,7 +103,7 @@ fn collect(path: &Path, files: &mut Vec<PathBuf>, seen: &mut BTreeMap<PathBuf, b
         entries.insert(entry.map_err(|error| unreadable(path, error))?.path());
     }
     for entry in
-        entries.iter().filter(|it| !it.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b".")))
+        entries.iter().filter(|entry| !entry.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b".")))
     {
         let is_dir = entry.metadata().map_err(|error| unreadable(entry, error))?.is_dir();
         let extension = entry.extension().unwrap_or_default();

@@ -49,7 +49,7 @@ fn open_with(connect: &Connect, settings: &Settings) -> Result<Cluster, Failure>
 }
 
 fn owner(text: &str) -> Result<String, String> {
-    let is_valid = text.chars().all(|it| it.is_ascii_alphanumeric() || "._-/:".contains(it));
+    let is_valid = text.chars().all(|char| char.is_ascii_alphanumeric() || "._-/:".contains(char));
     match is_valid && (1..=MAX_OWNER_BYTES).contains(&text.len()) {
         true => Ok(text.to_owned()),
         false => Err(format!("expected 1 to {MAX_OWNER_BYTES} letters, digits or the characters . _ - / :")),

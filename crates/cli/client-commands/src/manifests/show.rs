@@ -33,7 +33,7 @@ pub(super) async fn plan(admin: &Admin, plan: &Plan, as_json: bool) -> Result<Re
     for (id, step) in
         plan.steps.iter().filter(|(_, it)| is_valid_or_only_risky(it) && (it.differs() || !it.remarks().is_empty()))
     {
-        let used = usage.topics.get(&id.name).filter(|_| is_risky(id, step)).map(|it| it.verdict(usage.now_ms));
+        let used = usage.topics.get(&id.name).filter(|_| is_risky(id, step)).map(|topic| topic.verdict(usage.now_ms));
         match as_json {
             true => objects.push(object(id, step, used)),
             false => add_step(&mut text, id, step, used),
@@ -94,7 +94,8 @@ fn add_step(text: &mut Report, id: &ObjectId, step: &Step, used: Option<String>)
 }
 
 fn object(id: &ObjectId, step: &Step, used: Option<String>) -> Value {
-    let lines = step.lines().iter().map(|it| json!({ "sign": it.sign.to_string(), "text": it.text, "risk": it.risk }));
+    let lines =
+        step.lines().iter().map(|line| json!({ "sign": line.sign.to_string(), "text": line.text, "risk": line.risk }));
     json!({
         "kind": id.kind.name(), "name": id.name, "action": sign_and_verb(step.action).1,
         "changes": Value::Array(lines.collect()), "usage": used, "notes": step.remarks(),

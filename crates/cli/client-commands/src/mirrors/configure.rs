@@ -62,7 +62,8 @@ impl Configure {
             value: value.into(),
             ..Default::default()
         });
-        let (dry_run, truncate) = (self.dry_run, self.truncate);
+        let dry_run = self.dry_run;
+        let truncate = self.truncate;
         let request = MirrorRequest { settings: settings.collect(), dry_run, truncate, ..self.mirror.request(action) };
         let response = health::mirrors::request(admin, &request).await?;
         let mut report = self.mirror.report(&response);
@@ -77,8 +78,8 @@ impl Configure {
             table.row([topic.name.to_string(), topic.partitions.len().to_string(), action]);
         }
         report.table(&table, "no topics to add");
-        let (groups, done) =
-            (counted(mirror.group_count, "group"), if dry_run { "checked, nothing changed" } else { done });
+        let groups = counted(mirror.group_count, "group");
+        let done = if dry_run { "checked, nothing changed" } else { done };
         report.line(format!(
             "mirror {}: {done}; source cluster {}, {groups} with offsets",
             mirror.name, mirror.source_cluster_id

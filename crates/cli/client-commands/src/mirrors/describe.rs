@@ -36,7 +36,7 @@ fn skipped(topic: &Topic) -> i64 {
 }
 
 pub(super) fn report_skipped(mirror: &Mirror, report: &mut Report) {
-    let topics: Vec<_> = mirror.topics.iter().filter(|it| skipped(it) > 0).map(|it| &it.name).collect();
+    let topics: Vec<_> = mirror.topics.iter().filter(|topic| skipped(topic) > 0).map(|topic| &topic.name).collect();
     if !topics.is_empty() {
         let count = counted(mirror.topics.iter().map(skipped).fold(0, i64::saturating_add), "record");
         report.line(format!("skipped {count} of {} that the source had deleted", some_of(&topics)));
@@ -53,7 +53,8 @@ pub(super) fn total_lag(mirror: &Mirror) -> Option<i64> {
 }
 
 pub(super) async fn list(admin: &Admin) -> Result<Report, Failure> {
-    let (mirrors, mut report) = (health::mirrors::describe(admin).await?, Report::new());
+    let mirrors = health::mirrors::describe(admin).await?;
+    let mut report = Report::new();
     let mut table = Table::new(&["MIRROR", "STATE", "SOURCE-CLUSTER", "TOPICS", "LAG", "PROBLEMS"]);
     let conditions = health::conditions::read(admin, &Subject::default()).await;
     for it in &mirrors {
@@ -80,24 +81,26 @@ impl Describe {
         let subject = Subject { mirror: Some(self.mirror.name.clone()), ..Subject::default() };
         let conditions = health::conditions::read(admin, &subject).await;
         // The others are too recent for a condition, or come from an earlier version.
-        let is_raised = |text: &str| conditions.iter().any(|it| text.contains(&it.cause));
+        let is_raised = |text: &str| conditions.iter().any(|condition| text.contains(&condition.cause));
         for mirror in &response.mirrors {
             report.line(format!("mirror {}: {}", mirror.name, mirror.state));
-            mirror.settings.iter().for_each(|it| report.line(format!("  {}={}", it.name, it.value)));
+            mirror.settings.iter().for_each(|setting| report.line(format!("  {}={}", setting.name, setting.value)));
             report.line("");
             report.table(&if self.partitions { partitions(mirror) } else { topics(mirror) }, "no topics");
             if mirror.sync_age_ms >= 0 && mirror.state != "stopped" {
-                let (groups, age) = (counted(mirror.group_count, "group"), seconds(mirror.sync_age_ms));
+                let groups = counted(mirror.group_count, "group");
+                let age = seconds(mirror.sync_age_ms);
                 report.line(format!("the offsets of {groups} were copied {age} s ago"));
             }
             report_skipped(mirror, &mut report);
             let mut by_error: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-            for topic in mirror.topics.iter().filter(|it| !it.error.is_empty() && !is_raised(&it.error)) {
+            for topic in mirror.topics.iter().filter(|topic| !topic.error.is_empty() && !is_raised(&topic.error)) {
                 by_error.entry(&topic.error).or_default().push(&topic.name);
             }
             by_error.iter().for_each(|(error, topics)| report.line(format!("{}: {error}", some_of(topics))));
-            let others = mirror.problems.iter().filter(|it| by_error.keys().all(|error| !error.contains(it.as_str())));
-            others.filter(|it| !is_raised(it)).for_each(|problem| report.line(problem));
+            let others =
+                mirror.problems.iter().filter(|problem| by_error.keys().all(|error| !error.contains(problem.as_str())));
+            others.filter(|other| !is_raised(other)).for_each(|problem| report.line(problem));
         }
         crate::conditions::add(&mut report, &conditions);
         Ok(report)
@@ -134,8 +137,8 @@ pub(super) fn document(mirror: &Mirror) -> Value {
         "name": mirror.name.as_str(),
         "state": mirror.state.as_str(),
         "source_cluster_id": mirror.source_cluster_id.as_str(),
-        "settings": mirror.settings.iter().map(|it| (it.name.as_str(), it.value.as_str())).collect::<BTreeMap<_, _>>(),
-        "problems": mirror.problems.iter().map(|it| it.as_str()).collect::<Vec<_>>(),
+        "settings": mirror.settings.iter().map(|setting| (setting.name.as_str(), setting.value.as_str())).collect::<BTreeMap<_, _>>(),
+        "problems": mirror.problems.iter().map(|problem| problem.as_str()).collect::<Vec<_>>(),
         "groups": mirror.group_count,
         "sync_age_ms": known(mirror.sync_age_ms),
         "topics": mirror.topics.iter().map(topic_document).collect::<Vec<_>>(),
@@ -143,12 +146,12 @@ pub(super) fn document(mirror: &Mirror) -> Value {
 }
 
 fn topic_document(topic: &Topic) -> Value {
-    let partitions = topic.partitions.iter().map(|it| {
+    let partitions = topic.partitions.iter().map(|partition| {
         json!({
-            "partition": it.partition_index,
-            "end_offset": known(it.end_offset),
-            "source_end_offset": known(it.source_end_offset),
-            "aborted_transactions": it.aborted_transactions,
+            "partition": partition.partition_index,
+            "end_offset": known(partition.end_offset),
+            "source_end_offset": known(partition.source_end_offset),
+            "aborted_transactions": partition.aborted_transactions,
         })
     });
     json!({

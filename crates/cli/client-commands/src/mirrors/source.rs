@@ -56,7 +56,8 @@ fn identity(pairs: &Pairs) -> Result<Option<Identity>, Failure> {
             _ if value(pairs, "ssl.keystore.key").is_some() => return Ok(None),
             [None, None, None] => return Ok(None),
             [Some(location), ..] => {
-                let (kind, store_password) = (kind(pairs, "ssl.keystore.type")?, value(pairs, "ssl.keystore.password"));
+                let kind = kind(pairs, "ssl.keystore.type")?;
+                let store_password = value(pairs, "ssl.keystore.password");
                 (location, store::identity(&bytes(location)?, kind, store_password, password))
             }
             [None, Some(key), Some(chain)] => (key, store::identity_of_pem(&bytes(key)?, &bytes(chain)?, password)),

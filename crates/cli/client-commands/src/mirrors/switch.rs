@@ -166,7 +166,7 @@ impl Switch {
 fn take_notes_of_switch<'a>(response: &mut MirrorResponse, printed: &'a mut Vec<Str>) -> &'a [Str] {
     let first_new = printed.len();
     let is_switched = |topic: &Topic| topic.state == "stopping" || topic.state == "stopped";
-    let has_started = response.mirrors.first().is_some_and(|it| it.topics.iter().all(is_switched));
+    let has_started = response.mirrors.first().is_some_and(|mirror| mirror.topics.iter().all(is_switched));
     for note in &response.notes {
         // A later request can end the suspension of retention, and repeats that note otherwise.
         let is_final = has_started && !note.contains("--accept-retention");
@@ -194,13 +194,16 @@ fn progress(response: &MirrorResponse) -> String {
 
 /// The lag of the partitions whose offsets are known.
 fn known_lag(topic: &Topic) -> i64 {
-    let known = topic.partitions.iter().filter(|it| it.end_offset >= 0 && it.source_end_offset > it.end_offset);
+    let known = topic
+        .partitions
+        .iter()
+        .filter(|partition| partition.end_offset >= 0 && partition.source_end_offset > partition.end_offset);
     known.map(|it| it.source_end_offset - it.end_offset).fold(0, i64::saturating_add).max(topic.lag_records)
 }
 
 fn report_loss(mirror: &Mirror, report: &mut Report) {
     let missing = mirror.topics.iter().map(known_lag).fold(0, i64::saturating_add);
-    let ages = || mirror.topics.iter().map(|it| it.lag_ms);
+    let ages = || mirror.topics.iter().map(|topic| topic.lag_ms);
     let period = match ages().max().filter(|_| ages().all(|ms| ms >= 0)) {
         Some(ms) => format!("in the {} s before the switch, or accepts later", seconds(ms.max(UNREPORTED_LAG_MS))),
         None => "after the last fetch".to_owned(),
@@ -209,11 +212,12 @@ fn report_loss(mirror: &Mirror, report: &mut Report) {
         "may be lost: {} seen at the source, and whatever it accepted {period}",
         counted(missing, "record")
     ));
-    let unknown: Vec<_> = mirror.topics.iter().filter(|it| it.lag_records < 0).map(|it| &it.name).collect();
+    let unknown: Vec<_> = mirror.topics.iter().filter(|topic| topic.lag_records < 0).map(|topic| &topic.name).collect();
     if !unknown.is_empty() {
         report.line(format!("more may be missing in {}, where the lag is not known", some_of(&unknown)));
     }
-    let aborted = mirror.topics.iter().flat_map(|it| &it.partitions).filter(|it| it.aborted_transactions > 0).count();
+    let aborted =
+        mirror.topics.iter().flat_map(|topic| &topic.partitions).filter(|it| it.aborted_transactions > 0).count();
     if aborted > 0 {
         let partitions = counted(aborted, "partition");
         report

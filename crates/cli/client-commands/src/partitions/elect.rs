@@ -70,7 +70,8 @@ pub fn partitions_of_json(bytes: &[u8]) -> Result<Vec<TopicPartition>, String> {
     let document = input::json(bytes)?;
     let entries = document.get("partitions").and_then(Value::as_array);
     let entries = entries.ok_or("Replica election data is missing \"partitions\" field")?;
-    let (mut partitions, mut seen) = (Vec::new(), std::collections::BTreeSet::new());
+    let mut partitions = Vec::new();
+    let mut seen = std::collections::BTreeSet::new();
     for entry in entries {
         let read = || {
             let partition = i32::try_from(entry.get("partition")?.as_i64()?).ok()?;

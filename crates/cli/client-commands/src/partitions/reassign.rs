@@ -98,7 +98,8 @@ impl Reassign {
     }
 
     fn tell(&self, report: &mut Report, outcomes: Each<TopicPartition, ()>) -> Vec<TopicPartition> {
-        let (mut begun, mut rows) = (Vec::new(), Vec::new());
+        let mut begun = Vec::new();
+        let mut rows = Vec::new();
         let said = if self.cancel { "taken back" } else { "begun" };
         for (key, outcome) in outcomes {
             match outcome {
@@ -172,7 +173,8 @@ pub fn plan_of_json(bytes: &[u8]) -> Result<PlanFile, String> {
         let read = || {
             let partition = i32::try_from(entry.get("partition")?.as_i64()?).ok()?;
             let replicas = entry.get("replicas")?.as_array()?;
-            let replicas: Option<Vec<i32>> = replicas.iter().map(|it| i32::try_from(it.as_i64()?).ok()).collect();
+            let replicas: Option<Vec<i32>> =
+                replicas.iter().map(|replica| i32::try_from(replica.as_i64()?).ok()).collect();
             Some((TopicPartition::new(entry.get("topic")?.as_str()?, partition), replicas?))
         };
         let (key, replicas) = read().ok_or_else(wrong)?;

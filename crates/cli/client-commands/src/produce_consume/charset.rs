@@ -37,7 +37,7 @@ impl Charset {
         if is_meant("utf-8") {
             return Ok(Charset::Utf8);
         }
-        let page = CODE_PAGES.iter().find(|(names, _)| names.iter().any(|it| is_meant(it)));
+        let page = CODE_PAGES.iter().find(|(names, _)| names.iter().any(|name| is_meant(name)));
         page.map(|(_, characters)| Charset::CodePage(characters)).ok_or_else(|| {
             let names = CODE_PAGES.map(|(names, _)| names[0]).join(", ");
             format!("expected utf-8, {names}; UTF-16 needs no flag, and `iconv -t UTF-8` converts other encodings")

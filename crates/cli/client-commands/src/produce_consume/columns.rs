@@ -369,9 +369,9 @@ impl Columns {
         }
         let fields = mapping.value.iter().flat_map(Table::fields).filter(|_| flags.value_column.is_none());
         let is_given = |field: &Field| {
-            columns
-                .iter()
-                .any(|it| matches!(&it.role, Role::Member(_, own) | Role::Index(_, own) if own.name == field.name))
+            columns.iter().any(
+                |column| matches!(&column.role, Role::Member(_, own) | Role::Index(_, own) if own.name == field.name),
+            )
         };
         for field in fields.filter(|field| !is_given(field)) {
             let start = format!("the header has no column for the field '{}'", field.name);

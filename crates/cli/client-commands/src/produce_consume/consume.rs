@@ -410,7 +410,7 @@ impl Consume {
                 .map_err(|error| Failure::from(error).about(&topic))?
                 .partitions
                 .iter()
-                .map(|it| it.partition)
+                .map(|partition| partition.partition)
                 .collect();
             if let Some(missing) = self.partition.iter().find(|partition| there.binary_search(partition).is_err()) {
                 let range = partition_range(there.len());

@@ -84,13 +84,13 @@ impl<'a> CsvRows<'a> {
         let Some((line, text)) = rows.next_text()? else { return Ok(rows) };
 
         let cells = split(&text, rows.delimiter, false).map_err(|reason| invalid(line, reason))?;
-        rows.has_quoted_header = cells.iter().all(|it| it.is_quoted);
+        rows.has_quoted_header = cells.iter().all(|cell| cell.is_quoted);
         rows.is_guarded = has_mark && line == 1 && rows.has_quoted_header && text.ends_with("\"\n");
         let mut cells = rows.unguarded(line, cells);
         rows.header_cells = cells.len();
         while cells.pop_if(|name| name.text.trim().is_empty()).is_some() {}
         rows.trims = cells.len() > 1 && cells[1..].iter().all(|name| name.text.starts_with(' '));
-        rows.names = cells.iter().map(|it| it.text.trim().to_owned()).collect();
+        rows.names = cells.iter().map(|cell| cell.text.trim().to_owned()).collect();
         rows.header_line = line;
 
         // Spaces around a name count if the schema has them, or an export. In a pipe, only its quotes show an export.
@@ -98,7 +98,7 @@ impl<'a> CsvRows<'a> {
         let is_declared = |name: &str| mapping.value.as_ref().is_some_and(|table| table.declared(name).is_some());
         let is_exact = |name: &str| is_declared(name) || (may_be_export && !is_declared(name.trim()));
         let names: Vec<&str> =
-            cells.iter().map(|it| if is_exact(&it.text) { &it.text } else { it.text.trim() }).collect();
+            cells.iter().map(|cell| if is_exact(&cell.text) { &cell.text } else { cell.text.trim() }).collect();
         if names
             .iter()
             .any(|name| !name.is_empty() && name.bytes().all(|it| it.is_ascii_digit() || b"-.:".contains(&it)))

@@ -44,7 +44,8 @@ fn of_header(header: &Header) -> Value {
 
 /// The line of a record. A decoded key or value is embedded as JSON, next to `key_schema_id` or `value_schema_id`.
 pub(super) fn line(record: &ConsumerRecord, delivery_count: Option<i16>, parts: &[Decoded; 2]) -> String {
-    let (mut fields, mut embedded) = (of_record(record), String::new());
+    let mut fields = of_record(record);
+    let mut embedded = String::new();
     if let Some(count) = delivery_count {
         fields["delivery_count"] = count.into();
     }

@@ -76,7 +76,8 @@ pub(super) async fn start_offsets(
     let timeout = config.api_timeout;
     let config = ConsumerConfig { fetch_max_wait: WAIT, ..config.offset_reset(vltava_client::OffsetReset::Earliest) };
     let mut consumer = Consumer::new(config)?;
-    let (mut starts, mut searches) = (BTreeMap::new(), BTreeMap::new());
+    let mut starts = BTreeMap::new();
+    let mut searches = BTreeMap::new();
     for (partition, log_start) in consumer.beginning_offsets(ends.keys().cloned()).await? {
         let search = Search::new(log_start, ends[&partition], count);
         if search.needs_no_reading() {
@@ -103,13 +104,15 @@ async fn read_windows(
     consumer.assign(unread.clone())?;
     consumer.resume(&unread)?;
     searches.iter().try_for_each(|(partition, search)| consumer.seek(partition, search.window.start))?;
-    let (mut positions, mut progressed) = (BTreeMap::new(), Instant::now());
+    let mut positions = BTreeMap::new();
+    let mut progressed = Instant::now();
     while let Some(waiting) = unread.first() {
         if progressed.elapsed() > timeout {
             return Err(Failure::new(format!("cannot read {waiting} within {timeout:?}; check that it has a leader")));
         }
         for record in &consumer.poll(WAIT).await? {
-            if let Some(search) = searches.get_mut(&record.partition).filter(|it| it.window.contains(&record.offset))
+            if let Some(search) =
+                searches.get_mut(&record.partition).filter(|search| search.window.contains(&record.offset))
                 && selector.accepts(record).await?
             {
                 search.note(record.offset);

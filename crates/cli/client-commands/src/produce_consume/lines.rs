@@ -207,7 +207,7 @@ impl Reader {
                 read.map_err(|error| format!("cannot read {STANDARD_INPUT}: {error}"))
             }
             Source::Files(paths) => {
-                self.read_file(&paths[index], index, sink).map_err(|it| unreadable(&paths[index], it))
+                self.read_file(&paths[index], index, sink).map_err(|error| unreadable(&paths[index], error))
             }
             Source::Whole(paths) => {
                 let path = &paths[index];

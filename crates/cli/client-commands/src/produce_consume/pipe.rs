@@ -51,7 +51,7 @@ impl Pipe {
         };
         tokio::select! {
             biased;
-            ready = self.end.ready(Interest::ERROR) => ready.is_ok_and(|it| it.is_error()),
+            ready = self.end.ready(Interest::ERROR) => ready.is_ok_and(|ready| ready.is_error()),
             () = grace => false,
         }
     }

@@ -91,7 +91,7 @@ impl Sending {
             return None;
         }
         let others = admin.list_topics().await.unwrap_or_default();
-        let names = others.iter().map(|it| it.name.as_str()).filter(|name| name != topic);
+        let names = others.iter().map(|other| other.name.as_str()).filter(|name| name != topic);
         let guess = config::nearest_of(names, topic).map(|name| format!("; did you mean {name}?")).unwrap_or_default();
         Some(format!("the topic {topic} did not exist and was created{guess}"))
     }

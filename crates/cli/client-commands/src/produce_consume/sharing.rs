@@ -32,11 +32,14 @@ pub async fn run(
     mut print: impl AsyncFnMut(&ShareRecord, &mut Vec<u8>) -> Result<Acknowledgement, Failure>,
 ) -> Result<Outcome, Failure> {
     let mut outcome = Outcome { printed: 0, idle: false, unread: false, is_interrupted: false };
-    let (mut stop, mut last, mut partitions) = (Stop::new()?, Instant::now(), 0);
+    let mut stop = Stop::new()?;
+    let mut last = Instant::now();
+    let mut partitions = 0;
     let work = async {
         while !outcome.idle && !outcome.unread && count.is_none_or(|count| outcome.printed < count) {
             let left = count.and_then(|count| usize::try_from(count - outcome.printed).ok()).unwrap_or(usize::MAX);
-            let (mut text, mut printed) = (Vec::new(), Vec::new());
+            let mut text = Vec::new();
+            let mut printed = Vec::new();
             let next = async {
                 for record in consumer.poll_at_most(left, POLL).await?.into_iter().take(left) {
                     printed.push((print(&record, &mut text).await?, record));

@@ -66,8 +66,11 @@ impl Describe {
             report.set("leader", quorum.leader);
             report.set("leader_epoch", quorum.leader_epoch);
             report.set("high_watermark", quorum.high_watermark);
-            report.set("voters", quorum.voters.iter().map(|it| document(&quorum, it)).collect::<Vec<_>>());
-            report.set("observers", quorum.observers.iter().map(|it| document(&quorum, it)).collect::<Vec<_>>());
+            report.set("voters", quorum.voters.iter().map(|voter| document(&quorum, voter)).collect::<Vec<_>>());
+            report.set(
+                "observers",
+                quorum.observers.iter().map(|observer| document(&quorum, observer)).collect::<Vec<_>>(),
+            );
             let nodes = quorum.nodes.iter().map(|node| {
                 let listeners = node.listeners.iter();
                 let listeners: Vec<Value> =
@@ -99,8 +102,8 @@ fn add_to_report(report: &mut Report, quorum: &QuorumDescription) {
         quorum.leader, quorum.leader_epoch, quorum.high_watermark
     ));
     let mut table = Table::new(&["NODE", "ROLE", "LOG END", "LAG", "LAST FETCH", "LAST CAUGHT UP", "DIRECTORY"]);
-    let voters = quorum.voters.iter().map(|it| (if it.id == quorum.leader { "leader" } else { "voter" }, it));
-    for (role, it) in voters.chain(quorum.observers.iter().map(|it| ("observer", it))) {
+    let voters = quorum.voters.iter().map(|voter| (if voter.id == quorum.leader { "leader" } else { "voter" }, voter));
+    for (role, it) in voters.chain(quorum.observers.iter().map(|observer| ("observer", observer))) {
         table.row([
             it.id.to_string(),
             role.to_owned(),

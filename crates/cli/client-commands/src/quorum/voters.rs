@@ -61,7 +61,8 @@ impl Add {
                 admin.timeout()
             ))
         } else if mentions(&error, UNREACHABLE) {
-            let addresses: Vec<String> = endpoints.iter().map(|it| format!("{}:{}", it.host, it.port)).collect();
+            let addresses: Vec<String> =
+                endpoints.iter().map(|endpoint| format!("{}:{}", endpoint.host, endpoint.port)).collect();
             Failure::new(format!(
                 "controller {id} is unreachable at {}: start it, and check that the leader can connect to it",
                 addresses.join(", ")

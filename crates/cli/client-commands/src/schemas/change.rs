@@ -60,7 +60,8 @@ pub(super) struct Check {
 
 impl Check {
     pub(super) async fn run(self, client: &Client) -> Result<Verdict, Failure> {
-        let (definition, (subject, version)) = (self.schema.read()?, subject_and_version(&self.subject));
+        let definition = self.schema.read()?;
+        let (subject, version) = subject_and_version(&self.subject);
         let is_new = match client.versions(subject, false).await {
             Err(Error::Registry { code: SUBJECT_NOT_FOUND, .. }) if !self.must_exist => true,
             found => found?.is_empty(),
@@ -134,7 +135,8 @@ impl Config {
         if self.reset && client.config(subject, false).await?.is_some() {
             client.delete_config(subject).await?;
         }
-        let (config, mode) = (client.config(subject, true).await?, client.mode(subject, true).await?);
+        let config = client.config(subject, true).await?;
+        let mode = client.mode(subject, true).await?;
         let level = config.as_ref().and_then(|config| config.get("compatibilityLevel")?.as_str());
         let mut report = Report::new();
         let policy = config.as_ref().and_then(|config| config.get("compatibilityPolicy")?.as_str());
@@ -163,7 +165,8 @@ pub(super) struct Delete {
 
 impl Delete {
     pub(super) async fn run(self, client: &Client) -> Result<Report, Failure> {
-        let (mut report, mut deleted) = (Report::new(), Vec::new());
+        let mut report = Report::new();
+        let mut deleted = Vec::new();
         for name in &self.subjects {
             match self.delete(client, name).await {
                 Ok(versions) => {

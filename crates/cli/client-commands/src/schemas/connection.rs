@@ -59,7 +59,8 @@ pub(crate) fn required(settings: &Settings) -> Result<Client, Failure> {
 /// The local cluster's registry, which may not exist. It gets no credentials.
 pub(crate) fn unnamed(settings: &Settings) -> Option<Client> {
     let mut options = is_local(settings).then(|| ClientOptions::new(LOCAL_URL))?;
-    (options.timeout, options.retries) = (UNNAMED_TIMEOUT, 0);
+    options.timeout = UNNAMED_TIMEOUT;
+    options.retries = 0;
     Client::new(options).ok()
 }
 

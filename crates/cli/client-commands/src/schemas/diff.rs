@@ -53,10 +53,12 @@ impl Diff {
     pub(super) async fn run(self, client: NewClient<'_>) -> Result<Verdict, Failure> {
         let old = self.load(&self.old, client).await.map_err(|failure| failure.about(&self.old))?;
         let new = self.load(&self.new, client).await.map_err(|failure| failure.about(&self.new))?;
-        let (old, new) = (old.schema(), new.schema());
+        let old = old.schema();
+        let new = new.schema();
         let [old_text, new_text] = [old, new].map(|it| file::readable(it.schema_type(), &it.stored_text(false)));
         let lines = hunks(&edits(&old_text, &new_text));
-        let (mut report, mut has_passed) = (Report::new(), true);
+        let mut report = Report::new();
+        let mut has_passed = true;
         lines.iter().for_each(|line| report.line(line));
         report.line(if lines.is_empty() { "the texts are the same" } else { "" });
         report.set("lines", lines);
@@ -64,7 +66,8 @@ impl Diff {
             [("backward", Level::Backward, Direction::Backward), ("forward", Level::Forward, Direction::Forward)]
         {
             let found = new.check(old, direction, Policy::Strict)?;
-            has_passed &= found.is_empty() || self.require.is_none_or(|it| it != level && it != Level::Full);
+            has_passed &=
+                found.is_empty() || self.require.is_none_or(|require| require != level && require != Level::Full);
             report.line(format!("{name}: {}", if found.is_empty() { "compatible" } else { "not compatible" }));
             found.iter().for_each(|difference| report.line(format!("  {difference}")));
             let differences = found.iter().map(|it| {
@@ -77,7 +80,8 @@ impl Diff {
 
     async fn load(&self, name: &str, client: NewClient<'_>) -> Result<ResolvedSchema, Failure> {
         if name != "-" && !Disk::os().exists(Path::new(name)) {
-            let ((subject, version), client) = (file::subject_and_version(name), client()?);
+            let (subject, version) = file::subject_and_version(name);
+            let client = client()?;
             let found = client.version(subject, version, version.is_some()).await;
             let found = found.map_err(|error| Failure::new(format!("there is no such file, and {error}")))?;
             return Ok(client.resolve(found.definition, Some(subject)).await?);
@@ -97,7 +101,8 @@ fn edits<'a>(old: &'a str, new: &'a str) -> Vec<(char, &'a str)> {
 
 /// The changed lines with their context. `...` stands for the lines between two groups.
 fn hunks(edits: &[(char, &str)]) -> Vec<String> {
-    let (mut lines, mut last) = (Vec::new(), None);
+    let mut lines = Vec::new();
+    let mut last = None;
     for (index, (mark, line)) in edits.iter().enumerate() {
         let near = &edits[index.saturating_sub(CONTEXT_LINES)..edits.len().min(index + CONTEXT_LINES + 1)];
         if near.iter().any(|(mark, _)| *mark != ' ') {

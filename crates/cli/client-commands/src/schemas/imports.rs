@@ -96,7 +96,7 @@ async fn version_of(client: &Client, subject: &str, definition: &Definition) -> 
 /// Looks beside the schema, beside the importing file, and for a path with a directory also above the schema.
 fn find(name: &str, root: &Path, importer: &Path) -> Result<PathBuf, Failure> {
     let shown = terminal::visible(name);
-    if !Path::new(name).components().all(|it| matches!(it, Component::Normal(_))) {
+    if !Path::new(name).components().all(|component| matches!(component, Component::Normal(_))) {
         return Err(Failure::new(format!("the import '{shown}' must be a relative path without `.` and `..`")));
     }
     let above = root.ancestors().skip(2).take(if name.contains('/') { MAX_PARENTS } else { 0 });

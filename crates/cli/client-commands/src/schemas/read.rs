@@ -36,11 +36,13 @@ impl List {
             report.set("subjects", subjects);
             return Ok(report);
         }
-        let (mut table, mut versions) = (Table::new(&["SUBJECT", "VERSION", "ID", "TYPE", "STATE"]), Vec::new());
+        let mut table = Table::new(&["SUBJECT", "VERSION", "ID", "TYPE", "STATE"]);
+        let mut versions = Vec::new();
         for subject in &self.subjects {
             for number in client.versions(subject, self.deleted).await? {
                 let found = client.version(subject, Some(number), self.deleted).await?;
-                let (kind, state) = (found.definition.schema_type, if found.deleted { "deleted" } else { "live" });
+                let kind = found.definition.schema_type;
+                let state = if found.deleted { "deleted" } else { "live" };
                 table.row([subject, &number.to_string(), &found.id.to_string(), kind.as_str(), state]);
                 versions.push(json!(found));
             }

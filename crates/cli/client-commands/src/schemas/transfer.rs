@@ -56,7 +56,8 @@ impl Export {
         }
         let mut settings = Vec::new();
         for scope in scopes.iter().map(Option::as_deref) {
-            let (config, mode) = (client.config(scope, false).await?, client.mode(scope, false).await?);
+            let config = client.config(scope, false).await?;
+            let mode = client.mode(scope, false).await?;
             if config.is_some() || mode.is_some() {
                 settings.push(json!({ "subject": scope, "config": config, "mode": mode }));
             }
@@ -86,7 +87,8 @@ impl Import {
     pub(super) async fn run(self, client: &Client) -> Result<Report, Failure> {
         let parsed = parse(&input::bytes(&self.file, MAX_FILE_BYTES)?);
         let (versions, settings) = parsed.map_err(|reason| Failure::new(reason).about(self.file.display()))?;
-        let (total, mut missing) = (versions.len(), Vec::new());
+        let total = versions.len();
+        let mut missing = Vec::new();
         for version in versions {
             if is_missing(client, &version).await.map_err(|failure| failure.about(name(&version)))? {
                 missing.push(version);
@@ -100,7 +102,8 @@ impl Import {
             imported.and(restored)?;
             apply(client, settings).await?;
         }
-        let (count, existing) = (missing.len(), total - missing.len());
+        let count = missing.len();
+        let existing = total - missing.len();
         let verb = if self.dry_run { "would be imported" } else { "imported" };
         let mut report = Report::new();
         report.line(format!("{} {verb}, {existing} already present", counted(count, "version")));
@@ -154,7 +157,8 @@ async fn is_missing(client: &Client, version: &Version) -> Result<bool, Failure>
     {
         // Registries may print the same schema differently.
         let text = async |it| client.resolve(it, Some(subject)).await.ok().map(|it| it.schema().stored_text(true));
-        let (theirs, ours) = (text(other).await, text(definition.clone()).await);
+        let theirs = text(other).await;
+        let ours = text(definition.clone()).await;
         if theirs.is_none() || theirs != ours {
             return conflict(format!("the id {id} belongs to another schema"));
         }

@@ -58,7 +58,8 @@ fn needed_grants(inputs: &[String], topic: &str) -> String {
         let flags: String = topics.iter().map(|topic| format!(" --topic={topic}")).collect();
         format!("`vltava acls add --service connectors --role {role}{flags}`")
     };
-    let (mut needs, mut grants) = (format!("Write on {topic}"), grant("producer", &[topic.to_owned()]));
+    let mut needs = format!("Write on {topic}");
+    let mut grants = grant("producer", &[topic.to_owned()]);
     if !inputs.is_empty() {
         needs = format!("Read on {}, and {needs}", inputs.join(", "));
         grants = format!("{} and {grants}", grant("consumer", inputs));

@@ -59,7 +59,8 @@ impl Create {
         };
         let topics: Vec<NewTopic> = self.topics.iter().map(|name| self.new_topic(name, model.as_ref())).collect();
         let mut doubts = Vec::new();
-        let (mut report, mut created) = (Report::new(), Vec::new());
+        let mut report = Report::new();
+        let mut created = Vec::new();
         for (name, outcome) in admin.create_topics(topics, execution).await {
             match outcome {
                 Ok(topic) => {

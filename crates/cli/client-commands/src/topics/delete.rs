@@ -42,9 +42,10 @@ pub(crate) struct Delete {
 
 impl Delete {
     pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
-        let (mut report, mut topics) = (Report::new(), Vec::new());
+        let mut report = Report::new();
+        let mut topics = Vec::new();
         let names = self.names(admin).await?;
-        if !self.execute && !names.is_empty() && self.topics.iter().any(|it| is_pattern(it)) {
+        if !self.execute && !names.is_empty() && self.topics.iter().any(|topic| is_pattern(topic)) {
             return Ok(list(admin, &names).await);
         }
         if !self.yes && question::can_ask() {
@@ -74,7 +75,7 @@ impl Delete {
     /// The arguments, with each pattern replaced by its topics.
     async fn names(&self, admin: &Admin) -> Result<Vec<String>, Failure> {
         let (patterns, mut names): (Vec<String>, Vec<String>) =
-            self.topics.iter().cloned().partition(|it| is_pattern(it));
+            self.topics.iter().cloned().partition(|topic| is_pattern(topic));
         if patterns.is_empty() {
             return Ok(names);
         }

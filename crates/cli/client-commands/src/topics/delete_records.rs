@@ -45,7 +45,10 @@ impl DeleteRecords {
             (Some(file), _) => input::parsed(file, from_json)?,
             (None, Some(topic)) => {
                 let partitions = super::layout::describe(admin, topic).await?.partitions;
-                partitions.iter().map(|it| (TopicPartition::new(topic.as_str(), it.partition), -1)).collect()
+                partitions
+                    .iter()
+                    .map(|partition| (TopicPartition::new(topic.as_str(), partition.partition), -1))
+                    .collect()
             }
             (None, None) => self.partitions,
         };

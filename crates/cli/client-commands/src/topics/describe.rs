@@ -206,7 +206,8 @@ impl Describe {
         if self.topics.is_empty() {
             crate::hidden::note(admin, security::ResourceType::Topic).await;
         }
-        let (mut report, mut topics) = (Report::new(), Vec::new());
+        let mut report = Report::new();
+        let mut topics = Vec::new();
         let gathered = gather_with(admin, &names, Moves::Optional).await?;
         let found: Vec<&TopicDescription> = gathered.values().flatten().map(|it| &it.topic).collect();
         let (extents, usage) = match self.detail.timeout(admin, as_json) {
@@ -227,8 +228,12 @@ impl Describe {
                     report.refuse("topic", name, "it was not checked, because its min.insync.replicas is unknown");
                 }
                 Ok(described) => {
-                    let chosen: Vec<&PartitionDescription> =
-                        described.topic.partitions.iter().filter(|it| described.is_chosen(it, unwell)).collect();
+                    let chosen: Vec<&PartitionDescription> = described
+                        .topic
+                        .partitions
+                        .iter()
+                        .filter(|partition| described.is_chosen(partition, unwell))
+                        .collect();
                     if unwell.asked() && chosen.is_empty() {
                         continue;
                     }
@@ -328,7 +333,7 @@ fn add_to_report(
             list(&it.offline),
             it.eligible_leader_replicas.as_deref().map(list).unwrap_or_default(),
         ];
-        let offsets = tiers.get(index).into_iter().flat_map(|it| [dash(it.local_start), dash(it.last_tiered)]);
+        let offsets = tiers.get(index).into_iter().flat_map(|tier| [dash(tier.local_start), dash(tier.last_tiered)]);
         let mut cells: Vec<String> = cells.into_iter().chain(offsets).collect();
         if let Some(extent) = extents.map(|extents| extents.of(topic, it.partition)) {
             // Beside an empty cell, a broker's id could be taken for one of the next column.

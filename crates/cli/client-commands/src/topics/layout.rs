@@ -22,7 +22,7 @@ impl Layout {
     pub(super) async fn of(admin: &Admin, topic: &str) -> Result<Layout, Failure> {
         let described = describe(admin, topic).await?;
         // A partition that is being reassigned has additional replicas.
-        let replicas = described.partitions.iter().map(|it| it.replicas.len()).min().unwrap_or(1);
+        let replicas = described.partitions.iter().map(|partition| partition.replicas.len()).min().unwrap_or(1);
         let mut layout = Layout {
             id: described.id,
             partitions: described.partitions.len() as i32,

@@ -76,7 +76,8 @@ impl List {
             }
         };
         let (topics, usage) = tokio::join!(self.topics(admin), usage);
-        let (mut topics, mut usage) = (topics?, usage?.unwrap_or_default());
+        let mut topics = topics?;
+        let mut usage = usage?.unwrap_or_default();
 
         crate::hidden::note(admin, security::ResourceType::Topic).await;
 
@@ -137,7 +138,7 @@ impl List {
 
             let topic = usage.topics.get(name);
             topic.iter().for_each(|topic| add_to_document(document, topic));
-            let growth = dash(topic.and_then(|it| it.growth_per_day).map(bytes_cell));
+            let growth = dash(topic.and_then(|topic| topic.growth_per_day).map(bytes_cell));
             let [bytes_in, bytes_out] = [0, 1].map(|index| dash(topic.map(|it| bytes_cell(it.rates[index] as i64))));
             let last_use = if types::is_internal(name) { "-".to_owned() } else { last_use(topic, *used, usage.now_ms) };
 
@@ -156,7 +157,7 @@ impl Order {
             Order::Name => None,
             Order::Size => details.and_then(|it| it.bytes).map(|bytes| bytes as f64),
             Order::Rate => usage.map(|it| f64::from(it.rates[0] + it.rates[1])),
-            Order::Growth => usage.and_then(|it| it.growth_per_day).map(|bytes| bytes as f64),
+            Order::Growth => usage.and_then(|usage| usage.growth_per_day).map(|bytes| bytes as f64),
         };
         weight.unwrap_or(f64::MIN)
     }
@@ -232,7 +233,7 @@ struct Details {
 }
 
 async fn read_details(admin: &Admin, topics: &[Listed]) -> BTreeMap<String, Details> {
-    let described = admin.describe_topics(topics.iter().map(|it| it.name.clone()).collect::<Vec<_>>()).await;
+    let described = admin.describe_topics(topics.iter().map(|topic| topic.name.clone()).collect::<Vec<_>>()).await;
     let found: Vec<&TopicDescription> = described.values().flatten().collect();
     let extents = Extents::read(admin, &found).await;
 
@@ -241,7 +242,7 @@ async fn read_details(admin: &Admin, topics: &[Listed]) -> BTreeMap<String, Deta
         let details = Details {
             partitions: Some(topic.partitions.len()),
             // A partition that is being reassigned has more replicas.
-            replicas: topic.partitions.iter().map(|it| it.replicas.len()).min(),
+            replicas: topic.partitions.iter().map(|partition| partition.replicas.len()).min(),
             records: extents.sum(topic, Extent::offsets),
             bytes: extents.sum(topic, |extent| extent.bytes),
         };

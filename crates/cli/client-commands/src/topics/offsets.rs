@@ -54,7 +54,7 @@ impl Offsets {
             let asked = selections.remove(name.as_str()).unwrap_or_default();
             match outcome {
                 Ok(topic) => {
-                    let all = topic.partitions.iter().map(|it| it.partition);
+                    let all = topic.partitions.iter().map(|partition| partition.partition);
                     let chosen: Vec<i32> = match asked.iter().all(|some| some.is_some()) && !asked.is_empty() {
                         true => asked.into_iter().flat_map(|some| some.clone().unwrap_or_default()).collect(),
                         false => all.collect(),
@@ -97,7 +97,8 @@ impl Offsets {
             let asked = partitions.iter().map(move |partition| (partition.clone(), spec));
             admin.list_offsets(asked, self.isolation())
         };
-        let (mut first, next) = (ask(OffsetSpec::Earliest).await, ask(OffsetSpec::Latest).await);
+        let mut first = ask(OffsetSpec::Earliest).await;
+        let next = ask(OffsetSpec::Latest).await;
         let mut table = Table::new(&["TOPIC", "PARTITION", "FIRST", "NEXT", "RECORDS"]);
         let mut rows = Vec::new();
         for (key, next) in next {

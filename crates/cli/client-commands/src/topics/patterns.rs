@@ -12,7 +12,7 @@ pub(crate) fn is_pattern(argument: &str) -> bool {
 pub(crate) fn matching(pattern: &str, existing: &[TopicListing]) -> Result<Vec<String>, Failure> {
     let regex = Regex::new(pattern).map_err(Failure::usage)?;
     let candidates = existing.iter().filter(|it| !it.is_internal || pattern.starts_with("^_"));
-    Ok(candidates.filter(|it| regex.is_match(&it.name)).map(|it| it.name.clone()).collect())
+    Ok(candidates.filter(|candidate| regex.is_match(&candidate.name)).map(|candidate| candidate.name.clone()).collect())
 }
 
 pub(crate) fn no_match(pattern: &str) -> Failure {

@@ -257,7 +257,10 @@ impl Directory {
                     text.replace_range(file.password.clone(), password);
                     text
                 }
-                (None, _) if library == Library::Registry && connection.and_then(|it| self.registry(it)).is_none() => {
+                (None, _)
+                    if library == Library::Registry
+                        && connection.and_then(|connection| self.registry(connection)).is_none() =>
+                {
                     continue;
                 }
                 (None, Some(connection)) => self.properties(library, connection, password)?,

@@ -184,7 +184,8 @@ fn minute(time_ms: i64) -> String {
 
 impl List {
     async fn run(self, admin: &Admin) -> Result<Report, Failure> {
-        let (mut report, mut documents) = (Report::new(), Vec::new());
+        let mut report = Report::new();
+        let mut documents = Vec::new();
         let mut table = Table::new(&["USER", "MECHANISM", "ITERATIONS"]);
         for (user, outcome) in admin.describe_scram_credentials(self.users).await? {
             match outcome {
@@ -323,7 +324,8 @@ fn report_closed(report: &mut Report, user: &str, result: &Disconnected) {
 }
 
 async fn alter(admin: &Admin, changes: Vec<(String, ScramChange)>, said: &str) -> Result<Report, Failure> {
-    let (mut report, mut altered) = (Report::new(), Vec::new());
+    let mut report = Report::new();
+    let mut altered = Vec::new();
     for (user, outcome) in admin.alter_scram_credentials(changes).await {
         match outcome {
             Ok(()) => {

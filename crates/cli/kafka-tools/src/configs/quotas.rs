@@ -90,7 +90,8 @@ impl Owner {
     pub(super) async fn alter(&self, admin: &Admin, changes: &Changes, printed: &mut Printed) -> Result<(), Failure> {
         let (first, _, name) = &self.0[0];
         let is_scram = |key: &str| ScramMechanism::named(key).is_some();
-        let (adds, deletes) = (changes.added.keys(), &changes.deleted);
+        let adds = changes.added.keys();
+        let deletes = &changes.deleted;
         let scram = adds.clone().chain(deletes).any(|key| is_scram(key));
         let all_scram = adds.chain(deletes).all(|key| is_scram(key));
         match (scram, self.is_users()) {

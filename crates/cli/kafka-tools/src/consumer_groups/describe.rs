@@ -23,7 +23,8 @@ pub(super) async fn run(tool: &ConsumerGroups, admin: &Admin, printed: &mut Prin
         false => Vec::new(),
     };
     for group in groups {
-        let (stored, group) = (&group, displayed(&group));
+        let stored = &group;
+        let group = displayed(&group);
         if tool.members {
             let goes_on = announce(&group, group.members.len(), printed);
             members(&group, tool.verbose, goes_on, printed);
@@ -46,7 +47,8 @@ pub(super) async fn run(tool: &ConsumerGroups, admin: &Admin, printed: &mut Prin
 fn displayed(group: &GroupDescription) -> GroupDescription {
     let mut group = group.clone();
     let members = group.members.iter_mut();
-    let names = members.flat_map(|it| [&mut it.member_id, &mut it.client_id].into_iter().chain(&mut it.instance_id));
+    let names = members
+        .flat_map(|member| [&mut member.member_id, &mut member.client_id].into_iter().chain(&mut member.instance_id));
     names.chain([&mut group.group_id, &mut group.assignor]).for_each(|name| *name = terminal::name(name));
     group
 }
@@ -134,7 +136,7 @@ fn offsets(group: &GroupDescription, rows: &[Row<'_>], verbose: bool, printed: &
             &group.group_id,
             &row.key.topic,
             &row.key.partition.to_string(),
-            &dash(committed.and_then(|it| it.leader_epoch)),
+            &dash(committed.and_then(|committed| committed.leader_epoch)),
             &dash(committed.map(|it| it.offset)),
             &dash(row.lag.end),
             &dash(row.lag.lag()),
@@ -211,7 +213,8 @@ pub(crate) fn partitions(keys: &[TopicPartition]) -> String {
 fn state(group: &GroupDescription, nodes: &[Node], verbose: bool, printed: &mut Printed) {
     let coordinator = nodes.iter().find(|node| Some(node.id) == group.coordinator);
     let coordinator = coordinator.map_or_else(|| "-".to_owned(), |node| format!("{}  ({})", node.address(), node.id));
-    let (id, width) = (group.group_id.len().max(MIN_COLUMN_WIDTH), coordinator.len().max(25));
+    let id = group.group_id.len().max(MIN_COLUMN_WIDTH);
+    let width = coordinator.len().max(25);
     let mut line = |cells: [&str; 7]| {
         let [group, node, assignor, state, epoch, target, count] = cells;
         let epochs = if verbose { format!(" {epoch:<15} {target:<25}") } else { String::new() };

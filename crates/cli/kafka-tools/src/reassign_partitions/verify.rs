@@ -104,7 +104,8 @@ impl Move {
 /// The state of each of these moves, sorted by broker first as in Kafka's tool.
 pub(super) async fn directory_moves(admin: &Admin, targets: &Directories) -> BTreeMap<TopicPartitionReplica, Move> {
     let brokers: BTreeSet<i32> = targets.keys().map(|replica| replica.broker).collect();
-    let (mut current, mut future) = (Directories::new(), Directories::new());
+    let mut current = Directories::new();
+    let mut future = Directories::new();
     for (broker, outcome) in admin.describe_log_dirs(brokers).await {
         for (path, directory) in outcome.unwrap_or_default() {
             for (partition, replica) in directory.into_iter().flat_map(|directory| directory.replicas) {

@@ -34,7 +34,8 @@ pub(super) async fn run(
     printed: &mut Printed,
 ) -> Result<(), AdminError> {
     for (id, group) in admin.describe_share_groups(groups).await {
-        let (group, name) = (group?, terminal::name(&id));
+        let group = group?;
+        let name = terminal::name(&id);
         let (columns, rows) = if tool.members {
             (MEMBERS, members(&group))
         } else if tool.state.is_some() {

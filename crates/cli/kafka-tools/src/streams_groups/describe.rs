@@ -125,7 +125,7 @@ async fn offsets(admin: &Admin, group: &StreamsGroupDescription) -> Result<Vec<V
                 key.topic.to_string(),
                 key.partition.to_string(),
                 dash(committed.map(|it| it.offset)),
-                dash(committed.and_then(|it| it.leader_epoch)),
+                dash(committed.and_then(|committed| committed.leader_epoch)),
                 dash(lag.end),
                 dash(lag.lag()),
             ]);

@@ -31,7 +31,9 @@ pub(super) async fn reset(
     group: &StreamsGroupDescription,
     printed: &mut Printed,
 ) -> Result<(), Failure> {
-    let (id, target, is_one_group) = (&group.group_id, tool.target.target(), tool.group.len() == 1);
+    let id = &group.group_id;
+    let target = tool.target.target();
+    let is_one_group = tool.group.len() == 1;
     let targets = if let Some(path) = &target.from_file {
         let file = OffsetsFile::read(path)?;
         if !is_one_group && file.has_rows_without_group() {

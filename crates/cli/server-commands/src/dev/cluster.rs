@@ -89,7 +89,8 @@ fn report(layout: &Layout, nodes: &Nodes<'_>) -> Report {
     let mut table = Table::new(&["NODE", "PID", "ADDRESS", "METRICS", "LOG"]);
     let mut described = Vec::new();
     for (id, pid) in nodes.pids() {
-        let (address, log) = (layout.address(id), layout.log(id).display().to_string());
+        let address = layout.address(id);
+        let log = layout.log(id).display().to_string();
         let metrics = format!("http://{}/metrics", layout.metrics_address(id));
         described.push(json!({
             "node_id": id,

@@ -153,7 +153,8 @@ impl Layout {
     pub(super) async fn prepare(&self) -> Result<Lock, Failure> {
         let settings = self.ids().map(|id| self.settings(id)).collect::<Result<Vec<_>, _>>()?;
         self.check_ports().await?;
-        let (disk, failed) = (Disk::os(), |error| unusable(&self.directory, &error));
+        let disk = Disk::os();
+        let failed = |error| unusable(&self.directory, &error);
         disk.create_dir_all_durably(&self.directory).map_err(failed)?;
         let lock = disk.lock(&self.directory.join(".lock")).map_err(failed)?.ok_or_else(|| {
             let directory = self.directory.display();
@@ -193,7 +194,8 @@ impl Layout {
     }
 
     fn properties(&self, id: NodeId) -> Vec<(String, String)> {
-        let (replicas, min_isr) = (self.nodes.min(3).to_string(), self.nodes.min(2).to_string());
+        let replicas = self.nodes.min(3).to_string();
+        let min_isr = self.nodes.min(2).to_string();
         let defaults = [
             ("default.replication.factor", replicas.as_str()),
             ("min.insync.replicas", &min_isr),

@@ -75,7 +75,8 @@ impl<'a> Nodes<'a> {
         reason = "a child process needs a descriptor, which runtime::Disk does not give"
     )]
     fn spawn(&mut self, id: NodeId) -> io::Result<()> {
-        let (disk, log) = (Disk::os(), self.layout.log(id));
+        let disk = Disk::os();
+        let log = self.layout.log(id);
         if disk.exists(&log) {
             disk.rename(&log, &log.with_extension("log.1"))?;
         }
@@ -84,7 +85,9 @@ impl<'a> Nodes<'a> {
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(File::create(&log)?);
         // In its own process group a node gets no Ctrl-C from the terminal, so it is stopped only once.
         let mut child = command.process_group(0).spawn()?;
-        let (stdout, pid, sender) = (child.stdout.take(), child.id(), self.output.0.clone());
+        let stdout = child.stdout.take();
+        let pid = child.id();
+        let sender = self.output.0.clone();
         let reader = runtime::spawn_thread("node-output", move || read_output(id, stdout, &sender));
         if reader.is_ok() {
             self.children.insert(id, child);

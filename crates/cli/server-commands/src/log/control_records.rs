@@ -101,9 +101,10 @@ fn elector(id: i32, directory: Uuid, version: i16) -> String {
 }
 
 fn voter(voter: &wire::voters_record::Voter) -> String {
-    let endpoints = voter.endpoints.iter().map(|it| {
-        let (name, host) = (json!(it.name.as_str()), json!(it.host.as_str()));
-        format!(r#"{{"name":{name},"host":{host},"port":{}}}"#, it.port)
+    let endpoints = voter.endpoints.iter().map(|endpoint| {
+        let name = json!(endpoint.name.as_str());
+        let host = json!(endpoint.host.as_str());
+        format!(r#"{{"name":{name},"host":{host},"port":{}}}"#, endpoint.port)
     });
     let range = &voter.k_raft_version_feature;
     format!(

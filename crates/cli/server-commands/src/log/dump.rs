@@ -248,7 +248,8 @@ impl<W: Write> Printer<W> {
         let first = !std::mem::replace(&mut self.any, true);
         if self.json {
             let comma = if first { "" } else { "," };
-            let (path, kind) = (json!(path.display().to_string()), json!(kind.name()));
+            let path = json!(path.display().to_string());
+            let kind = json!(kind.name());
             self.any = false;
             write!(self.out, "{comma}\n{{\"path\":{path},\"kind\":{kind},\"entries\":[")
         } else {
@@ -331,8 +332,8 @@ impl<W: Write> Printer<W> {
 
     fn exact_record(&mut self, record: &batch::Record) -> io::Result<()> {
         let encode = |bytes: Option<&Bytes>| bytes.map(|it| STANDARD.encode(it));
-        let headers = record.headers.iter().map(|it| {
-            json!({ "key": String::from_utf8_lossy(&it.key), "key_base64": encode(Some(&it.key)), "value_base64": encode(it.value.as_ref()) })
+        let headers = record.headers.iter().map(|header| {
+            json!({ "key": String::from_utf8_lossy(&header.key), "key_base64": encode(Some(&header.key)), "value_base64": encode(header.value.as_ref()) })
         });
         let document = json!({
             "offset": record.offset, "timestamp_ms": record.timestamp, "key_base64": encode(record.key.as_ref()),

@@ -220,7 +220,8 @@ fn check(
 
 /// Checks a metadata snapshot: complete batches, known records, and the footer.
 fn snapshot(disk: &Disk, path: &Path) -> std::io::Result<(Counted, Vec<(PathBuf, Corruption)>)> {
-    let (mut counted, mut corruptions) = (Counted::default(), Vec::new());
+    let mut counted = Counted::default();
+    let mut corruptions = Vec::new();
     let mut is_complete = false;
     let mut file = BatchFile::open(disk, path)?;
     while let Some(found) = file.next_found()? {
@@ -253,7 +254,7 @@ fn snapshot(disk: &Disk, path: &Path) -> std::io::Result<(Counted, Vec<(PathBuf,
 
 fn ends_with_footer(control_batch: &Bytes) -> bool {
     let last = Records::new(control_batch).ok().and_then(|records| records.map_while(Result::ok).last());
-    last.is_some_and(|it| control_record_type(it.key.as_deref()) == Ok(Some(ControlRecordType::SnapshotFooter)))
+    last.is_some_and(|last| control_record_type(last.key.as_deref()) == Ok(Some(ControlRecordType::SnapshotFooter)))
 }
 
 /// Finds the metadata records that this version cannot decode.

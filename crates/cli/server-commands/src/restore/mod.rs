@@ -126,7 +126,8 @@ impl Restore {
             ));
         }
         let mut restore = broker::Restore::default();
-        (restore.dry_run, restore.accept_loss) = (self.dry_run, self.accept_loss);
+        restore.dry_run = self.dry_run;
+        restore.accept_loss = self.accept_loss;
         restore.read_only = self.read_only;
         restore.take_over = self.take_over;
         restore.verify_bytes = self.verify_bytes();
@@ -151,7 +152,8 @@ impl Restore {
             }
             result => result?,
         };
-        let (mut report, cluster_id) = (describe(&restored, false), restore.format.cluster_id);
+        let mut report = describe(&restored, false);
+        let cluster_id = restore.format.cluster_id;
         if restored.is_formatted {
             report.line(format!(
                 "formatted for cluster {cluster_id}; start the node with vltava.store.url={}",
@@ -187,11 +189,13 @@ fn refuse_loss(report: &mut Report, store: &Store) {
 }
 
 fn describe(restored: &Restored, is_rehearsal: bool) -> Report {
-    let (mut report, mut partitions) = (Report::new(), Vec::new());
+    let mut report = Report::new();
+    let mut partitions = Vec::new();
     let mut table = Table::new(&["TOPIC", "PARTITION", "KIND", "START", "END", "GAPS"]);
     let mut of_connect: BTreeMap<(&str, &str), usize> = BTreeMap::new();
     for it in &restored.partitions {
-        let (start, end) = (it.offsets.start, it.offsets.end);
+        let start = it.offsets.start;
+        let end = it.offsets.end;
         let gaps: Vec<String> = it.gaps.iter().map(|gap| format!("{}-{}", gap.start, gap.end - 1)).collect();
         if gaps.is_empty() && is_connect_bookkeeping(&it.topic) {
             *of_connect.entry((it.topic.as_str(), it.kind)).or_default() += 1;
@@ -244,7 +248,7 @@ fn describe(restored: &Restored, is_rehearsal: bool) -> Report {
         verified.push(json!({ "broker": broker, "timestamp": until }));
     }
     report.set("verified_until", verified);
-    if restored.partitions.iter().any(|it| it.kind == "classic") {
+    if restored.partitions.iter().any(|partition| partition.kind == "classic") {
         report.line("classic topics have no records in the bucket, so they return empty");
     }
     restored.not_carried.iter().for_each(|line| report.line(format!("not carried: {line}")));
@@ -252,7 +256,7 @@ fn describe(restored: &Restored, is_rehearsal: bool) -> Report {
     describe_sources(restored, &mut report);
     report.set("share_group_offsets", restored.share_offsets);
     restored.unreadable.iter().for_each(|name| report.line(format!("corrupt or missing: {name}")));
-    if restored.partitions.iter().any(|it| !it.gaps.is_empty()) {
+    if restored.partitions.iter().any(|partition| !partition.gaps.is_empty()) {
         report.line("an accepted gap is final; in a compacted topic, the values that it replaced or deleted return");
     }
     if restored.unreadable.iter().any(|name| name.ends_with(".log")) {

@@ -18,7 +18,9 @@ pub(super) fn attempts(settings: &Settings, preview: &Preview, services: &[Confi
     add_controllers(&mut attempts, settings, preview);
     add_brokers(&mut attempts, settings, preview, is_running);
 
-    for Configured { http, expansion, .. } in services.iter().filter(|it| it.http.service() != Service::Console) {
+    for Configured { http, expansion, .. } in
+        services.iter().filter(|service| service.http.service() != Service::Console)
+    {
         let is_secured =
             http.requires_authentication() || http.cluster().security_protocol != SecurityProtocol::Plaintext;
         if services::has_own_servers(settings, http) {
@@ -31,7 +33,7 @@ pub(super) fn attempts(settings: &Settings, preview: &Preview, services: &[Confi
         } else if is_running && is_secured {
             let listeners = settings.listeners();
             let first = listeners.all.iter().find(|it| !listeners.is_controller(&it.name));
-            if let Some(address) = first.and_then(|it| own_address(settings, &it.name)) {
+            if let Some(address) = first.and_then(|first| own_address(settings, &first.name)) {
                 attempts.add_login(http, vec![address]);
             }
         }
@@ -75,11 +77,12 @@ fn add_listeners(attempts: &mut Attempts, preview: &Preview) {
 
 /// Without TLS or SASL, there is no login that a controller could reject.
 fn add_controllers(attempts: &mut Attempts, settings: &Settings, preview: &Preview) {
-    let client = preview.to_controllers.clone().filter(|it| it.security_protocol != SecurityProtocol::Plaintext);
+    let client =
+        preview.to_controllers.clone().filter(|controller| controller.security_protocol != SecurityProtocol::Plaintext);
     let Some(client) = client.filter(|_| roles::quorum(settings).is_some()) else { return };
     let own = format!("{}@", settings.node_id());
-    let others = roles::controllers(settings).iter().filter(|it| !it.starts_with(&own));
-    let servers = Vec::from_iter(others.map(|it| it.rsplit('@').next().unwrap_or(it).to_owned()));
+    let others = roles::controllers(settings).iter().filter(|controller| !controller.starts_with(&own));
+    let servers = Vec::from_iter(others.map(|other| other.rsplit('@').next().unwrap_or(other).to_owned()));
     if servers.is_empty() {
         return;
     }

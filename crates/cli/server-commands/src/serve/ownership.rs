@@ -15,7 +15,8 @@ const MAX_NAMED_FILES: usize = 5;
 
 /// One message for each log directory with such files. This looks at every file, so a start calls it only after a failure.
 pub(super) fn problems(settings: &Settings) -> Vec<String> {
-    let (user, group) = (geteuid().as_raw(), getegid().as_raw());
+    let user = geteuid().as_raw();
+    let group = getegid().as_raw();
     // Another owner alone is no problem: a Kubernetes volume belongs to root, and is writable for the pod's group.
     let is_foreign = |path: &Path, owner: u32| {
         owner != user && rustix::fs::access(path, Access::READ_OK | Access::WRITE_OK) == Err(rustix::io::Errno::ACCESS)

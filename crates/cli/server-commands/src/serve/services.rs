@@ -224,7 +224,8 @@ impl Services {
     fn keep_trying(&mut self, launch: Launch, server: &Server) {
         let (stop, stopped) = oneshot::channel();
         let (end, ended) = oneshot::channel::<()>();
-        let (conditions, may_repair) = (server.conditions().clone(), server.repair_switch());
+        let conditions = server.conditions().clone();
+        let may_repair = server.repair_switch();
         tokio::spawn(async move {
             let mut running = None;
             tokio::select! {
@@ -278,11 +279,13 @@ impl Launch {
 
     /// The receiver gets the service's URLs, or is disconnected if the service does not start.
     fn attempt(&self) -> (Attempt, mpsc::Receiver<Listening>) {
-        let ((listening, address), (stop, stopped), (end, ended)) =
-            (mpsc::channel(), oneshot::channel(), oneshot::channel());
+        let (listening, address) = mpsc::channel();
+        let (stop, stopped) = oneshot::channel();
+        let (end, ended) = oneshot::channel();
         let link = Link { listening, stop: stopped };
         let Launch { name, configure, is_requested, .. } = *self;
-        let (setup, raiser) = (self.setup.clone(), self.raiser.clone());
+        let setup = self.setup.clone();
+        let raiser = self.raiser.clone();
         let thread = runtime::spawn_thread(name, move || {
             let outcome = catch_unwind(AssertUnwindSafe(|| run_on_own_threads(name, configure, setup, link, &raiser)));
             if let Err(failure) = outcome.unwrap_or_else(|_| Err(Failure::new("it has panicked; see the log"))) {
@@ -507,7 +510,7 @@ mod tests {
         let keys =
             [listeners, "sasl.enabled.mechanisms=PLAIN", "vltava.proxy.listener=:4", "vltava.registry.listener=:5"];
         let (node, _) = terminal::config_file::load(None, &keys.map(str::to_owned)).unwrap();
-        let refused = check(&node, None).services.into_iter().map(|it| has_never_started(&it.http, &node));
+        let refused = check(&node, None).services.into_iter().map(|service| has_never_started(&service.http, &node));
         assert_eq!(Vec::from_iter(refused), [false, true]);
     }
 

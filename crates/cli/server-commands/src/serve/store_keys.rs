@@ -11,7 +11,7 @@ const INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) async fn keep_renewed(serve: Serve, store: Store) {
     // A pipe can be read only once.
-    if serve.file.as_ref().is_some_and(|it| !it.is_file()) {
+    if serve.file.as_ref().is_some_and(|file| !file.is_file()) {
         return;
     }
     let mut has_failed = false;

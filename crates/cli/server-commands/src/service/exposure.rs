@@ -37,7 +37,7 @@ pub(crate) fn authenticating_listener<'a>(value: &dyn Fn(&str) -> Option<&'a str
 
         let wants_certificate = protocol == "SSL" && !client_auth.trim().eq_ignore_ascii_case("none");
         if (protocol.starts_with("SASL_") || wants_certificate)
-            && !items("controller.listener.names").any(|it| it == name)
+            && !items("controller.listener.names").any(|item| item == name)
         {
             return Some(name.to_owned());
         }
@@ -80,7 +80,7 @@ pub(crate) async fn in_cluster(http: &HttpSettings, prefix: &str) -> Result<Opti
     for node in admin.nodes().await? {
         let described = admin.describe_configs([ConfigResource::broker(node.id)], DescribeConfigs::default()).await;
         let found = match described.into_values().next() {
-            Some(Ok(entries)) => restriction(&|key| entries.iter().find(|it| it.name == key)?.value.as_deref()),
+            Some(Ok(entries)) => restriction(&|key| entries.iter().find(|entry| entry.name == key)?.value.as_deref()),
             Some(Err(error)) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
                 Some(HAS_ACLS.to_owned())
             }

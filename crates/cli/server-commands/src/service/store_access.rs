@@ -107,7 +107,8 @@ fn write_problem(directory: &Path, remedy: fn(&Path) -> String) -> Option<String
 }
 
 fn chown_remedy(directory: &Path) -> String {
-    let (user, group) = (geteuid().as_raw(), getegid().as_raw());
+    let user = geteuid().as_raw();
+    let group = getegid().as_raw();
     let word = shell_word(&directory.display().to_string());
     format!("run `mkdir -p {word} && chown -R {user}:{group} {word}` as root")
 }

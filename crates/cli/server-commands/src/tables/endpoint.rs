@@ -73,7 +73,7 @@ impl Endpoint {
         path.first()
             .map(|topic| types::validate_topic_name(topic))
             .transpose()
-            .map_err(|it| Failure::usage(it.to_string()))?;
+            .map_err(|error| Failure::usage(error.to_string()))?;
         let base = base.unwrap_or(DEFAULT_URL);
         let is_valid = |url: &Url| matches!(url.scheme(), "http" | "https") && url.username().is_empty();
         let url = Url::parse(&if base.contains("://") { base.to_owned() } else { format!("http://{base}") })

@@ -155,7 +155,9 @@ fn show_list(tables: &Value, report: &mut Report) {
 
 fn show_table(table: &Value, report: &mut Report) {
     let cause = table["cause"].as_str().map(|cause| format!(": {cause}")).unwrap_or_default();
-    let (files, deletes, bytes) = (cell(&table["files"]), cell(&table["delete_files"]), size_cell(&table["bytes"]));
+    let files = cell(&table["files"]);
+    let deletes = cell(&table["delete_files"]);
+    let bytes = size_cell(&table["bytes"]);
     for (label, text) in [
         ("Table", cell(&table["table"])),
         ("State", format!("{}{cause}", cell(&table["state"]))),

@@ -66,11 +66,11 @@ impl Check {
                 terminal::warn(&format!("{file}: `{key}`: {message}"));
             }
         }
-        if assessments.iter().any(|it| !it.unsupported.is_empty()) {
+        if assessments.iter().any(|assessment| !assessment.unsupported.is_empty()) {
             report.line("Apache Kafka's worker runs Java plug-ins against Vltava: see docs/how-to/apache-worker.md");
         }
         report.set("connectors", documents);
-        let is_failed = !report.has_failures() && assessments.iter().any(|it| result(it) != "native");
+        let is_failed = !report.has_failures() && assessments.iter().any(|assessment| result(assessment) != "native");
         let code = report.print(as_json)?;
         Ok(if is_failed { ExitCode::from(CHECK_FAILED) } else { code })
     }
@@ -92,8 +92,9 @@ fn result(assessment: &Assessment) -> &'static str {
 }
 
 fn document(file: &str, class: Option<&String>, assessment: &Assessment) -> Value {
-    let [unsupported, invalid] = [&assessment.unsupported, &assessment.invalid]
-        .map(|errors| errors.iter().map(|it| json!({ "key": it.key, "message": it.message })).collect::<Vec<_>>());
+    let [unsupported, invalid] = [&assessment.unsupported, &assessment.invalid].map(|errors| {
+        errors.iter().map(|error| json!({ "key": error.key, "message": error.message })).collect::<Vec<_>>()
+    });
     json!({
         "file": file, "class": class, "result": result(assessment), "unsupported": unsupported, "invalid": invalid,
         "warnings": assessment.warnings,

@@ -45,7 +45,8 @@ impl Endpoint {
         &self,
         verb: impl AsyncFnOnce(&Rest, &mut Report) -> Result<(), Failure>,
     ) -> Result<Report, Failure> {
-        let (rest, mut report) = (self.client()?, Report::new());
+        let rest = self.client()?;
+        let mut report = Report::new();
         block_on(verb(&rest, &mut report))?;
         Ok(report)
     }
@@ -57,7 +58,7 @@ impl Endpoint {
             given => given,
         };
         let mut clusters = Cluster::parse_all(url.as_deref().unwrap_or(DEFAULT_URL))?;
-        if let Some(name) = self.cluster.iter().find(|name| clusters.iter().all(|it| it.name != **name)) {
+        if let Some(name) = self.cluster.iter().find(|name| clusters.iter().all(|cluster| cluster.name != **name)) {
             return Err(Failure::usage(format!("--url has no cluster {name}; it has {}", names(&clusters))));
         }
         if !self.cluster.is_empty() {
@@ -192,8 +193,9 @@ impl Rest {
             request = request.body(body.to_string());
         }
         let mut response = request.send().await.map_err(|error| Rest::failed(base, &error.into()))?;
-        let bytes =
-            http_client::read_body(&mut response, MAX_RESPONSE_BYTES).await.map_err(|it| Rest::failed(base, &it))?;
+        let bytes = http_client::read_body(&mut response, MAX_RESPONSE_BYTES)
+            .await
+            .map_err(|error| Rest::failed(base, &error))?;
         match serde_json::from_slice(&bytes) {
             Ok(body) => Ok((response.status(), body)),
             Err(_) if bytes.is_empty() || !response.status().is_success() => Ok((response.status(), Value::Null)),

@@ -123,7 +123,8 @@ pub(super) fn parse(mode: Mode, pairs: Pairs) -> Result<WorkerConfig, Failure> {
 
 fn announce(worker: &Worker, standalone: bool, as_json: bool) {
     terminal::quick_build::note_unoptimized(&["Connect"]);
-    let (url, version) = (worker.url(), env!("CARGO_PKG_VERSION"));
+    let url = worker.url();
+    let version = env!("CARGO_PKG_VERSION");
     let mode = if standalone { "standalone" } else { "distributed" };
     if as_json {
         return terminal::tell(&format!("{}\n", json!({ "url": url, "mode": mode, "version": version })));

@@ -129,7 +129,8 @@ impl Status {
                 }
             }
             let conditions = parts.iter().flat_map(|(_, part)| items(&part["conditions"]));
-            let conditions: Vec<_> = conditions.filter_map(|it| serde_json::from_value(it.clone()).ok()).collect();
+            let conditions: Vec<_> =
+                conditions.filter_map(|condition| serde_json::from_value(condition.clone()).ok()).collect();
             terminal::conditions::add(report, &conditions);
             for field in ["name", "type", "connector", "tasks"] {
                 report.set(field, status[field].clone());

@@ -67,7 +67,8 @@ impl Snapshot {
         if self.replace {
             data["replace"] = json!(true);
         }
-        let (name, signal) = (self.name.as_str(), json!({"type": format!("{action}-snapshot"), "data": data}));
+        let name = self.name.as_str();
+        let signal = json!({"type": format!("{action}-snapshot"), "data": data});
         self.endpoint.run(async |rest, report| {
             let sent = rest.call(Method::POST, &["connectors", name, "signals"], "", Some(&signal)).await?;
             report.set("connector", name);

@@ -89,7 +89,8 @@ fn describe(report: &mut Report, number: u32, steps: &[TrialStep]) -> Value {
             }
         };
         report.line(format_args!("  {stage:<width$}  {text}"));
-        let (record, error) = (outcome.as_ref().ok(), outcome.as_ref().err().map(ToString::to_string));
+        let record = outcome.as_ref().ok();
+        let error = outcome.as_ref().err().map(ToString::to_string);
         json!({ "stage": stage, "record": record, "error": error })
     });
     json!({ "steps": described.collect::<Vec<_>>() })

@@ -120,7 +120,7 @@ impl Report {
             let errors = self
                 .failures
                 .iter()
-                .map(|it| json!({ "kind": it.kind, "name": it.name, "code": it.code, "message": it.message }));
+                .map(|failure| json!({ "kind": failure.kind, "name": failure.name, "code": failure.code, "message": failure.message }));
             self.document.insert("errors".to_owned(), errors.collect());
             let document = serde_json::to_string_pretty(&Value::Object(self.document)).map_err(io::Error::other)?;
             screen::print(&screen::json(format!("{document}\n")))?;

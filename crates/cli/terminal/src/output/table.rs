@@ -101,7 +101,8 @@ fn shrink(widths: &mut [usize], width: usize) {
 fn line(cells: &[String], widths: &[usize], numeric: &[bool]) -> String {
     let mut line = String::new();
     for (column, cell) in cells.iter().enumerate() {
-        let (width, numeric) = (widths[column], numeric[column]);
+        let width = widths[column];
+        let numeric = numeric[column];
         let cell = cut(cell, width);
         let padding = " ".repeat(width.saturating_sub(length(&cell)));
         if column > 0 {

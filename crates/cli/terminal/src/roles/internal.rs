@@ -82,7 +82,9 @@ pub fn reconcile(acls: &mut Vec<Acl>, existing: &[Acl]) -> Vec<String> {
                 permission(allow)
             ));
         } else if (allow.pattern, &allow.name) != (denial.pattern, &denial.name) {
-            let (principal, opened, needed) = (&allow.principal, permission(denial), resource(allow));
+            let principal = &allow.principal;
+            let opened = permission(denial);
+            let needed = resource(allow);
             warnings.push(format!("{principal} gets {opened}, because a deny ACL would also cover its {needed}"));
         }
     }
@@ -93,7 +95,8 @@ pub fn reconcile(acls: &mut Vec<Acl>, existing: &[Acl]) -> Vec<String> {
         let is_repeated = acls.iter().any(|acl| Acl { host: denial.host.clone(), ..acl.clone() } == *denial);
         let is_meant = |allow: &&Acl| !(is_repeated && is_wildcard(allow));
         if acls.iter().filter(is_allow).filter(is_meant).any(|allow| conflicts(allow, denial)) {
-            let (principal, denied) = (&denial.principal, permission(denial));
+            let principal = &denial.principal;
+            let denied = permission(denial);
             warnings.push(format!("an earlier ACL still denies {principal} {denied}; `vltava acls remove` removes it"));
         }
     }

@@ -326,7 +326,7 @@ fn check(roles: &[Role], scope: &Scope) -> Result<(), Failure> {
 
 /// The resources that a grant's pattern stands for. The name is empty if a derived name would match everything.
 fn resources(template: &str, definition: &Definition, scope: &Scope) -> Vec<Pattern> {
-    let found = PLACEHOLDERS.into_iter().find_map(|it| Some((it, template.split_once(it)?)));
+    let found = PLACEHOLDERS.into_iter().find_map(|placeholder| Some((placeholder, template.split_once(placeholder)?)));
     let Some((placeholder, (before, after))) = found else { return vec![pattern_of(template)] };
 
     // A `*` within a given name is an ordinary character, so only the template's decides.

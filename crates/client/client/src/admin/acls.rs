@@ -139,7 +139,7 @@ impl Admin {
             let call = Call::new("create_acls", is_controller_retry);
             self.rounds(call, Route::Any, acls, build, |acls, response| {
                 let results = response.results.into_iter();
-                let outcomes = results.map(|it| key_result(it.error_code, it.error_message.as_ref(), ()));
+                let outcomes = results.map(|result| key_result(result.error_code, result.error_message.as_ref(), ()));
                 acls.iter().cloned().zip(outcomes).collect()
             })
             .await
@@ -171,7 +171,7 @@ impl Admin {
                     });
                     let deleted = deleted.collect();
                     // If one ACL could not be deleted, the whole filter fails with its error.
-                    let failed = result.matching_acls.iter().find(|it| it.error_code != 0);
+                    let failed = result.matching_acls.iter().find(|acl| acl.error_code != 0);
                     let (code, message) = match failed {
                         Some(it) if result.error_code == 0 => (it.error_code, it.error_message.as_ref()),
                         _ => (result.error_code, result.error_message.as_ref()),

@@ -135,9 +135,14 @@ impl Admin {
 
             let call = Call::new(CALL, |code| code.is_retriable());
             let outcome = self.rounds(call, Route::Any, [()], build, |_, response| {
-                let nodes = response.brokers.into_iter().map(|it| DescribedNode {
-                    node: Node { id: it.broker_id, host: it.host.into(), port: it.port, rack: it.rack.map(Into::into) },
-                    is_fenced: it.is_fenced,
+                let nodes = response.brokers.into_iter().map(|broker| DescribedNode {
+                    node: Node {
+                        id: broker.broker_id,
+                        host: broker.host.into(),
+                        port: broker.port,
+                        rack: broker.rack.map(Into::into),
+                    },
+                    is_fenced: broker.is_fenced,
                 });
                 let description = ClusterDescription {
                     cluster_id: response.cluster_id.into(),
@@ -246,12 +251,9 @@ impl Admin {
                 let mut outcomes: BTreeMap<String, _> =
                     names.iter().map(|name| (name.clone(), all.clone())).collect_map();
                 if all.is_ok() {
-                    outcomes.extend(
-                        response
-                            .results
-                            .into_iter()
-                            .map(|it| (it.feature.into(), key_result(it.error_code, it.error_message.as_ref(), ()))),
-                    );
+                    outcomes.extend(response.results.into_iter().map(|result| {
+                        (result.feature.into(), key_result(result.error_code, result.error_message.as_ref(), ()))
+                    }));
                 }
                 outcomes.into_iter().collect()
             })

@@ -312,11 +312,11 @@ impl Admin {
 
         let call = Call::new("describe_configs", |_| false);
         self.rounds(call, Route::Node(ConfigResource::node), resources, build, |_, response| {
-            let described = response.results.into_iter().filter_map(|it| {
-                let resource = resource(it.resource_type, &it.resource_name)?;
-                let mut entries: Vec<ConfigEntry> = it.configs.into_iter().map(entry).collect();
+            let described = response.results.into_iter().filter_map(|result| {
+                let resource = resource(result.resource_type, &result.resource_name)?;
+                let mut entries: Vec<ConfigEntry> = result.configs.into_iter().map(entry).collect();
                 entries.shared_sort_by(|a, b| a.name.cmp(&b.name));
-                Some((resource, key_result(it.error_code, it.error_message.as_ref(), entries)))
+                Some((resource, key_result(result.error_code, result.error_message.as_ref(), entries)))
             });
             described.collect()
         })
@@ -357,9 +357,9 @@ impl Admin {
 
             let call = Call::new("alter_configs", is_controller_retry);
             self.rounds(call, Route::Node(ConfigResource::node), changes.keys().cloned(), build, |_, response| {
-                let altered = response.responses.into_iter().filter_map(|it| {
-                    let resource = resource(it.resource_type, &it.resource_name)?;
-                    Some((resource, key_result(it.error_code, it.error_message.as_ref(), ())))
+                let altered = response.responses.into_iter().filter_map(|response| {
+                    let resource = resource(response.resource_type, &response.resource_name)?;
+                    Some((resource, key_result(response.error_code, response.error_message.as_ref(), ())))
                 });
                 altered.collect()
             })

@@ -151,7 +151,11 @@ impl Admin {
                 for group in &response.groups {
                     let mut offsets: BTreeMap<TopicPartition, Offset> = BTreeMap::new();
                     for topic in &group.topics {
-                        for it in topic.partitions.iter().filter(|it| it.error_code == 0 && it.committed_offset >= 0) {
+                        for it in topic
+                            .partitions
+                            .iter()
+                            .filter(|partition| partition.error_code == 0 && partition.committed_offset >= 0)
+                        {
                             offsets.insert(key(&topic.name, it.partition_index), it.committed_offset);
                         }
                     }
@@ -230,16 +234,17 @@ impl Admin {
         self.for_group(call, group, build, |response: wire::OffsetCommitResponse| {
             // After a coordinator change, the response has the same error for each partition.
             let first = response.topics.iter().flat_map(|topic| &topic.partitions).next();
-            let coordinator_error =
-                first.and_then(|it| error_of(it.error_code, None)).filter(|(code, _)| is_coordinator_change(*code));
+            let coordinator_error = first
+                .and_then(|first| error_of(first.error_code, None))
+                .filter(|(code, _)| is_coordinator_change(*code));
             if let Some(rejection) = coordinator_error {
                 return Err(rejection);
             }
             let outcomes = response.topics.iter().flat_map(|topic| {
                 let partitions = topic.partitions.iter();
-                partitions.map(|it| {
-                    let outcome = key_result(it.error_code, None, ()).map_err(response_error);
-                    (key(&topic.name, it.partition_index), outcome)
+                partitions.map(|partition| {
+                    let outcome = key_result(partition.error_code, None, ()).map_err(response_error);
+                    (key(&topic.name, partition.partition_index), outcome)
                 })
             });
             Ok(outcomes.collect_map())
@@ -298,9 +303,9 @@ impl Admin {
             }
             let outcomes = response.topics.iter().flat_map(|topic| {
                 let partitions = topic.partitions.iter();
-                partitions.map(|it| {
-                    let outcome = key_result(it.error_code, None, ()).map_err(response_error);
-                    (key(&topic.name, it.partition_index), outcome)
+                partitions.map(|partition| {
+                    let outcome = key_result(partition.error_code, None, ()).map_err(response_error);
+                    (key(&topic.name, partition.partition_index), outcome)
                 })
             });
             Ok(outcomes.collect_map())

@@ -69,8 +69,8 @@ impl Admin {
                     Ok(producers) => open.extend(
                         producers
                             .into_iter()
-                            .filter(|it| it.transaction_start_offset.is_some())
-                            .filter(|it| now_ms - it.last_timestamp_ms > longer_than_ms)
+                            .filter(|producer| producer.transaction_start_offset.is_some())
+                            .filter(|producer| now_ms - producer.last_timestamp_ms > longer_than_ms)
                             .map(|producer| OpenTransaction { partition: partition.clone(), producer }),
                     ),
                 }

@@ -118,6 +118,7 @@ fn replica(id: NodeId, directory_id: Uuid, known: [i64; 3]) -> QuorumReplica {
 }
 
 fn node(node: wire::describe_quorum_response::Node) -> QuorumNode {
-    let listeners = node.listeners.into_iter().map(|it| (it.name.into(), it.host.into(), it.port));
+    let listeners =
+        node.listeners.into_iter().map(|listener| (listener.name.into(), listener.host.into(), listener.port));
     QuorumNode { id: node.node_id, listeners: listeners.collect() }
 }

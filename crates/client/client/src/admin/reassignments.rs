@@ -104,9 +104,9 @@ impl Admin {
                 return keys.iter().map(|key| (key.clone(), Err(rejection.clone()))).collect();
             }
             let outcomes = response.responses.iter().flat_map(|topic| {
-                topic.partitions.iter().map(|it| {
-                    let outcome = key_result(it.error_code, it.error_message.as_ref(), ());
-                    (key(&topic.name, it.partition_index), outcome)
+                topic.partitions.iter().map(|partition| {
+                    let outcome = key_result(partition.error_code, partition.error_message.as_ref(), ());
+                    (key(&topic.name, partition.partition_index), outcome)
                 })
             });
             outcomes.collect()
@@ -149,13 +149,13 @@ impl Admin {
             let call = Call::new(CALL, is_controller_retry);
             let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| {
                 let moving = response.topics.iter().flat_map(|topic| {
-                    topic.partitions.iter().map(|it| {
+                    topic.partitions.iter().map(|partition| {
                         let reassignment = Reassignment {
-                            replicas: it.replicas.clone(),
-                            adding: it.adding_replicas.clone(),
-                            removing: it.removing_replicas.clone(),
+                            replicas: partition.replicas.clone(),
+                            adding: partition.adding_replicas.clone(),
+                            removing: partition.removing_replicas.clone(),
                         };
-                        (key(&topic.name, it.partition_index), reassignment)
+                        (key(&topic.name, partition.partition_index), reassignment)
                     })
                 });
                 vec![((), key_result(response.error_code, response.error_message.as_ref(), moving.collect_map()))]

@@ -113,7 +113,8 @@ impl Admin {
         mut targets: BTreeMap<TopicPartition, OffsetTarget>,
     ) -> Boxed<'a, Result<Each<TopicPartition, PlannedOffset>, AdminError>> {
         Box::pin(async move {
-            let is_relative = targets.values().any(|it| matches!(it, OffsetTarget::Current | OffsetTarget::ShiftBy(_)));
+            let is_relative =
+                targets.values().any(|target| matches!(target, OffsetTarget::Current | OffsetTarget::ShiftBy(_)));
             let mut current = if is_relative { self.list_share_group_offsets(group).await? } else { Each::new() };
             let mut planned = Each::new();
             targets.retain(|partition, target| {
@@ -254,7 +255,9 @@ fn description(group: described::Group) -> (String, KeyResult<GroupDescription>)
     let members = group.members.into_iter().map(|member| {
         let topics = member.assignment.topic_partitions.iter();
         GroupMember {
-            assignment: topics.flat_map(|it| it.partitions.iter().map(|&index| key(&it.topic_name, index))).collect(),
+            assignment: topics
+                .flat_map(|topic| topic.partitions.iter().map(|&index| key(&topic.topic_name, index)))
+                .collect(),
             member_id: member.member_id.into(),
             instance_id: None,
             client_id: member.client_id.into(),

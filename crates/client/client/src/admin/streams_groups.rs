@@ -146,7 +146,12 @@ impl StreamsGroupDescription {
         let partitions = |tasks: &StreamsTasks| {
             let mut found = Vec::new();
             for (id, partitions) in &tasks.active {
-                for topic in self.subtopologies.iter().filter(|it| it.id == *id).flat_map(StreamsSubtopology::inputs) {
+                for topic in self
+                    .subtopologies
+                    .iter()
+                    .filter(|subtopology| subtopology.id == *id)
+                    .flat_map(StreamsSubtopology::inputs)
+                {
                     let existing = partitions.iter().filter(|&&partition| exists(topic, partition));
                     found.extend(existing.map(|&partition| TopicPartition::new(topic.as_str(), partition)));
                 }
@@ -183,11 +188,15 @@ impl StreamsGroupDescription {
 macro_rules! tasks {
     ($assignment:expr) => {
         StreamsTasks {
-            active: $assignment.active_tasks.into_iter().map(|it| (it.subtopology_id.into(), it.partitions)).collect(),
+            active: $assignment
+                .active_tasks
+                .into_iter()
+                .map(|task| (task.subtopology_id.into(), task.partitions))
+                .collect(),
             standby: $assignment
                 .standby_tasks
                 .into_iter()
-                .map(|it| (it.subtopology_id.into(), it.partitions))
+                .map(|task| (task.subtopology_id.into(), task.partitions))
                 .collect(),
         }
     };

@@ -76,7 +76,7 @@ fn list<'a>(names: impl IntoIterator<Item = &'a Str>, if_empty: &str) -> String 
 fn text(topology: &TopologyDescription) -> Vec<String> {
     let mut parts = vec!["Topologies:\n".to_owned()];
     for part in &topology.subtopology_descriptions {
-        parts.push(subtopology(&part.subtopology_id, &Vec::from_iter(part.nodes.iter().map(|it| node!(it)))));
+        parts.push(subtopology(&part.subtopology_id, &Vec::from_iter(part.nodes.iter().map(|node| node!(node)))));
     }
     for store in &topology.global_stores {
         let title = format!("{} for global store (will not generate tasks)", parts.len() - 1);
@@ -93,7 +93,7 @@ fn subtopology(title: &str, nodes: &[Node<'_>]) -> String {
             text += &format!("      --> {}\n", list(node.successors, "none"));
         }
         if node.kind != SOURCE {
-            let predecessors = nodes.iter().filter(|it| it.successors.contains(node.name)).map(|it| it.name);
+            let predecessors = nodes.iter().filter(|it| it.successors.contains(node.name)).map(|node| node.name);
             text += &format!("      <-- {}\n", list(predecessors, "none"));
         }
     }

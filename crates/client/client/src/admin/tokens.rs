@@ -212,19 +212,19 @@ impl Admin {
             };
 
             let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
-                let tokens = response.tokens.into_iter().map(|it| DelegationToken {
-                    id: it.token_id.into(),
-                    hmac: it.hmac.to_vec(),
-                    owner: format!("{}:{}", it.principal_type, it.principal_name),
-                    requester: requester(&it.token_requester_principal_type, &it.token_requester_principal_name),
-                    renewers: it
+                let tokens = response.tokens.into_iter().map(|token| DelegationToken {
+                    id: token.token_id.into(),
+                    hmac: token.hmac.to_vec(),
+                    owner: format!("{}:{}", token.principal_type, token.principal_name),
+                    requester: requester(&token.token_requester_principal_type, &token.token_requester_principal_name),
+                    renewers: token
                         .renewers
                         .iter()
-                        .map(|it| format!("{}:{}", it.principal_type, it.principal_name))
+                        .map(|renewer| format!("{}:{}", renewer.principal_type, renewer.principal_name))
                         .collect(),
-                    issued_ms: it.issue_timestamp,
-                    expires_ms: it.expiry_timestamp,
-                    last_ms: it.max_timestamp,
+                    issued_ms: token.issue_timestamp,
+                    expires_ms: token.expiry_timestamp,
+                    last_ms: token.max_timestamp,
                 });
                 vec![((), key_result(response.error_code, None, tokens.collect()))]
             });

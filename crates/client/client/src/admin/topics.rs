@@ -216,10 +216,9 @@ impl Admin {
 
             let call = Call::new("delete_topics", is_controller_retry);
             self.rounds(call, Route::Controller, names, build, |_, response| {
-                let deleted = response
-                    .responses
-                    .into_iter()
-                    .filter_map(|it| Some((it.name?.into(), key_result(it.error_code, it.error_message.as_ref(), ()))));
+                let deleted = response.responses.into_iter().filter_map(|response| {
+                    Some((response.name?.into(), key_result(response.error_code, response.error_message.as_ref(), ())))
+                });
                 deleted.collect()
             })
             .await
@@ -299,7 +298,9 @@ impl Admin {
             let call = Call::new("create_partitions", is_controller_retry);
             self.rounds(call, Route::Controller, topics.keys().cloned(), build, |_, response| {
                 let entries = response.results.into_iter();
-                entries.map(|it| (it.name.into(), key_result(it.error_code, it.error_message.as_ref(), ()))).collect()
+                entries
+                    .map(|entry| (entry.name.into(), key_result(entry.error_code, entry.error_message.as_ref(), ())))
+                    .collect()
             })
             .await
         })
@@ -557,7 +558,7 @@ fn metadata_description(topic: MetadataResponseTopic) -> KeyResult<TopicDescript
             last_known_elr: None,
         })
         .collect();
-    partitions.shared_sort_by_key(|it| it.partition);
+    partitions.shared_sort_by_key(|partition| partition.partition);
     let description = TopicDescription {
         name: topic.name.map(Into::into).unwrap_or_default(),
         id: topic.topic_id,

@@ -41,7 +41,11 @@ impl Shared {
                 }));
             }
             poll_fn(|context| {
-                attempts.iter_mut().map(|it| it.as_mut().poll(context)).find(Poll::is_ready).unwrap_or(Poll::Pending)
+                attempts
+                    .iter_mut()
+                    .map(|attempt| attempt.as_mut().poll(context))
+                    .find(Poll::is_ready)
+                    .unwrap_or(Poll::Pending)
             })
             .await
         };

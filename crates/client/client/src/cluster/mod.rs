@@ -309,8 +309,9 @@ impl Cluster {
     pub(crate) fn bootstrap_failure(&self) -> impl Future<Output = Option<RequestError>> + use<> {
         let mut last_failure = self.shared().last_failure.subscribe();
         async move {
-            let last =
-                last_failure.wait_for(|last| last.as_ref().is_some_and(|it| it.is_unreachable && !it.is_final)).await;
+            let last = last_failure
+                .wait_for(|last| last.as_ref().is_some_and(|last| last.is_unreachable && !last.is_final))
+                .await;
             last.ok()?.map(|last| last.error)
         }
     }

@@ -152,7 +152,8 @@ pub(crate) fn fill<K: AsRef<str>, V: AsRef<str>>(
 ) -> Result<Vec<KeyWarning>, ConfigError> {
     let mut warnings = Vec::new();
     for (key, value) in with_java_names(pairs) {
-        let (key, value) = (key.as_str(), value.trim());
+        let key = key.as_str();
+        let value = value.trim();
         if !table.set(key, value)? && !identity::is_aws_handler(key, value) && !KERBEROS_RENEWAL.contains(&key) {
             warnings.push(warning(table, key));
         }

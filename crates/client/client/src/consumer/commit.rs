@@ -175,7 +175,7 @@ impl Committer {
         topics: Vec<CommitTopic>,
     ) -> Result<(), AttemptError> {
         // A commit by name would also apply to a topic that has been recreated since the records were read.
-        let max_version = if topics.iter().any(|it| it.topic_id.is_zero()) {
+        let max_version = if topics.iter().any(|topic| topic.topic_id.is_zero()) {
             LAST_VERSION_WITH_TOPIC_NAMES
         } else {
             LAST_VERSION_WITH_TOPIC_NAMES + 1

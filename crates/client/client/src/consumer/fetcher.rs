@@ -244,7 +244,7 @@ impl Fetcher {
             broker.session.renew();
         }
 
-        let serials = wanted.keys().filter_map(|it| Some((it.clone(), states.get(it)?.serial))).collect();
+        let serials = wanted.keys().filter_map(|key| Some((key.clone(), states.get(key)?.serial))).collect();
         let request = request(&self.config, broker.session.request(wanted), version);
         let tag = self.next_tag;
         self.next_tag += 1;

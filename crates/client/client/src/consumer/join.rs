@@ -57,8 +57,13 @@ impl ClassicTask {
     }
 
     async fn attempt(&mut self, spec: &JoinSpec) -> Result<(), MemberError> {
-        let protocols =
-            self.membership.config.assignment_strategies.iter().map(|it| self.protocol(*it, spec)).collect();
+        let protocols = self
+            .membership
+            .config
+            .assignment_strategies
+            .iter()
+            .map(|strategy| self.protocol(*strategy, spec))
+            .collect();
         let joined = self.member.join(protocols).await?;
         let strategy = joined.protocol_name.as_ref().and_then(|name| AssignmentStrategy::from_name(name));
         let assignments = self.compute_assignment(&joined, strategy.ok_or(MALFORMED)?).await?;

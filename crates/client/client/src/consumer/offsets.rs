@@ -43,13 +43,13 @@ impl Consumer {
     /// Seeks to the log start offset of these assigned partitions. The next poll or [`position`](Self::position) call
     /// looks the offsets up. Unlike in Java, an empty list selects no partition.
     pub fn seek_to_beginning(&mut self, partitions: &[TopicPartition]) -> Result<(), ConsumerError> {
-        partitions.iter().try_for_each(|it| self.move_to(it, Position::ToReset(OffsetSpec::Earliest)))
+        partitions.iter().try_for_each(|partition| self.move_to(partition, Position::ToReset(OffsetSpec::Earliest)))
     }
 
     /// Seeks to the end of these assigned partitions. The next poll or [`position`](Self::position) call looks the
     /// offsets up. Unlike in Java, an empty list selects no partition.
     pub fn seek_to_end(&mut self, partitions: &[TopicPartition]) -> Result<(), ConsumerError> {
-        partitions.iter().try_for_each(|it| self.move_to(it, Position::ToReset(OffsetSpec::Latest)))
+        partitions.iter().try_for_each(|partition| self.move_to(partition, Position::ToReset(OffsetSpec::Latest)))
     }
 
     fn move_to(&mut self, partition: &TopicPartition, position: Position) -> Result<(), ConsumerError> {
@@ -203,7 +203,7 @@ impl Consumer {
 
         let metadata = self.cluster.metadata();
         let ids = offsets.keys().filter_map(|partition| {
-            let read = self.states.get(partition).and_then(|it| it.topic_id_in(metadata.cluster_id.as_ref()));
+            let read = self.states.get(partition).and_then(|state| state.topic_id_in(metadata.cluster_id.as_ref()));
             Some((partition.clone(), read.or_else(|| Some(metadata.topic(&partition.topic)?.id))?))
         });
         let ids = ids.collect();

@@ -78,7 +78,8 @@ impl Consumer {
         let offsets = self.offsets_to_commit(&partitions);
         self.serial += 1;
         let serial = self.serial;
-        let is_deferred = !partitions.is_empty() && self.listener.as_ref().is_some_and(|it| it.defers_revocation());
+        let is_deferred =
+            !partitions.is_empty() && self.listener.as_ref().is_some_and(|listener| listener.defers_revocation());
         self.phase = Phase::Revoking { serial, partitions, next_step };
         let pending = if offsets.is_empty() { None } else { self.commit(offsets).ok() };
         if is_deferred {

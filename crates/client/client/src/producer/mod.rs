@@ -168,7 +168,7 @@ impl Producer {
 
         let transaction = self.open_transaction()?;
         let topic = match shared.accumulator.topic(record.topic) {
-            Some(topic) if record.partition.is_none_or(|it| (it as usize) < topic.count()) => topic,
+            Some(topic) if record.partition.is_none_or(|partition| (partition as usize) < topic.count()) => topic,
             _ => {
                 let topic = self.wait_for_metadata(&record).await?;
                 self.check_still_open(transaction)?;

@@ -186,7 +186,7 @@ impl Sender {
         let mut results: HashMap<(Uuid, &str, i32), &PartitionResponse> = HashMap::default();
         for topic in &response.responses {
             let (id, name) = if by_id { (topic.topic_id, "") } else { (Uuid::ZERO, topic.name.as_str()) };
-            results.extend(topic.partition_responses.iter().map(|it| ((id, name, it.index), it)));
+            results.extend(topic.partition_responses.iter().map(|response| ((id, name, response.index), response)));
         }
 
         for &(window_id, serial) in &request.batches {

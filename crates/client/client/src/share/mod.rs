@@ -205,7 +205,7 @@ impl ShareConsumer {
     /// Replaces the subscription. With no topics the member leaves the group.
     pub fn subscribe<T: AsRef<str>>(&mut self, topics: impl IntoIterator<Item = T>) {
         let topics: Topics = topics.into_iter().map(|topic| Arc::from(topic.as_ref())).collect();
-        self.member.cluster.set_interest(Interest::Topics(topics.iter().map(|it| (it.clone(), None)).collect()));
+        self.member.cluster.set_interest(Interest::Topics(topics.iter().map(|topic| (topic.clone(), None)).collect()));
         self.topics.send_replace(topics);
     }
 

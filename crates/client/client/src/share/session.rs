@@ -282,11 +282,11 @@ impl Session {
         let mut records = Vec::new();
         let mut errors = Vec::new();
         let lock_timeout = Duration::from_millis(response.acquisition_lock_timeout_ms.max(0) as u64);
-        let endpoints = response.node_endpoints.iter().map(|it| Node {
-            id: it.node_id,
-            host: it.host.to_string(),
-            port: it.port,
-            rack: it.rack.as_ref().map(Str::to_string),
+        let endpoints = response.node_endpoints.iter().map(|endpoint| Node {
+            id: endpoint.node_id,
+            host: endpoint.host.to_string(),
+            port: endpoint.port,
+            rack: endpoint.rack.as_ref().map(Str::to_string),
         });
         for topic in response.responses {
             for it in topic.partitions {

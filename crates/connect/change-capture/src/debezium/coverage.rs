@@ -61,8 +61,8 @@ pub(crate) fn added<'a>(
     let mut is_added = vec![false; tables.len()];
     for (part, [include, exclude]) in list_keys(namespace).iter().enumerate() {
         let stored = |key: &String| Patterns::parse(key, old.get(key).map_or("", String::as_str));
-        let (before, now) =
-            ([stored(include)?, stored(exclude)?], [Patterns::of(config, include)?, Patterns::of(config, exclude)?]);
+        let before = [stored(include)?, stored(exclude)?];
+        let now = [Patterns::of(config, include)?, Patterns::of(config, exclude)?];
         let allows = |[include, exclude]: &[Patterns; 2], name: &str| -> Result<bool> {
             Ok(include.includes(name)? && !exclude.matches(name)?)
         };
@@ -132,7 +132,8 @@ impl Unmatched {
         entries.retain(|entry| !tables.iter().any(|table| entry.selects(table)));
         let upper = namespace.to_uppercase();
         for entry in &entries {
-            let (text, form) = (&entry.text, ["", ".TABLE", ".TABLE.COLUMN"][entry.part]);
+            let text = &entry.text;
+            let form = ["", ".TABLE", ".TABLE.COLUMN"][entry.part];
             let message = format_args!(
                 "`{text}` matches nothing in the captured tables; it needs the form {upper}{form}, and the user needs SELECT"
             );

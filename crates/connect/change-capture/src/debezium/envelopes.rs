@@ -163,8 +163,10 @@ impl Envelopes {
     pub(crate) fn new(config: &Config, connector: &str, source: Schema) -> Result<Envelopes> {
         let mut random = [0; 16];
         aws_lc_rs::rand::fill(&mut random).map_err(|_| Error::failed("the system has no random numbers"))?;
-        let (prefix, run_id) = (config.text("topic.prefix"), uuid(random, 4));
-        let (text, long) = (|name| required(name, Type::String), |name| required(name, Type::Int64));
+        let prefix = config.text("topic.prefix");
+        let run_id = uuid(random, 4);
+        let text = |name| required(name, Type::String);
+        let long = |name| required(name, Type::Int64);
         let common = |name: &str, fields| structure(&format!("io.debezium.connector.common.{name}"), fields);
         let block = vec![text("id"), long("total_order"), long("data_collection_order")];
         let block = structure("event.block", block).with_optional(true);
@@ -300,7 +302,8 @@ impl Envelopes {
     }
 
     pub(crate) fn heartbeat(&mut self) {
-        let (key, value) = (self.prefix.clone().into(), vec![Value::Int64(now_us() / 1000)]);
+        let key = self.prefix.clone().into();
+        let value = vec![Value::Int64(now_us() / 1000)];
         self.records.push(keyed(self.heartbeat_topic.clone(), &self.heartbeat, key, value));
     }
 }

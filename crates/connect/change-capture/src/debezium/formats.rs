@@ -57,7 +57,8 @@ pub(crate) fn report_changed<'a>(
     let stored = offset.get(OFFSET_KEY).and_then(|value| serde_json::from_str::<Formats>(value.as_str()?).ok());
     let Some(old) = stored.filter(|_| repairs.is_automatic()) else { return Ok(()) };
     let new = Formats::of(config)?;
-    let changed = old.rules.iter().chain(&new.rules).filter(|it| old.rules.contains(it) != new.rules.contains(it));
+    let changed =
+        old.rules.iter().chain(&new.rules).filter(|rule| old.rules.contains(rule) != new.rules.contains(rule));
     let patterns = Patterns::parse(OFFSET_KEY, &Vec::from_iter(changed.map(|(_, text)| text.as_str())).join(","))?;
 
     for Names([_, table, columns]) in tables {

@@ -34,7 +34,8 @@ pub(crate) fn number(name: &str, default: &str, range: std::ops::RangeInclusive<
 
 pub(crate) fn ineffective(config: &Config) -> Vec<ConfigError> {
     const OVERRIDES: &str = "snapshot.select.statement.overrides";
-    let (listed, queries) = (config.list(OVERRIDES), config.with_prefix(&format!("{OVERRIDES}.")));
+    let listed = config.list(OVERRIDES);
+    let queries = config.with_prefix(&format!("{OVERRIDES}."));
     let mut found = incremental::ineffective(config);
     for table in queries.keys().filter(|table| !listed.contains(&table.as_str())) {
         found.push(ConfigError::new(format!("{OVERRIDES}.{table}"), format!("`{OVERRIDES}` does not list the table")));

@@ -42,7 +42,8 @@ impl Patterns {
 
     /// Commas separate the patterns, except after a backslash and within brackets.
     pub(super) fn parse(key: &str, list: &str) -> Result<Patterns, ConfigError> {
-        let (mut depth, mut is_escaped) = (0, false);
+        let mut depth = 0;
+        let mut is_escaped = false;
         let items = list.split(move |letter| {
             match letter {
                 _ if std::mem::take(&mut is_escaped) => return false,
@@ -171,7 +172,8 @@ impl Selection {
     /// The positions of the configured key columns among `columns`, which are `SCHEMA.TABLE.COLUMN`, and whether the
     /// table has all of them.
     pub(crate) fn key_columns(&self, table: &str, columns: &[String]) -> Result<(Vec<usize>, bool)> {
-        let (mut key, mut is_complete) = (Vec::new(), true);
+        let mut key = Vec::new();
+        let mut is_complete = true;
         for (tables, patterns) in &self.keys {
             let mut is_found = false;
             for (index, name) in columns.iter().enumerate() {

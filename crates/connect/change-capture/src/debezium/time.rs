@@ -116,7 +116,8 @@ impl Date {
 
 /// Appends a time in UTC with `digits` digits after the point. With 0, it writes as many as the time needs.
 pub(crate) fn iso_time(mut text: String, us: i64, mut digits: usize) -> Value {
-    let (seconds, fraction) = (us / SECOND_US, us % SECOND_US);
+    let seconds = us / SECOND_US;
+    let fraction = us % SECOND_US;
     push_digits(&mut text, seconds / 3600, 2);
     for part in [seconds / 60 % 60, seconds % 60] {
         text.push(':');

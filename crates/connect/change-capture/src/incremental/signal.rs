@@ -97,8 +97,10 @@ impl Request {
             tables.ok_or_else(|| Error::data(format!("`{name}` matches no captured table; {remedy}")))
         };
         let given = |text: Option<&String>| text.filter(|text| !text.trim().is_empty()).cloned();
-        let (filter, key) = (given(self.additional_condition.as_ref()), given(self.surrogate_key.as_ref()));
-        let (mut jobs, mut seen) = (Vec::new(), std::collections::HashSet::new());
+        let filter = given(self.additional_condition.as_ref());
+        let key = given(self.surrogate_key.as_ref());
+        let mut jobs = Vec::new();
+        let mut seen = std::collections::HashSet::new();
         for name in &self.data_collections {
             for table in find(name)?.into_iter().filter(|table| seen.insert(table.clone())) {
                 jobs.push(Job { table, filter: filter.clone(), surrogate_key: key.clone(), ..Job::default() });

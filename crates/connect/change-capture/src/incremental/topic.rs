@@ -63,7 +63,8 @@ async fn consume(
     signals: &mpsc::Sender<Received>,
     retrying: &mut connect_api::Retrying,
 ) -> Result<()> {
-    let (mut consumer, partition) = (consumer(context)?, TopicPartition::new(position.topic.as_str(), 0));
+    let mut consumer = consumer(context)?;
+    let partition = TopicPartition::new(position.topic.as_str(), 0);
     consumer.assign([partition.clone()]).map_err(Error::failed)?;
     consumer.seek(&partition, position.offset).map_err(Error::failed)?;
     let own = context.config.text("topic.prefix").as_bytes();

@@ -26,7 +26,8 @@ async fn unused_topics(admin: &Admin, topics: Vec<String>) -> BTreeSet<String> {
         let is_unused = match described {
             Ok(description) => {
                 let partitions = description.partitions.iter();
-                let latest = partitions.map(|it| (TopicPartition::new(&*topic, it.partition), OffsetSpec::Latest));
+                let latest =
+                    partitions.map(|partition| (TopicPartition::new(&*topic, partition.partition), OffsetSpec::Latest));
                 let latest = Vec::from_iter(latest);
                 let ends = admin.list_offsets(latest, IsolationLevel::ReadUncommitted).await;
                 ends.into_values().all(|end| end.is_ok_and(|end| end.offset == Some(0)))

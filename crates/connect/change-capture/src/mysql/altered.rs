@@ -64,7 +64,8 @@ impl Altered {
 /// The stored names of the tables and databases with DDL after `start`, each with whether it was altered or renamed, and
 /// the end of the binlog.
 pub(super) async fn ddl_since(capture: &mut Capture, start: &Position) -> Result<(HashMap<Name, bool>, Position)> {
-    let (mut found, end) = (HashMap::new(), capture.server.end(&mut capture.catalog.wire).await?);
+    let mut found = HashMap::new();
+    let end = capture.server.end(&mut capture.catalog.wire).await?;
     if end.order() <= start.order() {
         return Ok((found, start.clone()));
     }

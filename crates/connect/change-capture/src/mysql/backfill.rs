@@ -125,15 +125,17 @@ impl Backfill {
     /// Drops the chunk's rows that have the keys of a change.
     pub(super) fn supersede(&mut self, table: &Table, rows: [&[Cell]; 2]) {
         // Only the first chunk of a table without a key waits for the stream.
-        let is_unclear =
-            |it: &mut Reader| it.key.is_empty() && it.chunk.as_ref().is_some_and(|it| it.end != Position::default());
+        let is_unclear = |it: &mut Reader| {
+            it.key.is_empty() && it.chunk.as_ref().is_some_and(|chunk| chunk.end != Position::default())
+        };
         if self.has_read(table) {
             return;
         } else if self.reader.take_if(|it| it.table.id == table.id && is_unclear(it)).is_some() {
             self.restarts += 1;
             self.next_attempt = Instant::now() + RETRY_BACKOFF;
         }
-        if let Some(chunk) = self.reader.as_mut().filter(|it| it.table.id == table.id).and_then(|it| it.chunk.as_mut())
+        if let Some(chunk) =
+            self.reader.as_mut().filter(|it| it.table.id == table.id).and_then(|reader| reader.chunk.as_mut())
         {
             let position = |name: &String| table.definition.columns.iter().position(|column| column.name == *name);
             let key = Vec::from_iter(chunk.progress.columns.iter().filter_map(position));
@@ -291,7 +293,10 @@ async fn begin(capture: &Capture, wire: &mut Wire, streamed: &Position, xa: &mut
 
 /// A row of XA RECOVER in the form that the binlog has.
 fn xid(mut row: Input<'_>) -> Option<String> {
-    let (format, length, _, data) = (text(row.string()?), text(row.string()?), row.string()?, row.string()?);
+    let format = text(row.string()?);
+    let length = text(row.string()?);
+    let _ = row.string()?;
+    let data = row.string()?;
     data.split_at_checked(length.parse().ok()?)
         .map(|(global, branch)| format!("x'{}',x'{}',{format}", hex(global), hex(branch)))
 }
@@ -303,7 +308,11 @@ fn identity(key: &[usize], cells: &[Cell]) -> RowKey {
 /// The columns in whose order a job reads its table.
 pub(super) fn key(definition: &Definition, job: &Job) -> Result<Vec<usize>> {
     let name = job.surrogate_key.as_deref().unwrap_or_default().trim_matches(['`', '"']);
-    match definition.columns.iter().position(|it| it.name.eq_ignore_ascii_case(name) && it.sql != SqlType::Json) {
+    match definition
+        .columns
+        .iter()
+        .position(|column| column.name.eq_ignore_ascii_case(name) && column.sql != SqlType::Json)
+    {
         _ if !definition.key.is_empty() => Ok(definition.key.clone()),
         Some(index) => Ok(vec![index]),
         None => Err(Error::data("the table needs a unique NOT NULL key, or one of its columns as `surrogate-key`")),
@@ -337,7 +346,7 @@ impl Reader {
             check_size(&capture.settings.config, job, bytes.parse().unwrap_or(0))?;
         }
         if job.replaces {
-            let columns = Vec::from_iter(definition.columns.iter().map(|it| (&it.name, &it.declared)));
+            let columns = Vec::from_iter(definition.columns.iter().map(|column| (&column.name, &column.declared)));
             capture.queue.begin_read(&format!("{key:?} {columns:?}"), table.has_key())?;
         }
 
@@ -378,7 +387,8 @@ impl Reader {
 
         let estimated_rows = self.table.definition.estimated_rows;
         let mut progress = Progress { estimated_rows, ..capture.queue.progress.clone() };
-        let (mut window, mut cells) = (Window::new(), Vec::new());
+        let mut window = Window::new();
+        let mut cells = Vec::new();
         for number in 0..self.limit {
             // The server ends a query that has waited for too long.
             let row = select.next(&mut self.wire, &mut cells).await;
@@ -400,9 +410,12 @@ impl Reader {
     }
 
     async fn read(&mut self, capture: &Capture) -> Result<()> {
-        let (wire, table, filter) = (&mut self.wire, &self.table, &self.filter);
-        let (order, mut progress, mut cells) =
-            (Order { table, key: &self.key }, capture.queue.progress.clone(), Vec::new());
+        let wire = &mut self.wire;
+        let table = &self.table;
+        let filter = &self.filter;
+        let order = Order { table, key: &self.key };
+        let mut progress = capture.queue.progress.clone();
+        let mut cells = Vec::new();
         if progress.order != order.signature() {
             let columns = self.key.iter().map(|index| table.definition.columns[*index].name.clone()).collect();
             let estimated_rows = table.definition.estimated_rows;
@@ -412,13 +425,17 @@ impl Reader {
                 progress.maximum = order.literals(&cells);
             }
         }
-        let (from, to) = (order.bound(">", progress.last.as_ref()), order.bound("<=", progress.maximum.as_ref()));
+        let from = order.bound(">", progress.last.as_ref());
+        let to = order.bound("<=", progress.maximum.as_ref());
         let sql = format!("{} LIMIT {}", order.query(&format!("{from} AND {to} AND {filter}"), ""), self.limit);
-        let (select, mut window, mut kept) = (Select::start(wire, &sql, table, false).await?, Window::new(), 0);
+        let select = Select::start(wire, &sql, table, false).await?;
+        let mut window = Window::new();
+        let mut kept = 0;
         while let Some(row) = select.next(wire, &mut cells).await? {
             if !window.is_full() {
                 let bytes = row.len() + size_of_val(&cells[..]);
-                (progress.last, kept) = (order.literals(&cells), kept + 1);
+                progress.last = order.literals(&cells);
+                kept += 1;
                 window.push(identity(&self.key, &cells), (std::mem::take(&mut cells), bytes), bytes);
             }
         }

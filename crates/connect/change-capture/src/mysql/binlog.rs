@@ -65,8 +65,12 @@ impl Event {
     /// An event without its position, and the size and end position in its header.
     fn parse(bytes: &Bytes) -> Option<(Event, u64, u64)> {
         let mut input = Input(bytes);
-        let (seconds, code, server_id) = (input.le(4)? as u32, input.byte()?, input.le(4)? as u32);
-        let (size, end, flags) = (input.le(4)?, input.le(4)?, input.le(2)?);
+        let seconds = input.le(4)? as u32;
+        let code = input.byte()?;
+        let server_id = input.le(4)? as u32;
+        let size = input.le(4)?;
+        let end = input.le(4)?;
+        let flags = input.le(2)?;
         let kind = match code {
             4 => Kind::Rotate,
             15 => Kind::Format,
@@ -147,7 +151,8 @@ impl Binlog {
         );
         wire.query(&session).await?;
         // A request has 32 bits for the position.
-        let (mut request, pos) = (Vec::new(), u32::try_from(start.pos).ok());
+        let mut request = Vec::new();
+        let pos = u32::try_from(start.pos).ok();
         if let Some(set) = gtids.filter(|_| !server.is_mariadb).map(GtidSet::encode) {
             request.put_u16_le(4);
             request.put_u32_le(replica);
@@ -217,7 +222,8 @@ impl Binlog {
 
     /// Follows the position and the format.
     fn note(&mut self, event: &mut Event, size: u64, end: u64) -> Option<()> {
-        let (mut input, last) = (Input(&event.body), self.position.pos);
+        let mut input = Input(&event.body);
+        let last = self.position.pos;
         // Headers have only the low 32 bits. Within a transaction, MariaDB 11.4 writes 0.
         let next = match last & !0xffff_ffff | end {
             _ if end == 0 && matches!(event.kind, Kind::Format | Kind::Heartbeat | Kind::Marker) => last,
@@ -225,7 +231,8 @@ impl Binlog {
             next if next.checked_add(1 << 31)? < last => next.checked_add(1 << 32)?,
             next => next,
         };
-        (event.pos, self.position.pos) = (next.saturating_sub(size), next.max(last));
+        event.pos = next.saturating_sub(size);
+        self.position.pos = next.max(last);
         match event.kind {
             Kind::Rotate => self.position = input.le(8).map(|pos| Position::new(&text(input.0), pos))?,
             Kind::Format => {
@@ -240,7 +247,8 @@ impl Binlog {
                     *fields.get_mut(field)? = Input(input.string()?).packed()?;
                 }
                 let decoder = if fields[2] == 255 { None } else { Some(Decoder::new().ok()?) };
-                let (input, output) = (event.body.slice_ref(input.0), BytesMut::new());
+                let input = event.body.slice_ref(input.0);
+                let output = BytesMut::new();
                 self.payload = Some(Payload { pos: event.pos, decoder, input, left: fields[1], output });
             }
             _ => {}
@@ -264,7 +272,8 @@ impl Binlog {
             {
                 return Err(self.corrupt());
             } else if size <= payload.output.len() {
-                let (bytes, pos) = (payload.output.split_to(size).freeze(), payload.pos);
+                let bytes = payload.output.split_to(size).freeze();
+                let pos = payload.pos;
                 return Ok(Some(Event { pos, ..Event::parse(&bytes).ok_or_else(|| self.corrupt())?.0 }));
             }
             match payload.advance() {
@@ -284,7 +293,8 @@ impl Binlog {
 impl Payload {
     /// Decompresses a part, and returns whether there was any.
     fn advance(&mut self) -> Option<bool> {
-        let (input, mut buffer) = (&self.input[..self.input.len().min(self.left)], [0; DECOMPRESSED_BYTES]);
+        let input = &self.input[..self.input.len().min(self.left)];
+        let mut buffer = [0; DECOMPRESSED_BYTES];
         let (read, output) = match &mut self.decoder {
             Some(decoder) => {
                 let status = decoder.run_on_buffers(input, &mut buffer).ok()?;

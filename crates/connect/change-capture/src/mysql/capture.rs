@@ -79,7 +79,8 @@ impl Capture {
         stored: watch::Receiver<u64>,
         batches: mpsc::Sender<Result<SourceBatch>>,
     ) -> Result<Capture> {
-        let (settings, host) = (server.settings.clone(), context.host.clone());
+        let settings = server.settings.clone();
+        let host = context.host.clone();
         Ok(Capture {
             catalog: Catalog::connect(&server).await?,
             events: Events::new(&settings, host.clone())?,
@@ -131,9 +132,10 @@ impl Capture {
 
     async fn capture(&mut self, previous: Option<SourceOffset>) -> Result<()> {
         let mut stored = previous.as_ref().map(Offset::read).transpose()?;
-        let (server, settings) = (self.server.clone(), self.settings.clone());
-        let (mode, is_takeover) =
-            (settings.snapshot_mode(), stored.as_ref().is_some_and(|it| it.position.file_id.is_none()));
+        let server = self.server.clone();
+        let settings = self.settings.clone();
+        let mode = settings.snapshot_mode();
+        let is_takeover = stored.as_ref().is_some_and(|stored| stored.position.file_id.is_none());
         let tables = Box::pin(self.check(is_takeover)).await?;
         if let Some(loss_id) = self.host.loss_id().filter(|_| settings.streams()) {
             let mut written = Vec::from_iter(tables.iter().map(|(name, _)| name.to_string()));
@@ -166,7 +168,9 @@ impl Capture {
             self.repeats_until = server.end(&mut self.catalog.wire).await?;
         }
         let previous = previous.filter(|_| stored.is_some());
-        if let Some(previous) = previous.as_ref().filter(|_| stored.as_ref().is_some_and(|it| it.snapshot.is_none())) {
+        if let Some(previous) =
+            previous.as_ref().filter(|_| stored.as_ref().is_some_and(|stored| stored.snapshot.is_none()))
+        {
             coverage::report_added(self, previous, &tables).await?;
         }
         if let Some(previous) = &previous {
@@ -196,7 +200,8 @@ impl Capture {
 
     /// Returns the names of the captured tables.
     async fn check(&mut self, is_takeover: bool) -> Result<Vec<(Name, Names)>> {
-        let (settings, tables) = (self.settings.clone(), self.catalog.tables().await?);
+        let settings = self.settings.clone();
+        let tables = self.catalog.tables().await?;
         self.server.check(&mut self.catalog, &tables).await?;
         if tables.is_empty() {
             let message = "no table matches; the list needs the database, as in shop.orders, and the user needs SELECT";
@@ -206,7 +211,7 @@ impl Capture {
         for name in &tables {
             self.topics.add(None, &name.database, &name.table, &settings.config)?;
             let columns = self.describe(name).await?.unwrap_or_default().columns;
-            names.push(Names::new(&name.database, &name.table, columns.iter().map(|it| &it.name)));
+            names.push(Names::new(&name.database, &name.table, columns.iter().map(|column| &column.name)));
             let is_tiny = |column: &Column| column.sql == SqlType::Integer { width: 1, is_unsigned: false };
             if is_takeover && settings.config.text("tinyint.handling.mode") == "int8" && columns.iter().any(is_tiny) {
                 let message =
@@ -246,7 +251,8 @@ impl Capture {
             return schema_changes::announce(self, &tables).await;
         }
         snapshot::check(self).await?;
-        let (view, cursor) = (self.open_view(Locking::AsConfigured).await?, Cursor::default());
+        let view = self.open_view(Locking::AsConfigured).await?;
+        let cursor = Cursor::default();
         self.offset = Offset { locked_at: Some(cursor.checksum()), snapshot: Some(cursor), ..view.offset.clone() };
         self.complete_history().await?;
         // After a crash, the stream must start before every row in Kafka. Otherwise it could miss that row's delete.
@@ -312,7 +318,10 @@ impl Capture {
     /// Reports that the rows of a table may have changed without events. The binlog can spell its name in another case.
     pub(super) async fn report(&mut self, name: &Name, cause: Cause) -> Result<()> {
         let tables = self.catalog.tables().await?;
-        match tables.iter().find(|it| self.server.stored_name((*it).clone()) == self.server.stored_name(name.clone())) {
+        match tables
+            .iter()
+            .find(|table| self.server.stored_name((*table).clone()) == self.server.stored_name(name.clone()))
+        {
             Some(table) => self.repairs.report(&mut self.queue, &table.to_string(), cause),
             None => self.repairs.report_gone(&mut self.queue, &name.to_string(), &cause),
         }
@@ -367,8 +376,10 @@ impl Capture {
     pub(super) fn table(&mut self, definition: Definition) -> Result<Table> {
         self.topics.add(None, &definition.name.database, &definition.name.table, &self.settings.config)?;
         let Definition { name, columns, .. } = &definition;
-        self.unmatched
-            .note(&Names::new(&name.database, &name.table, columns.iter().map(|it| &it.name)), &self.settings.config);
+        self.unmatched.note(
+            &Names::new(&name.database, &name.table, columns.iter().map(|column| &column.name)),
+            &self.settings.config,
+        );
         let ids = self.columns.get(&self.server.stored_name(name.clone()));
         Table::new(definition, ids, &self.settings, &self.events.envelopes)
     }
@@ -390,14 +401,16 @@ impl Capture {
     /// Sends the records so far with the offset, unless there is nothing new. It waits for the worker.
     pub(super) async fn flush(&mut self) -> Result<()> {
         let count = self.record_count();
-        (self.batch_bytes, self.last_flush) = (0, Instant::now());
+        self.batch_bytes = 0;
+        self.last_flush = Instant::now();
         if self.queue != self.flushed.1 {
             self.flushed.1 = self.queue.clone();
             self.host.set_detail("incremental_snapshot", self.queue.detail());
         } else if count == 0 && self.offset == self.flushed.0 && !self.history.has_changes() {
             return Ok(());
         }
-        (self.flushed.0, self.ticket) = (self.offset.clone(), self.ticket + 1);
+        self.flushed.0 = self.offset.clone();
+        self.ticket += 1;
         let mut written = self.offset.write();
         written.extend(self.queue.write().map(|text| (incremental::OFFSET_KEY.to_owned(), text.into())));
         written.insert(LISTS_KEY.to_owned(), self.lists.as_str().into());

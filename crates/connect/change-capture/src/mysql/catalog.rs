@@ -116,7 +116,8 @@ pub(super) struct Catalog {
 
 impl Catalog {
     pub(super) async fn connect(server: &Arc<Server>) -> Result<Catalog> {
-        let (mut wire, mut collations) = (server.connect().await?, HashMap::new());
+        let mut wire = server.connect().await?;
+        let mut collations = HashMap::new();
         // MariaDB has some ids only in the second table.
         for table in ["collations", "collation_character_set_applicability"] {
             let sql = format!(
@@ -164,7 +165,9 @@ impl Catalog {
         let sql = "SELECT table_schema, table_name, table_type FROM information_schema.tables
             WHERE table_schema NOT IN ('information_schema', 'performance_schema', 'sys', 'mysql')
             AND table_type IN ('BASE TABLE', 'SYSTEM VERSIONED')";
-        let (mut names, mut topics, settings) = (Vec::new(), Topics::default(), &self.server.settings);
+        let mut names = Vec::new();
+        let mut topics = Topics::default();
+        let settings = &self.server.settings;
         for [database, table, kind] in self.wire.rows(sql).await? {
             let name = Name { database, table };
             if settings.captures(&name)? {
@@ -179,7 +182,9 @@ impl Catalog {
 
     /// Whether a statement on this table can change others, as far as the user's privileges show.
     pub(super) async fn is_view_or_has_trigger(&mut self, name: &Name) -> Result<bool> {
-        let (views, database, table) = (name.condition(), literal(&name.database), literal(&name.table));
+        let views = name.condition();
+        let database = literal(&name.database);
+        let table = literal(&name.table);
         let sql = format!(
             "SELECT 1 FROM information_schema.views WHERE {views} UNION SELECT 1 FROM information_schema.triggers
             WHERE event_object_schema = {database} AND event_object_table = {table}"
@@ -189,7 +194,8 @@ impl Catalog {
 
     /// Returns `None` if the table does not exist, or if the user may not read all of it.
     pub(super) async fn describe(&mut self, name: &Name) -> Result<Option<Definition>> {
-        let (condition, show) = (name.condition(), format!("SHOW CREATE TABLE {}", name.sql()));
+        let condition = name.condition();
+        let show = format!("SHOW CREATE TABLE {}", name.sql());
         let shown = self.wire.row(&show).await;
         if shown.as_ref().is_err_and(|error| matches!(code(error), Some(1044 | 1142))) {
             super::coverage::report_unreadable(&self.server.settings, name)?;
@@ -206,7 +212,8 @@ impl Catalog {
                 column_default IS NULL, column_key, extra
             FROM information_schema.columns WHERE {condition} ORDER BY ordinal_position"
         );
-        let (mut columns, mut key) = (Vec::new(), Vec::new());
+        let mut columns = Vec::new();
+        let mut key = Vec::new();
         for [column, declared, nullable, charset, collation, default, has_none, role, extra] in
             self.wire.rows(&sql).await?
         {
@@ -238,7 +245,8 @@ impl Catalog {
             let first = indexed.iter().flatten().find(|row| row[4] == column.name);
             column.has_prefix_index = first.is_some_and(|row| !row[7].is_empty());
         }
-        let (estimated_rows, is_sequence) = (rows.parse().unwrap_or(0), kind == "SEQUENCE");
+        let estimated_rows = rows.parse().unwrap_or(0);
+        let is_sequence = kind == "SEQUENCE";
         let is_transactional = engine == "InnoDB" || engine == "ROCKSDB";
         Ok(Some(Definition {
             name: name.clone(),

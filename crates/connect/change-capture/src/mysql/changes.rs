@@ -71,7 +71,8 @@ impl<'a> Changes<'a> {
     }
 
     pub(super) fn begin(&mut self, is_explicit: bool) -> Result<()> {
-        let (capture, source) = (&mut *self.capture, &self.source);
+        let capture = &mut *self.capture;
+        let source = &self.source;
         if self.maps.len() >= MAX_CACHED {
             self.maps.clear();
         }
@@ -94,7 +95,8 @@ impl<'a> Changes<'a> {
 
     /// Stops the task at a change that cannot be read, or skips and reports it, as configured.
     pub(super) async fn reject(&mut self, error: Error) -> Result<()> {
-        let (settings, place) = (self.capture.settings.clone(), format!("{}:{}", self.source.file, self.source.pos));
+        let settings = self.capture.settings.clone();
+        let place = format!("{}:{}", self.source.file, self.source.pos);
         if error.kind != ErrorKind::Data {
             return Err(error);
         } else if settings.config.text(FAILURE_MODE) == "fail" {
@@ -142,17 +144,19 @@ impl<'a> Changes<'a> {
     }
 
     async fn map(&mut self, body: &Bytes) -> Result<Option<Mapped>> {
-        let (settings, is_mariadb) = (self.capture.settings.clone(), self.capture.server.is_mariadb);
-        let (capture, name) =
-            (&mut *self.capture, table_map::name(&mut Input(body)).ok_or_else(|| malformed("a table map"))?);
+        let settings = self.capture.settings.clone();
+        let is_mariadb = self.capture.server.is_mariadb;
+        let capture = &mut *self.capture;
+        let name = table_map::name(&mut Input(body)).ok_or_else(|| malformed("a table map"))?;
         if !settings.reads(&name) {
             return Ok(None);
         }
         let current = capture.describe(&name).await?;
-        if current.as_ref().is_some_and(|it| it.is_sequence) {
+        if current.as_ref().is_some_and(|current| current.is_sequence) {
             return Ok(None);
         }
-        let (is_captured, has_signals) = (settings.captures(&name)?, settings.signal_table.as_ref() == Some(&name));
+        let is_captured = settings.captures(&name)?;
+        let has_signals = settings.signal_table.as_ref() == Some(&name);
         // The rows of a restored table may have other types, so they must announce its read.
         if let Some(table) = current.as_ref().filter(|it| is_captured && it.created < self.source.time_us / SECOND_US) {
             unlogged::examine(capture, &name, table.created).await?;
@@ -185,7 +189,8 @@ impl<'a> Changes<'a> {
     }
 
     async fn rows(&mut self, mapped: &Mapped, event: &Event, op: &'static str, number: u64) -> Result<()> {
-        let (capture, corrupt) = (&mut *self.capture, || Error::data(malformed("a row")));
+        let capture = &mut *self.capture;
+        let corrupt = || Error::data(malformed("a row"));
         if self.is_source_excluded {
             capture.events.skip("the event", &self.source, EXCLUDED);
             return Ok(());
@@ -201,7 +206,9 @@ impl<'a> Changes<'a> {
                 "a session has logged only some columns; give all sessions binlog_row_image = FULL",
             ));
         }
-        let (mut input, mut first, mut second) = (Input(&images), Vec::new(), Vec::new());
+        let mut input = Input(&images);
+        let mut first = Vec::new();
+        let mut second = Vec::new();
         for row in 0.. {
             if input.0.is_empty() {
                 break;
@@ -214,7 +221,8 @@ impl<'a> Changes<'a> {
                 rows::read(&mapped.layouts, &mut input, &images, &mut second).ok_or_else(corrupt)?;
             }
             capture.batch_bytes += left - input.0.len();
-            let (is_repeated, count) = ((number, row) < capture.offset.processed, capture.record_count());
+            let is_repeated = (number, row) < capture.offset.processed;
+            let count = capture.record_count();
             let table = match &mapped.table {
                 Err(_) if is_repeated => continue,
                 table => table.as_ref().map_err(Error::clone)?,
@@ -251,7 +259,8 @@ impl<'a> Changes<'a> {
 
     async fn statement(&mut self, event: &Event) -> Result<()> {
         let query = Query::parse(event).ok_or_else(|| malformed("a statement"))?;
-        let (server, settings) = (self.capture.server.clone(), self.capture.settings.clone());
+        let server = self.capture.server.clone();
+        let settings = self.capture.settings.clone();
         let (sql, statement) = query.decode(&mut self.capture.catalog).await?;
         let stored = |name| server.stored_name(name);
         (self.source.row, self.source.time_us) = (0, self.source.time_us / 1000 * 1000);
@@ -335,8 +344,10 @@ impl<'a> Changes<'a> {
 
     /// Fails or warns at a statement that changes rows without records. The task stops before the statement.
     async fn report_ddl(&mut self, name: &Name, kind: &str, problem: &str, sql: &str, effect: Effect) -> Result<()> {
-        let (settings, position) = (self.capture.settings.clone(), format!("{}:{}", self.source.file, self.source.pos));
-        let (accepted, line) = (&settings.accepted_ddl, Vec::from_iter(sql.split_whitespace()).join(" "));
+        let settings = self.capture.settings.clone();
+        let position = format!("{}:{}", self.source.file, self.source.pos);
+        let accepted = &settings.accepted_ddl;
+        let line = Vec::from_iter(sql.split_whitespace()).join(" ");
         let is_strict = effect != Effect::Unsure && connector_support::inexact::is_strict(&settings.config);
         if is_strict && !accepted.matches(&position)? && accepted.matches(&line) != Ok(true) {
             self.capture.flush().await?;
@@ -366,7 +377,7 @@ impl<'a> Changes<'a> {
         // The statement need not spell a name as the events do. The best source comes first. The catalog may be ahead of the stream.
         let is_same = |other: &Name| server.stored_name(other.clone()) == *name;
         let tables = self.maps.values().filter_map(|(_, mapped)| mapped.as_ref()?.table.as_ref().ok());
-        let mapped = tables.filter(|it| is_same(&it.definition.name)).flat_map(|it| &it.definition.columns);
+        let mapped = tables.filter(|table| is_same(&table.definition.name)).flat_map(|table| &table.definition.columns);
         let shape = history.known(name).unwrap_or_default();
         let described = known.iter().filter(|(other, _)| is_same(other)).flat_map(|(_, columns)| columns);
         let mut spellings = Vec::from_iter(mapped.map(|column| column.name.as_str()));
@@ -377,7 +388,7 @@ impl<'a> Changes<'a> {
         }
 
         let exists = |column: &str| {
-            let is_listed = spellings.iter().any(|it| it.to_lowercase() == column.to_lowercase());
+            let is_listed = spellings.iter().any(|spelling| spelling.to_lowercase() == column.to_lowercase());
             is_listed && (is_exact || !columns.get(name).is_some_and(|ids| ids.is_vacated(column)))
         };
         let changes = Parsed::new(sql, server.is_mariadb).column_changes(exists);
@@ -420,13 +431,14 @@ impl<'a> Changes<'a> {
 
         let key_of = |table: &Definition| Vec::from_iter(table.key.iter().map(|it| table.columns[*it].name.clone()));
         let mut tables = self.maps.values().filter_map(|(_, mapped)| mapped.as_ref()?.table.as_ref().ok());
-        let mapped = tables.find(|it| server.stored_name(it.definition.name.clone()) == *name);
+        let mapped = tables.find(|table| server.stored_name(table.definition.name.clone()) == *name);
         let old = mapped.map(|it| key_of(&it.definition)).or_else(|| Some(history.known(name)?.key));
         Ok(old.map(|old| old != key_of(&current)))
     }
 
     async fn ddl(&mut self, ddl: &Ddl, sql: &Text) -> Result<()> {
-        let (server, settings) = (self.capture.server.clone(), self.capture.settings.clone());
+        let server = self.capture.server.clone();
+        let settings = self.capture.settings.clone();
         let has_ids = server.variable("binlog_alter_two_phase") != "ON";
         let is_followed = has_ids && Parsed::new(sql, server.is_mariadb).only_renames_columns();
         let first = ddl.names.first().filter(|_| ddl.action == "ALTER");

@@ -32,7 +32,8 @@ impl Charset {
                 WHERE a.n BETWEEN 129 AND 132 AND b.n BETWEEN 48 AND 57 AND c.n > 128 AND d.n BETWEEN 48 AND 57"
             }
         };
-        let (mut table, name) = (HashMap::from([(u32::from(b'?'), '?')]), identifier(name));
+        let mut table = HashMap::from([(u32::from(b'?'), '?')]);
+        let name = identifier(name);
         let bytes = Vec::from_iter((0..256).map(|byte| format!("SELECT {byte}"))).join(" UNION ALL ");
         for codes in ["n FROM byte", "a.n * 256 + b.n FROM byte a, byte b WHERE a.n > 128", longer].iter().take(width) {
             let sql = format!(
@@ -91,7 +92,8 @@ impl Charset {
                 .map(|code| char::from_u32(u32::from_be_bytes(*code)))
                 .collect::<Option<_>>()?,
             Charset::Table(table, _) => {
-                let (mut input, mut text) = (Input(bytes), String::with_capacity(bytes.len() * 2));
+                let mut input = Input(bytes);
+                let mut text = String::with_capacity(bytes.len() * 2);
                 while !input.0.is_empty() {
                     let mut code = 0;
                     text.push((0..4).find_map(|_| {

@@ -51,7 +51,7 @@ impl AlteredColumns {
     ) {
         // A statement can name a column in any case.
         for (old, _) in &mut changes {
-            if let Some(spelling) = spellings.iter().find(|it| it.to_lowercase() == old.to_lowercase()) {
+            if let Some(spelling) = spellings.iter().find(|spelling| spelling.to_lowercase() == old.to_lowercase()) {
                 *old = (*spelling).to_owned();
             }
         }

@@ -192,7 +192,8 @@ impl Settings {
             let name = name.replace('`', "").split_once('.').map(|(database, table)| Name::new(database, table));
             name.ok_or_else(|| ConfigError::new(incremental::SIGNAL_TABLE, "use the form DATABASE.TABLE"))
         };
-        let (include, exclude) = ("gtid.source.includes", "gtid.source.excludes");
+        let include = "gtid.source.includes";
+        let exclude = "gtid.source.excludes";
         let endpoint = Endpoint::load(context).await?;
         Ok(Settings {
             selection: Selection::new(config, "database")?,
@@ -260,7 +261,8 @@ impl Settings {
 
     /// False if each pattern of `table.include.list` starts with the plain name of another database.
     pub(super) fn may_list_tables_of(&self, database: &str) -> bool {
-        let (list, database) = (self.config.text("table.include.list").to_lowercase(), database.to_lowercase());
+        let list = self.config.text("table.include.list").to_lowercase();
+        let database = database.to_lowercase();
         let may_match = |pattern: &str| {
             let Some((start, rest)) = pattern.split_once('.') else { return pattern.contains(['\\', '[']) };
             let start = start.trim().trim_start_matches('^').trim_end_matches('\\');

@@ -50,7 +50,8 @@ pub(super) enum Purpose {
 
 impl Endpoint {
     pub(super) async fn load(context: &ConnectorContext) -> Result<Endpoint, ConfigError> {
-        let (config, mode) = (&context.config, context.config.text(SSL_MODE));
+        let config = &context.config;
+        let mode = context.config.text(SSL_MODE);
         let file = |key| config.get(key).map(|path| ConfiguredFile { key, path });
         let files = TlsFiles {
             roots: file("database.ssl.truststore"),
@@ -162,8 +163,11 @@ impl Endpoint {
 fn greeting(packet: &[u8]) -> Option<(bool, Vec<u8>, &'static str)> {
     let mut input = Input(packet.strip_prefix(&[10])?);
     input.terminated();
-    let (_id, first, _filler, flags, _rest) =
-        (input.le(4)?, input.take(8)?, input.byte()?, input.le(2)?, input.take(16)?);
+    let _id = input.le(4)?;
+    let first = input.take(8)?;
+    let _filler = input.byte()?;
+    let flags = input.le(2)?;
+    let _rest = input.take(16)?;
     let nonce = [first, &input.take(13)?[..12]].concat();
     Some((
         flags as u32 & CLIENT_SSL != 0,

@@ -19,7 +19,8 @@ pub(super) async fn report_added(
         return Ok(());
     }
     for index in coverage::added(previous, &settings.config, "database", tables.iter().map(|it| &it.1))? {
-        let (name, id) = (&tables[index].0, tables[index].0.to_string());
+        let name = &tables[index].0;
+        let id = tables[index].0.to_string();
         let rows = if_available(capture.catalog.wire.query(&format!("SELECT 1 FROM {} LIMIT 1", name.sql())).await)?;
         if settings.selection.snapshots(&id)? && rows.is_none_or(|rows| !rows.is_empty()) {
             coverage::report_added(&settings.config, &mut capture.repairs, &mut capture.queue, &id);
@@ -52,7 +53,8 @@ pub(super) async fn report_hidden(catalog: &mut Catalog, settings: &Settings, un
 }
 
 pub(super) fn report_unreadable(settings: &Settings, name: &Name) -> Result<()> {
-    let (id, remedy) = (name.to_string(), format!("run GRANT SELECT ON {} TO the connector's user", name.sql()));
+    let id = name.to_string();
+    let remedy = format!("run GRANT SELECT ON {} TO the connector's user", name.sql());
     if settings.takes_snapshot() && settings.captures(name)? && settings.selection.snapshots(&id)? {
         let message =
             format_args!("the user may not read the table, so copies can lack its rows; {remedy}, and take a snapshot");
@@ -67,7 +69,8 @@ pub(super) fn report_unreadable(settings: &Settings, name: &Name) -> Result<()> 
 fn plain_name(pattern: &str) -> Option<Name> {
     let pattern = pattern.replace(r"\.", ".");
     let (database, table) = pattern.split_once('.')?;
-    let is_plain = |part: &str| !part.is_empty() && part.chars().all(|it| it.is_alphanumeric() || "_-".contains(it));
+    let is_plain =
+        |part: &str| !part.is_empty() && part.chars().all(|char| char.is_alphanumeric() || "_-".contains(char));
     (is_plain(database) && is_plain(table)).then(|| Name::new(database, table))
 }
 

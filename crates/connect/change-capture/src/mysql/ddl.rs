@@ -196,7 +196,9 @@ impl<'a> Parsed<'a> {
     pub(super) fn only_renames_columns(&self) -> bool {
         let clauses = self.body().filter(|_| self.starts_with("ALTER")).map(Words::split).unwrap_or_default();
         let renames = |mut clause: Words<'_>| clause.eat("RENAME") && clause.peek("COLUMN");
-        !clauses.is_empty() && clauses.iter().all(|it| renames(*it)) && self.moved_names().len() == 2 * clauses.len()
+        !clauses.is_empty()
+            && clauses.iter().all(|clause| renames(*clause))
+            && self.moved_names().len() == 2 * clauses.len()
     }
 
     /// The character set of CREATE DATABASE or ALTER DATABASE.
@@ -240,7 +242,8 @@ impl<'a> Parsed<'a> {
 
     /// The shape after ALTER TABLE, CREATE INDEX or DROP INDEX.
     pub(super) fn alter(&self, old: &Shape) -> Option<Shape> {
-        let (all, mut shape) = (Words(&self.tokens), old.clone());
+        let all = Words(&self.tokens);
+        let mut shape = old.clone();
         if !self.starts_with("ALTER") {
             let drops_key =
                 self.starts_with("DROP") && all.0.iter().any(|token| token.0.eq_ignore_ascii_case("PRIMARY"));
@@ -251,12 +254,14 @@ impl<'a> Parsed<'a> {
         }
         let clauses = self.body()?.split();
         // The table's new default applies to all columns of the statement.
-        for clause in clauses.iter().filter(|it| !it.peek("ADD MODIFY CHANGE DROP RENAME ALTER")) {
+        for clause in clauses.iter().filter(|clause| !clause.peek("ADD MODIFY CHANGE DROP RENAME ALTER")) {
             shape.charset = clause.charset().unwrap_or(shape.charset);
         }
         // Clauses name the columns as they were before the statement, except after AFTER.
         let mut kept = Vec::from_iter(old.columns.iter().cloned().map(Some));
-        let (mut placed, mut keeps_key, mut converts) = (Vec::new(), old.has_primary, false);
+        let mut placed = Vec::new();
+        let mut keeps_key = old.has_primary;
+        let mut converts = false;
         shape.key = Vec::new();
         shape.has_primary = false;
         for mut clause in clauses {
@@ -323,7 +328,9 @@ impl<'a> Parsed<'a> {
             };
             shape.columns.insert(index, column);
         }
-        for column in shape.columns.iter_mut().filter(|it| converts && it.has_text() && it.charset != "binary") {
+        for column in
+            shape.columns.iter_mut().filter(|column| converts && column.has_text() && column.charset != "binary")
+        {
             // The server keeps the bytes of labels that it does not convert.
             column.labels.iter().all(|label| label.is_ascii()).then(|| column.charset.clone_from(&shape.charset))?;
         }

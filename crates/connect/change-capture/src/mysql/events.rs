@@ -47,7 +47,8 @@ pub(super) struct Events {
 
 impl Events {
     pub(super) fn new(settings: &Settings, host: Arc<dyn TaskHost>) -> Result<Events> {
-        let (connector, text) = (settings.connector.name, |name| optional(name, Type::String));
+        let connector = settings.connector.name;
+        let text = |name| optional(name, Type::String);
         let source = vec![
             text("table"),
             required("server_id", Type::Int64),
@@ -58,7 +59,8 @@ impl Events {
             optional("thread", Type::Int64),
             text("query"),
         ];
-        let (source, table_change) = (envelopes::source_schema(connector, source), schema_changes::schema());
+        let source = envelopes::source_schema(connector, source);
+        let table_change = schema_changes::schema();
         let value = vec![
             Field::new("source", source.clone()),
             required("ts_ms", Type::Int64),
@@ -93,7 +95,9 @@ impl Events {
     }
 
     pub(super) fn update(&mut self, table: &Table, old: &[Cell], new: &[Cell], source: &Source) -> Result<()> {
-        let (key, before, after) = (table.key(new)?, table.row(old)?, table.row(new)?);
+        let key = table.key(new)?;
+        let before = table.row(old)?;
+        let after = table.row(new)?;
         if table.changes_key(old, new) && !self.envelopes.skips("u") {
             let old_key = table.key(old)?;
             let [to, from] = envelopes::key_headers(&old_key, &key);
@@ -143,7 +147,8 @@ impl Events {
         ddl: &str,
         source: &Source,
     ) {
-        let (database, table) = (name.database.as_str(), Some(name.table.as_str()).filter(|table| !table.is_empty()));
+        let database = name.database.as_str();
+        let table = Some(name.table.as_str()).filter(|table| !table.is_empty());
         let changes = Value::Array(Vec::from_iter(
             table.map(|_| schema_changes::entry(&self.table_change, action, name, definition)),
         ));

@@ -44,7 +44,8 @@ impl GtidSet {
             let Some((uuid, parts)) = entry.split_once(':') else {
                 let (domain, rest) = entry.split_once('-')?;
                 let (server, sequence) = rest.split_once('-')?;
-                let (last, sequence) = (set.domains.entry(domain.parse().ok()?).or_default(), sequence.parse().ok()?);
+                let last = set.domains.entry(domain.parse().ok()?).or_default();
+                let sequence = sequence.parse().ok()?;
                 if sequence >= last.1 {
                     *last = (server.parse().ok()?, sequence);
                 }
@@ -104,7 +105,8 @@ impl GtidSet {
 
     /// The set as COM_BINLOG_DUMP_GTID takes it. Tags need the format of MySQL 8.3.
     pub(super) fn encode(&self) -> Vec<u8> {
-        let (count, has_tags) = (self.intervals.len() as u64, self.intervals.keys().any(|(_, tag)| !tag.is_empty()));
+        let count = self.intervals.len() as u64;
+        let has_tags = self.intervals.keys().any(|(_, tag)| !tag.is_empty());
         let mut out = Vec::new();
         out.put_u64_le(if has_tags { 1 << 56 | count << 8 | 1 } else { count });
         for ((uuid, tag), list) in &self.intervals {

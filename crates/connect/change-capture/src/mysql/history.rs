@@ -59,7 +59,8 @@ pub(super) fn table_of(given: &SourcePartition, config: &Config) -> Option<Name>
 impl History {
     /// `stored` is the offset at which the stream continues.
     pub(super) async fn load(server: &Server, host: &dyn TaskHost, stored: Option<&SourceOffset>) -> Result<History> {
-        let (config, expected) = (&server.settings.config, stored.and_then(|offset| offset.get(CHECKSUM_KEY)));
+        let config = &server.settings.config;
+        let expected = stored.and_then(|offset| offset.get(CHECKSUM_KEY));
         // The backlog can lack the names although the server has them by now.
         let mut history = History { is_kept: server.needs_history() || expected.is_some(), ..History::default() };
         if !history.is_kept {
@@ -130,7 +131,8 @@ pub(super) async fn complete(capture: &mut Capture, start: &Position) -> Result<
     if !capture.history.is_kept || capture.history.is_complete {
         return Ok(());
     }
-    let (server, mut found) = (capture.server.clone(), Vec::new());
+    let server = capture.server.clone();
+    let mut found = Vec::new();
     for (name, charset) in capture.catalog.databases().await? {
         found.push((name, Shape { charset: charset_of(&charset), ..Shape::default() }));
     }
@@ -162,7 +164,8 @@ pub(super) async fn apply(
     source: &Source,
     end: &Position,
 ) -> Result<()> {
-    let (server, history) = (capture.server.clone(), &capture.history);
+    let server = capture.server.clone();
+    let history = &capture.history;
     let Some(name) = ddl.names.first().filter(|_| history.is_kept) else { return Ok(()) };
     let parsed = Parsed::new(sql, server.is_mariadb);
     // `None` removes an entry, and a shape without columns is not known.

@@ -25,7 +25,8 @@ impl<'a> Input<'a> {
 
     /// A little-endian integer of 1 to 8 bytes.
     pub(super) fn integer(&mut self, width: usize, is_unsigned: bool) -> Option<i128> {
-        let (number, shift) = (self.le(width)?, 64 - 8 * width);
+        let number = self.le(width)?;
+        let shift = 64 - 8 * width;
         Some(if is_unsigned { number.into() } else { (((number << shift) as i64) >> shift).into() })
     }
 

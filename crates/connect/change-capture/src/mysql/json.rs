@@ -51,7 +51,8 @@ impl Writer {
     /// `width` is that of its counts and offsets.
     fn container(&mut self, is_object: bool, width: usize, bytes: &[u8], depth: usize) -> Option<()> {
         let mut entries = Input(bytes);
-        let (count, _size) = (entries.le(width)? as usize, entries.le(width)?);
+        let count = entries.le(width)? as usize;
+        let _size = entries.le(width)?;
         let mut keys = Input(entries.take(if is_object { count * (width + 2) } else { 0 })?);
         self.out.push(if is_object { b'{' } else { b'[' });
         for index in 0..count {
@@ -60,7 +61,8 @@ impl Writer {
                 self.string(bytes.get(keys.le(width)? as usize..)?.get(..keys.le(2)? as usize)?)?;
                 self.out.extend(b": ");
             }
-            let (kind, mut entry) = (entries.byte()?, Input(entries.take(width)?));
+            let kind = entries.byte()?;
+            let mut entry = Input(entries.take(width)?);
             let is_inline = matches!((kind, width), (4..=6, _) | (7 | 8, 4));
             self.value(
                 kind,
@@ -84,12 +86,14 @@ impl Writer {
     fn opaque(&mut self, code: u8, mut input: Input<'_>) -> Option<()> {
         let text = match code {
             246 => {
-                let (precision, scale) = (input.byte()?.into(), input.byte()?.into());
+                let precision = input.byte()?.into();
+                let scale = input.byte()?.into();
                 return write!(self.out, "{}", decimal(&mut input, precision, scale)?).ok();
             }
             7 | 10..=12 => {
                 let packed = input.le(8)? as i64;
-                let (whole, fraction) = (packed.checked_abs()? >> 24, packed.checked_abs()? & 0xff_ffff);
+                let whole = packed.checked_abs()? >> 24;
+                let fraction = packed.checked_abs()? & 0xff_ffff;
                 match (code, date_time(whole)) {
                     (10, (date, _)) => date_text(&date),
                     (11, _) => time_text(packed.signum() * (clock(whole) + fraction)),

@@ -128,7 +128,8 @@ impl Connector for MySqlConnector {
     }
 
     fn exclusive_resource(&self, config: &Config) -> Option<(&'static str, String)> {
-        let (host, port) = (config.text("database.hostname").to_lowercase(), config.count("database.port"));
+        let host = config.text("database.hostname").to_lowercase();
+        let port = config.count("database.port");
         let id = format!("the replica id {} at {host}:{port}", config.count("database.server.id"));
         (config.text("snapshot.mode") != "initial_only").then_some(("database.server.id", id))
     }

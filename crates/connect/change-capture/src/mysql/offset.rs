@@ -116,7 +116,8 @@ impl Offset {
     }
 
     pub(super) fn write(&self) -> SourceOffset {
-        let (Position { file, pos, file_id }, (event, row)) = (&self.position, self.processed);
+        let Position { file, pos, file_id } = &self.position;
+        let (event, row) = self.processed;
         let numbers = [("ts_sec", self.seconds), ("server_id", self.server_id), ("event", event), ("row", row)];
         let mut entries = vec![("file", json!(&**file)), ("pos", json!(pos))];
         entries.extend(numbers.into_iter().filter(|it| it.1 != 0).map(|(key, number)| (key, json!(number))));

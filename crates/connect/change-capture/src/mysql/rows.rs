@@ -92,7 +92,8 @@ impl Layout {
                 // The time and its fraction are one biased number.
                 let width = digits.div_ceil(2);
                 let packed = input.be(3 + width)? as i64 - (0x80_0000 << (8 * width));
-                let (whole, fraction) = (packed.abs() >> (8 * width), packed.abs() % (1 << (8 * width)));
+                let whole = packed.abs() >> (8 * width);
+                let fraction = packed.abs() % (1 << (8 * width));
                 Cell::Time(packed.signum() * (clock(whole) + fraction * 100_i64.pow(3 - width as u32)))
             }
             SqlType::DateTime(digits) => {
@@ -163,15 +164,19 @@ pub(super) fn date_text(Date { year, month, day }: &Date) -> String {
 }
 
 pub(super) fn time_text(us: i64) -> String {
-    let (sign, seconds) = (if us < 0 { "-" } else { "" }, us.abs() / SECOND_US);
+    let sign = if us < 0 { "-" } else { "" };
+    let seconds = us.abs() / SECOND_US;
     format!("{sign}{:02}:{:02}:{:02}.{:06}", seconds / 3600, seconds / 60 % 60, seconds % 60, us.abs() % SECOND_US)
 }
 
 /// A decimal has groups of nine digits from the point outwards. The first bit is set, and a negative number is inverted.
 pub(super) fn decimal(input: &mut Input<'_>, precision: usize, scale: usize) -> Option<Decimal> {
-    let (whole, is_negative) = (precision.checked_sub(scale)?, *input.0.first()? < 0x80);
+    let whole = precision.checked_sub(scale)?;
+    let is_negative = *input.0.first()? < 0x80;
     let groups = [whole % 9].into_iter().chain(std::iter::repeat_n(9, whole / 9 + scale / 9)).chain([scale % 9]);
-    let (mut small, mut large, is_large) = (0_i128, String::new(), precision > 36);
+    let mut small = 0_i128;
+    let mut large = String::new();
+    let is_large = precision > 36;
     for (index, digits) in groups.filter(|digits| *digits > 0).enumerate() {
         let width = digits.div_ceil(2).min(4);
         let mask = (1 << (8 * width - usize::from(index == 0))) - 1;

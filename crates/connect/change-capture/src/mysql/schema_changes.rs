@@ -28,7 +28,8 @@ pub(super) async fn announce(capture: &mut Capture, tables: &[Name]) -> Result<(
         write(capture, name, None, &format!("DROP TABLE IF EXISTS {}", name.sql())).await?;
     }
     for group in tables.chunk_by(|first, second| first.database == second.database) {
-        let (database, quoted) = (Name::new(&group[0].database, ""), identifier(&group[0].database));
+        let database = Name::new(&group[0].database, "");
+        let quoted = identifier(&group[0].database);
         let sql = "SELECT default_character_set_name, default_collation_name FROM information_schema.schemata";
         let [charset, collation] =
             capture.catalog.wire.row(&format!("{sql} WHERE schema_name = {}", literal(&database.database))).await?;
@@ -94,7 +95,8 @@ fn charset(collation: &str) -> Value {
 
 fn column(column: &Column, position: i32) -> Vec<Value> {
     let SourceType { name, length, scale } = SourceType::of(column);
-    let (name, base) = (Value::from(name), column.declared.split('(').next().unwrap_or_default());
+    let name = Value::from(name);
+    let base = column.declared.split('(').next().unwrap_or_default();
     let labels = column.labels.iter().map(|label| format!("'{}'", label.replace('\'', "''")).into());
     let is_bit = matches!(column.sql, SqlType::Bit(_));
     vec![
@@ -142,9 +144,10 @@ fn jdbc_type(sql: SqlType, name: &str) -> i32 {
 
 pub(super) fn schema() -> Schema {
     let named = |name: &str, fields| structure(&format!("io.debezium.connector.schema.{name}"), fields);
-    let (text, number) = (|name| optional(name, Type::String), |name| optional(name, Type::Int32));
-    let (flag, texts) =
-        (|name| optional(name, Type::Boolean), |name| optional(name, Type::Array(Schema::of(Type::String))));
+    let text = |name| optional(name, Type::String);
+    let number = |name| optional(name, Type::Int32);
+    let flag = |name| optional(name, Type::Boolean);
+    let texts = |name| optional(name, Type::Array(Schema::of(Type::String)));
     let column = [
         &[required("name", Type::String), required("jdbcType", Type::Int32), number("nativeType")][..],
         &[required("typeName", Type::String), text("typeExpression"), text("charsetName"), number("length")],

@@ -23,7 +23,8 @@ const MAX_KEY_LENGTH: usize = 3072;
 
 /// An expression to sort by, for a column that the server does not sort as it compares it.
 fn substitute(column: &Column) -> Option<String> {
-    let (name, is_string) = (identifier(&column.name), matches!(column.sql, SqlType::Text | SqlType::Binary));
+    let name = identifier(&column.name);
+    let is_string = matches!(column.sql, SqlType::Text | SqlType::Binary);
     // MariaDB pads a CHAR in an index, whatever its collation.
     let is_padded = column.declared.starts_with("char") && column.collation.contains("nopad");
     if is_string && column.length.is_none_or(|length| length > MAX_KEY_LENGTH) {
@@ -55,7 +56,7 @@ pub(super) struct Order<'a> {
 impl Order<'_> {
     fn names(&self) -> impl Iterator<Item = String> {
         let columns = self.key.iter().map(|index| &self.table.definition.columns[*index]);
-        columns.map(|it| substitute(it).unwrap_or_else(|| identifier(&it.name)))
+        columns.map(|column| substitute(column).unwrap_or_else(|| identifier(&column.name)))
     }
 
     /// Changes whenever the order does.
@@ -143,7 +144,8 @@ impl Select {
 
     /// The columns of a user's query (`is_custom`) are matched by name.
     pub(super) async fn start(wire: &mut Wire, sql: &str, table: &Table, is_custom: bool) -> Result<Select> {
-        let (statement, known) = (Select::prepare(wire, sql).await?, &table.definition.columns);
+        let statement = Select::prepare(wire, sql).await?;
+        let known = &table.definition.columns;
         wire.command(COM_STMT_EXECUTE, &[&statement[..], &[0, 1, 0, 0, 0]].concat()).await?;
         if wire.packet().await?.first() == Some(&0) {
             return Err(connect_api::Error::fatal("the snapshot's statement returns no rows; use a SELECT"));
@@ -156,7 +158,7 @@ impl Select {
             let sql = known.get(target).map(|it| it.sql).unwrap_or_default();
             columns.push(ResultColumn { code, is_unsigned: flags & UNSIGNED_FLAG != 0, sql, target });
         }
-        if (0..known.len()).any(|index| table.uses(index) && columns.iter().all(|it| it.target != index)) {
+        if (0..known.len()).any(|index| table.uses(index) && columns.iter().all(|column| column.target != index)) {
             table.warn("left out", "the snapshot's query lacks a column, so its rows have null or the default there");
         }
         Ok(Select { statement, cell_count: columns.len().max(known.len() + usize::from(is_custom)), columns })

@@ -129,7 +129,8 @@ impl Server {
         } else if !self.settings.streams() {
             return Ok(());
         }
-        let (mut remedies, wire) = (Vec::new(), &mut catalog.wire);
+        let mut remedies = Vec::new();
+        let wire = &mut catalog.wire;
         let (scope, rest) =
             if self.is_mariadb { ("GLOBAL", " and add it to the option file") } else { ("PERSIST", "") };
         for (name, value) in REQUIRED.into_iter().filter(|(name, value)| self.variable(name) != *value) {
@@ -150,7 +151,8 @@ impl Server {
         let status = if_available(wire.row(self.status_query).await)?;
         if let Some([_, _, only, ignored]) = &status {
             let lists = |list: &str, name: &Name| list.split(',').any(|it| it == name.database);
-            let lost = tables.iter().find(|it| if only.is_empty() { lists(ignored, it) } else { !lists(only, it) });
+            let lost =
+                tables.iter().find(|table| if only.is_empty() { lists(ignored, table) } else { !lists(only, table) });
             remedies
                 .extend(lost.map(|it| format!("change `binlog_do_db` or `binlog_ignore_db`, which leave out {it}")));
         }
@@ -243,7 +245,8 @@ impl Server {
             }
         }
         if !self.is_mariadb {
-            let (purged, sources) = (gtids(wire, "@@global.gtid_purged").await?, self.settings.gtid_sources.as_ref());
+            let purged = gtids(wire, "@@global.gtid_purged").await?;
+            let sources = self.settings.gtid_sources.as_ref();
             own.merge(&purged, |uuid| sources.is_some_and(|filter| filter.allows(uuid) == Ok(false)));
             if !own.contains(&purged) {
                 return lost(format!("the transactions `{purged}` have been purged, but only `{own}` were captured"));

@@ -55,7 +55,8 @@ pub(super) struct Inbox {
 
 impl Inbox {
     pub(super) async fn poll(&mut self, capture: &mut Capture, backfill: &mut Backfill) -> Result<()> {
-        let (settings, wire) = (capture.settings.clone(), &mut capture.catalog.wire);
+        let settings = capture.settings.clone();
+        let wire = &mut capture.catalog.wire;
         if settings.signal_table.is_some() || !has_channel(&settings.config, "source") {
             return Ok(());
         }
@@ -71,7 +72,8 @@ impl Inbox {
         if let Some(signal) = content.and_then(unhex).and_then(|bytes| serde_json::from_slice(&bytes).ok()) {
             backfill.signal(capture, Ok(signal)).await?;
             capture.flush().await?;
-            (self.last, self.ticket) = (content.unwrap_or_default().to_owned(), Some(capture.ticket));
+            self.last = content.unwrap_or_default().to_owned();
+            self.ticket = Some(capture.ticket);
         }
         Ok(())
     }
@@ -79,7 +81,8 @@ impl Inbox {
 
 /// Checks a signal and passes it to the task.
 pub(super) async fn send(server: &Arc<Server>, signal: &Signal) -> Result<()> {
-    let (settings, mut catalog) = (&server.settings, Catalog::connect(server).await?);
+    let settings = &server.settings;
+    let mut catalog = Catalog::connect(server).await?;
     if !settings.streams() || !has_channel(&settings.config, "source") {
         return Err(Error::data(
             "signals need `source` in `signal.enabled.channels`, and a `snapshot.mode` that streams",
@@ -111,7 +114,8 @@ pub(super) async fn send(server: &Arc<Server>, signal: &Signal) -> Result<()> {
     if content.len() > 2 * MAX_SIGNAL_BYTES {
         return Err(Error::data(format!("a signal of more than {MAX_SIGNAL_BYTES} bytes needs `{SIGNAL_TABLE}`")));
     }
-    let (own, confirmation) = (lock_name(settings, ""), lock_name(settings, &content));
+    let own = lock_name(settings, "");
+    let confirmation = lock_name(settings, &content);
     let wait = format!("SELECT LENGTH('{content}'), GET_LOCK({own}, 0), SLEEP(0.25), IS_USED_LOCK({confirmation})");
     for _ in 0..DELIVERY_SECONDS * 4 {
         if !catalog.wire.row::<4>(&wait).await?[3].is_empty() {

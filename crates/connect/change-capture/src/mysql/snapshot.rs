@@ -32,9 +32,11 @@ pub(super) fn selection(config: &Config) -> u32 {
 
 /// Fails if the user may not read a table, or if a query is invalid. It runs before the view blocks commits.
 pub(super) async fn check(capture: &mut Capture) -> Result<()> {
-    let (settings, cursor) = (capture.settings.clone(), capture.offset.snapshot.clone().unwrap_or_default());
+    let settings = capture.settings.clone();
+    let cursor = capture.offset.snapshot.clone().unwrap_or_default();
     for name in capture.catalog.tables().await? {
-        let (id, wire) = (name.to_string(), &mut capture.catalog.wire);
+        let id = name.to_string();
+        let wire = &mut capture.catalog.wire;
         if (&id, false) >= (&cursor.table, cursor.is_complete) && settings.selection.snapshots(&id)? {
             let outcome = match snapshot_query(&settings.config, &id) {
                 Some(sql) => Select::prepare(wire, sql).await.map(drop),
@@ -57,7 +59,8 @@ pub(super) async fn run(capture: &mut Capture, mut view: View, is_resumed: bool)
     let mut altered = Altered::since(&view, &capture.server);
     let may_repeat = is_resumed || view.may_be_ahead;
     for (index, name) in view.tables.iter().enumerate() {
-        let (id, cursor) = (name.to_string(), capture.offset.snapshot.clone().unwrap_or_default());
+        let id = name.to_string();
+        let cursor = capture.offset.snapshot.clone().unwrap_or_default();
         if (&id, false) >= (&cursor.table, cursor.is_complete) && capture.settings.selection.snapshots(&id)? {
             let outcome = read(capture, &mut view.wire, &mut altered, &view.tables, index, cursor, may_repeat).await;
             if outcome.map_err(|error| error.context(format_args!("cannot read {name}")))?.is_break() {
@@ -142,8 +145,10 @@ async fn read(
     stored: Cursor,
     may_repeat: bool,
 ) -> Result<ControlFlow<()>> {
-    let (name, tables_left) = (&tables[index], tables.len() - index);
-    let (settings, missing) = (capture.settings.clone(), "it is gone, or the user lacks SELECT on the whole table");
+    let name = &tables[index];
+    let tables_left = tables.len() - index;
+    let settings = capture.settings.clone();
+    let missing = "it is gone, or the user lacks SELECT on the whole table";
     let [connection] = wire.row("SELECT CONNECTION_ID()").await?;
     lock(capture, wire, altered, name).await?;
     let mut definition = capture.describe(name).await?.ok_or_else(|| Error::failed(missing))?;
@@ -189,7 +194,9 @@ async fn read(
         None if stored.table.is_empty() => "first",
         None => "first_in_data_collection",
     });
-    let (mut cells, mut rows, mut reread) = (Vec::new(), 0_u64, Reread::default());
+    let mut cells = Vec::new();
+    let mut rows = 0_u64;
+    let mut reread = Reread::default();
     loop {
         let row = select.next(wire, &mut cells).await?;
         if reread.skips(row.as_deref())? {

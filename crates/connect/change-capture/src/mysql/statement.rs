@@ -27,8 +27,11 @@ pub(super) struct Query {
 impl Query {
     pub(super) fn parse(event: &Event) -> Option<Query> {
         let mut input = Input(&event.body);
-        let (thread, duration, length, _error, size) =
-            (input.le(4)?, input.le(4)?, input.byte()?, input.le(2)?, input.le(2)?);
+        let thread = input.le(4)?;
+        let duration = input.le(4)?;
+        let length = input.byte()?;
+        let _error = input.le(2)?;
+        let size = input.le(2)?;
         // LOAD DATA has a longer header.
         input.take(if event.code == 18 { 13 } else { 0 })?;
         let mut variables = Input(input.take(size as usize)?);
@@ -119,7 +122,7 @@ fn next_token<'a>(sql: &mut &'a str) -> Option<Token<'a>> {
         return Some((word.into(), None));
     }
     let mut content = String::new();
-    while let Some(letter) = letters.next().filter(|it| *it != first || letters.as_str().starts_with(first)) {
+    while let Some(letter) = letters.next().filter(|letter| *letter != first || letters.as_str().starts_with(first)) {
         content.push(match letter {
             '\\' if first != '`' => match letters.next()? {
                 '0' => '\0',
@@ -225,7 +228,8 @@ impl Parser<'_> {
 
     /// Whether this ALTER TABLE has a clause that is not known to be harmless.
     fn alters_rows(&self) -> bool {
-        let (all, mut depth) = (Vec::from_iter(tokens(self.rest)), 0);
+        let all = Vec::from_iter(tokens(self.rest));
+        let mut depth = 0;
         let ends_clause = |token: &Token<'_>| {
             depth += i32::from(is(token, "(")) - i32::from(is(token, ")"));
             depth == 0 && is(token, ",")
@@ -265,7 +269,8 @@ impl Parser<'_> {
                 if !self.eat("COLUMN INDEX KEY") {
                     self.skip("TO AS");
                     ddl.names.push(self.name());
-                    (ddl.changes_rows, ddl.renames) = (true, action == "ALTER");
+                    ddl.changes_rows = true;
+                    ddl.renames = action == "ALTER";
                 }
             }
         } else {
@@ -313,7 +318,7 @@ fn is_harmless(clause: &[Token<'_>]) -> bool {
 pub(super) fn altered_defaults(sql: &str) -> Vec<String> {
     let all = Vec::from_iter(tokens(sql));
     let clauses = all.windows(3).filter(|it| is(&it[1], "SET DROP") && is(&it[2], "DEFAULT"));
-    clauses.map(|it| it[0].0.to_lowercase()).collect()
+    clauses.map(|clause| clause[0].0.to_lowercase()).collect()
 }
 
 /// Whether a foreign key in this DDL changes rows by itself.

@@ -45,7 +45,8 @@ pub(super) struct Stream<'a> {
 
 impl<'a> Stream<'a> {
     pub(super) async fn open(capture: &'a mut Capture) -> Result<Stream<'a>> {
-        let (server, config) = (capture.server.clone(), &capture.settings.config);
+        let server = capture.server.clone();
+        let config = &capture.settings.config;
         let replica = config.count("database.server.id") as u32;
         let binlog = Binlog::open(&server, replica, &capture.offset.position, capture.offset.gtids.as_ref()).await?;
         let next_heartbeat = (config.count("heartbeat.interval.ms") > 0).then(Instant::now);
@@ -55,7 +56,9 @@ impl<'a> Stream<'a> {
             stored.file == binlog.position.file && stored.file_id.is_none_or(|id| Some(id) == binlog.position.file_id);
         Box::pin(super::history::complete(capture, if is_local { &stored } else { &binlog.position })).await?;
         let backfill = Backfill::new(server.end(&mut capture.catalog.wire).await?);
-        let (changes, prepared, inbox) = (Changes::new(capture, backfill), Prepared::default(), Inbox::default());
+        let changes = Changes::new(capture, backfill);
+        let prepared = Prepared::default();
+        let inbox = Inbox::default();
         Ok(Stream {
             server,
             binlog,
@@ -123,7 +126,8 @@ impl<'a> Stream<'a> {
         self.is_at_start &= self.binlog.position.order() < self.changes.backfill.streamed.order();
         if !self.is_at_start && self.binlog.position.file_id.is_some() {
             let offset = &mut self.changes.capture.offset;
-            (offset.position, offset.processed) = (self.binlog.position.clone(), (0, 0));
+            offset.position = self.binlog.position.clone();
+            offset.processed = (0, 0);
         }
     }
 
@@ -131,7 +135,8 @@ impl<'a> Stream<'a> {
         // The view of a read can lack an XA commit that is before its position.
         let is_seen = self.changes.backfill.view().is_some_and(|view| !self.is_invisible(&transaction, view));
         self.changes.backfill.is_seen = is_seen && transaction.ending != Ending::XaCommit;
-        let (capture, gtid) = (&mut *self.changes.capture, transaction.gtid.take());
+        let capture = &mut *self.changes.capture;
+        let gtid = transaction.gtid.take();
         let offset = &mut capture.offset;
         let is_at_start = std::mem::take(&mut self.is_at_start);
         let is_inherited = is_at_start && offset.position.file_id.is_none();
@@ -145,7 +150,8 @@ impl<'a> Stream<'a> {
         if is_elsewhere && !self.is_split {
             offset.processed = (0, 0);
         }
-        (offset.seconds, offset.server_id) = (transaction.seconds.into(), transaction.server_id.into());
+        offset.seconds = transaction.seconds.into();
+        offset.server_id = transaction.server_id.into();
         offset.position = transaction.begin.clone();
         capture.batch_bytes += if capture.record_count() > 0 { transaction.bytes } else { 0 };
         self.changes.end.clone_from(&self.binlog.position);
@@ -178,7 +184,8 @@ impl<'a> Stream<'a> {
             self.changes.capture.report_repeats("binlog", "failover", SPLIT)?;
         }
         let offset = &mut self.changes.capture.offset;
-        (offset.position, offset.processed) = (self.binlog.position.clone(), (0, 0));
+        offset.position = self.binlog.position.clone();
+        offset.processed = (0, 0);
         if let Some(gtid) = gtid {
             offset.gtids.as_mut().unwrap_or(&mut self.unlisted).add(&gtid);
         }
@@ -205,9 +212,11 @@ impl<'a> Stream<'a> {
         if std::mem::take(&mut self.is_split) {
             Box::pin(self.rejoin(&mut transaction)).await?;
         }
-        let (changes, mut replay) = (&mut self.changes, transaction.replay(&self.server).await?);
+        let changes = &mut self.changes;
+        let mut replay = transaction.replay(&self.server).await?;
         changes.begin(transaction.is_explicit)?;
-        let (mut index, mut number) = (0, 0_u64);
+        let mut index = 0;
+        let mut number = 0_u64;
         while let Some(event) = replay.next().await? {
             changes.capture.batch_bytes += event.body.len();
             changes.source.pos = event.pos;
@@ -225,7 +234,8 @@ impl<'a> Stream<'a> {
                 changes.capture.offset.processed.0 -= 1;
             }
         }
-        let (count, envelopes) = (changes.capture.record_count(), &mut changes.capture.events.envelopes);
+        let count = changes.capture.record_count();
+        let envelopes = &mut changes.capture.events.envelopes;
         envelopes.end(|| changes.source.transaction_id(), changes.source.time_us);
         // The offset of Debezium's END record points at the commit.
         if changes.capture.offset.processed.0 >= number.max(2) - 1 {
@@ -243,7 +253,8 @@ impl<'a> Stream<'a> {
         self.inbox.poll(capture, backfill).await?;
         unlogged::poll(capture, &self.binlog.position).await?;
         capture.schedule_repairs().await?;
-        let (wire, position) = (&mut capture.catalog.wire, &self.binlog.position);
+        let wire = &mut capture.catalog.wire;
+        let position = &self.binlog.position;
         // An offset without GTIDs gets them when the stream is at the end.
         let wants_gtids =
             self.server.has_gtids && capture.offset.gtids.is_none() && capture.offset.position == *position;
@@ -264,7 +275,8 @@ impl<'a> Stream<'a> {
     }
 
     async fn heartbeat(&mut self) -> Result<()> {
-        let (capture, config) = (&mut self.changes.capture, &self.server.settings.config);
+        let capture = &mut self.changes.capture;
+        let config = &self.server.settings.config;
         if let Some(sql) = config.get("heartbeat.action.query") {
             capture.catalog.wire.query(sql).await.map_err(|error| error.context("`heartbeat.action.query`"))?;
         }

@@ -60,9 +60,11 @@ impl Table {
         settings: &Arc<Settings>,
         envelopes: &Envelopes,
     ) -> Result<Table> {
-        let (config, selection, columns) = (&settings.config, &settings.selection, &definition.columns);
-        let (id, topic) =
-            (definition.name.to_string(), topic(&definition.name.database, &definition.name.table, config));
+        let config = &settings.config;
+        let selection = &settings.selection;
+        let columns = &definition.columns;
+        let id = definition.name.to_string();
+        let topic = topic(&definition.name.database, &definition.name.table, config);
         let names: Vec<String> = columns.iter().map(|column| format!("{id}.{}", column.name)).collect();
         let rule = |column: &Column| {
             selection.rule_name(
@@ -78,7 +80,8 @@ impl Table {
         let fields = |indexes: &[usize], is_key: bool| -> Result<Fields> {
             let mut conversions = Vec::new();
             for &index in indexes {
-                let (column, name) = (&columns[index], &names[index]);
+                let column = &columns[index];
+                let name = &names[index];
                 let mut codec = Codec::new(column, settings.is_boolean(name, column)?, config);
                 let mask = selection.mask(&rules[index])?.filter(|_| !is_key);
                 if let Some(mask) = &mask {
@@ -119,10 +122,8 @@ impl Table {
         if !is_complete {
             settings.warn(&id, "key", "the table lacks a column of `message.key.columns`, so rows may share a key");
         }
-        let (key, row) = (
-            fields(if configured.is_empty() { &definition.key } else { &configured }, true)?,
-            fields(&captured, false)?,
-        );
+        let key = fields(if configured.is_empty() { &definition.key } else { &configured }, true)?;
+        let row = fields(&captured, false)?;
         for Conversion { index, codec, .. } in key.conversions.iter().filter(|_| configured.is_empty()) {
             selection.check_key(&names[*index], &rules[*index], &codec.schema, config)?;
         }
@@ -147,7 +148,7 @@ impl Table {
 
     /// Whether a key or value contains the column at `index`.
     pub(super) fn uses(&self, index: usize) -> bool {
-        self.key.conversions.iter().chain(&self.row.conversions).any(|it| it.index == index)
+        self.key.conversions.iter().chain(&self.row.conversions).any(|conversion| conversion.index == index)
     }
 
     pub(super) fn has_key(&self) -> bool {
@@ -166,7 +167,7 @@ impl Table {
     }
 
     pub(super) fn changes_key(&self, old: &[Cell], new: &[Cell]) -> bool {
-        self.key.conversions.iter().any(|it| old.get(it.index) != new.get(it.index))
+        self.key.conversions.iter().any(|conversion| old.get(conversion.index) != new.get(conversion.index))
     }
 
     pub(super) fn warn(&self, kind: &str, message: &str) {
@@ -176,7 +177,9 @@ impl Table {
     fn convert(&self, fields: &Fields, cells: &[Cell]) -> Result<Value> {
         let mut values = Vec::with_capacity(fields.conversions.len());
         for conversion in &fields.conversions {
-            let (codec, cell, mut loss) = (&conversion.codec, cells.get(conversion.index).unwrap_or(&Cell::Null), None);
+            let codec = &conversion.codec;
+            let cell = cells.get(conversion.index).unwrap_or(&Cell::Null);
+            let mut loss = None;
             let value = match codec.convert(cell, &mut loss) {
                 Some(value) => value,
                 None if matches!(cell, Cell::Null) && codec.schema.optional => Value::Null,

@@ -35,8 +35,11 @@ pub(super) struct TableMap {
 
 /// Reads the start of the event's body.
 pub(super) fn name(input: &mut Input<'_>) -> Option<Name> {
-    let (_id_and_flags, database, _, table, _) =
-        (input.take(8)?, input.prefixed(1)?, input.byte()?, input.prefixed(1)?, input.byte()?);
+    let _id_and_flags = input.take(8)?;
+    let database = input.prefixed(1)?;
+    let _ = input.byte()?;
+    let table = input.prefixed(1)?;
+    let _ = input.byte()?;
     Some(Name { database: text(database), table: text(table) })
 }
 
@@ -46,7 +49,8 @@ fn numbers(mut input: Input<'_>) -> Vec<usize> {
 
 /// The collations of one group of columns: a default with exceptions, or a list.
 fn collations(fields: &[Input<'_>]) -> impl Iterator<Item = usize> + use<> {
-    let (default, list) = (numbers(fields[0]), numbers(fields[1]));
+    let default = numbers(fields[0]);
+    let list = numbers(fields[1]);
     (0..).map(move |index| match &default[..] {
         [usual, others @ ..] => others.as_chunks::<2>().0.iter().find(|it| it[0] == index).map_or(*usual, |it| it[1]),
         [] => list.get(index).copied().unwrap_or(BINARY_COLLATION),
@@ -56,8 +60,10 @@ fn collations(fields: &[Input<'_>]) -> impl Iterator<Item = usize> + use<> {
 impl TableMap {
     pub(super) fn parse(body: &[u8], is_mariadb: bool) -> Option<TableMap> {
         let mut input = Input(body);
-        let (name, codes) = (name(&mut input)?, input.string().filter(|it| (1..=MAX_COLUMNS).contains(&it.len()))?);
-        let (mut details, nullable) = (Input(input.string()?), input.take(codes.len().div_ceil(8))?);
+        let name = name(&mut input)?;
+        let codes = input.string().filter(|it| (1..=MAX_COLUMNS).contains(&it.len()))?;
+        let mut details = Input(input.string()?);
+        let nullable = input.take(codes.len().div_ceil(8))?;
         let mut fields = [Input::default(); 256];
         while let Some(field) = input.byte() {
             fields[usize::from(field)] = Input(input.string()?);
@@ -65,9 +71,10 @@ impl TableMap {
         let has_signs = !fields[SIGNEDNESS].0.is_empty();
         let has_charsets = fields[DEFAULT_CHARSET..COLUMN_NAMES].iter().any(|field| !field.0.is_empty());
         let mut signs = fields[SIGNEDNESS].0.iter().flat_map(|byte| (0..8).map(move |shift| byte << shift >= 0x80));
-        let (mut of_texts, mut of_labels) =
-            (collations(&fields[DEFAULT_CHARSET..]), collations(&fields[LABELS_DEFAULT_CHARSET..]));
-        let (mut layouts, mut columns) = (Vec::new(), Vec::new());
+        let mut of_texts = collations(&fields[DEFAULT_CHARSET..]);
+        let mut of_labels = collations(&fields[LABELS_DEFAULT_CHARSET..]);
+        let mut layouts = Vec::new();
+        let mut columns = Vec::new();
         for (index, code) in codes.iter().enumerate() {
             let mut layout = layout(*code, &mut details)?;
             match layout.sql {
@@ -94,7 +101,9 @@ impl TableMap {
                 _ => {}
             }
             if let Some(name) = fields[COLUMN_NAMES].string().map(text) {
-                let (sql, length, is_optional) = (layout.sql, layout.length, bit(nullable, index));
+                let sql = layout.sql;
+                let length = layout.length;
+                let is_optional = bit(nullable, index);
                 columns.push(Column { name, sql, length, is_optional, ..Column::default() });
             }
             layouts.push(layout);
@@ -149,7 +158,7 @@ impl TableMap {
                         layout.labels = column
                             .labels
                             .iter()
-                            .map(|it| charset.encode(it))
+                            .map(|label| charset.encode(label))
                             .collect::<Option<_>>()
                             .ok_or_else(unknown)?;
                         layout.collation = collation;
@@ -158,7 +167,9 @@ impl TableMap {
                 }
             }
             let name = shape.columns.get(index).map_or_else(|| format!("!hidden!{index}"), |it| it.name.clone());
-            let (sql, length, is_optional) = (layout.sql, layout.length, bit(&self.nullable, index));
+            let sql = layout.sql;
+            let length = layout.length;
+            let is_optional = bit(&self.nullable, index);
             columns.push(Column { name, sql, length, is_optional, ..Column::default() });
         }
         self.definition.key = shape.key.iter().filter_map(|name| shape.position(name)).collect();
@@ -173,9 +184,10 @@ impl TableMap {
             if let Some(collation) = layout.collation {
                 let (charset, width) = catalog.charset(collation).await?;
                 column.labels =
-                    layout.labels.iter().map(|it| charset.decode(it).unwrap_or_default().to_string()).collect();
+                    layout.labels.iter().map(|label| charset.decode(label).unwrap_or_default().to_string()).collect();
                 layout.comma = charset.comma();
-                (column.charset, column.length) = (charset, layout.length.map(|bytes| bytes / width));
+                column.charset = charset;
+                column.length = layout.length.map(|bytes| bytes / width);
             }
             // MariaDB logs its own types as binary strings.
             let fits = |known: &Column| match (known.sql, layout.sql) {
@@ -184,8 +196,9 @@ impl TableMap {
                 (known, logged) => known == logged,
             };
             if let Some(known) = known.iter().find(|known| known.name == column.name && fits(known)) {
-                (column.sql, column.declared, column.default) =
-                    (known.sql, known.declared.clone(), known.default.clone());
+                column.sql = known.sql;
+                column.declared = known.declared.clone();
+                column.default = known.default.clone();
             }
             column.logged = source_type::logged(column, layout);
         }

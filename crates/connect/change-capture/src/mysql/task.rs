@@ -24,15 +24,18 @@ pub(super) struct MySqlTask {
 
 impl MySqlTask {
     pub(super) async fn start(server: Arc<Server>, context: TaskContext) -> Result<MySqlTask> {
-        let ((stored, confirmed), (sender, batches)) = (watch::channel(0), mpsc::channel(1));
-        let (mut capture, mut background) = (Capture::new(server, &context, confirmed, sender).await?, JoinSet::new());
+        let (stored, confirmed) = watch::channel(0);
+        let (sender, batches) = mpsc::channel(1);
+        let mut capture = Capture::new(server, &context, confirmed, sender).await?;
+        let mut background = JoinSet::new();
         let TaskContext { connector, host, is_trial, .. } = context;
         let previous = if is_trial { None } else { host.offset(&partition(&connector.config)).await? };
         capture.queue =
             previous.as_ref().map(|it| Queue::resume(it, &connector.config)).transpose()?.unwrap_or_default();
         if let Some(position) = topic::start(&connector, capture.queue.topic.clone()).filter(|_| !is_trial) {
             let (sender, signals) = mpsc::channel(1);
-            (capture.queue.topic, capture.signals) = (Some(position.clone()), Some(signals));
+            capture.queue.topic = Some(position.clone());
+            capture.signals = Some(signals);
             background.spawn(topic::read(connector, host.clone(), position, sender));
         }
         previous.as_ref().map(Offset::read).transpose()?;

@@ -62,7 +62,8 @@ pub(super) struct Transaction {
 impl Transaction {
     /// Reads a transaction, or returns `None` after an event between transactions.
     pub(super) async fn read(binlog: &mut Binlog, server: &Server) -> Result<Option<Transaction>> {
-        let (mut transaction, mut is_open) = (Transaction::default(), false);
+        let mut transaction = Transaction::default();
+        let mut is_open = false;
         loop {
             let event = binlog.next().await?;
             let corrupt = || malformed(&format!("a transaction before {}", binlog.position));
@@ -80,7 +81,8 @@ impl Transaction {
                 continue;
             } else if transaction.count == 0 {
                 transaction.begin = Position { pos: event.pos, ..binlog.position.clone() };
-                (transaction.seconds, transaction.server_id) = (event.seconds, event.server_id);
+                transaction.seconds = event.seconds;
+                transaction.server_id = event.server_id;
             }
             let is_last = transaction.follow(&event, server).ok_or_else(corrupt)?;
             transaction.count += 1;
@@ -109,12 +111,14 @@ impl Transaction {
         let mut input = Input(&event.body);
         match event.code {
             162 => {
-                let (sequence, domain) = (input.le(8)?, input.le(4)? as u32);
+                let sequence = input.le(8)?;
+                let domain = input.le(4)? as u32;
                 self.gtid = Some(Gtid::MariaDb { domain, server: event.server_id, sequence });
                 self.is_explicit = input.byte()? & MARIADB_STANDALONE == 0;
             }
             33 => {
-                let (_flags, uuid) = (input.byte()?, input.take(16)?.try_into().ok()?);
+                let _flags = input.byte()?;
+                let uuid = input.take(16)?.try_into().ok()?;
                 self.gtid = Some(Gtid::MySql((uuid, String::new()), input.le(8)?));
                 // The highest bit says that the time of the original commit follows.
                 let time = input.take(17).and_then(|_| input.le(7));
@@ -127,7 +131,8 @@ impl Transaction {
                 for byte in &mut uuid {
                     *byte = varint(&mut input, 0)? as u8;
                 }
-                let (number, length) = (varint(&mut input, 1)? >> 1, varint(&mut input, 1)?);
+                let number = varint(&mut input, 1)? >> 1;
+                let length = varint(&mut input, 1)?;
                 self.gtid = Some(Gtid::MySql((uuid, text(input.take(length as usize)?)), number));
                 self.time_us = Some(varint(&mut input, 5)? as i64);
             }
@@ -149,9 +154,11 @@ impl Transaction {
             kind => return Some(kind == Kind::Xid),
         };
         // The server writes these statements itself, always in the same form.
-        let (sql, savepoint) = (&query.sql[..], |name| Some(server.savepoint_name(&tokens(&text(name)).next()?.0)));
+        let sql = &query.sql[..];
+        let savepoint = |name| Some(server.savepoint_name(&tokens(&text(name)).next()?.0));
         if sql == b"BEGIN" || sql.starts_with(b"XA START") {
-            (self.is_explicit, self.thread) = (true, Some(query.thread));
+            self.is_explicit = true;
+            self.thread = Some(query.thread);
         } else if sql == b"COMMIT" || sql == b"ROLLBACK" {
             self.ending = if sql == b"COMMIT" { Ending::Commit } else { Ending::Rollback };
             return Some(true);
@@ -185,9 +192,12 @@ impl Transaction {
 
     /// The number of the event up to which the rows have this checksum. See [`Event::add_rows_to`].
     pub(super) async fn find(&mut self, checksum: u64, server: &Server) -> Result<Option<u64>> {
-        let (events, mut replay) = (self.events.clone(), self.replay(server).await?);
+        let events = self.events.clone();
+        let mut replay = self.replay(server).await?;
         self.events = events;
-        let (mut crc, mut index, mut number) = (flate2::Crc::new(), 0, 0);
+        let mut crc = flate2::Crc::new();
+        let mut index = 0;
+        let mut number = 0;
         while let Some(event) = replay.next().await? {
             if matches!(event.kind, Kind::Rows(_)) && !self.is_undone(index) && event.add_rows_to(&mut crc) == checksum
             {

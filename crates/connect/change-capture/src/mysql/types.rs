@@ -32,7 +32,9 @@ pub(super) struct Codec {
 
 impl Codec {
     pub(super) fn new(column: &Column, is_boolean: bool, config: &Config) -> Codec {
-        let (sql, mode, binary) = (column.sql, config.text("time.precision.mode"), Binary::of(config));
+        let sql = column.sql;
+        let mode = config.text("time.precision.mode");
+        let binary = Binary::of(config);
         let unit = match sql {
             SqlType::Time(digits) => Unit::of(mode, true, digits),
             SqlType::DateTime(digits) => Unit::of(mode, false, digits),

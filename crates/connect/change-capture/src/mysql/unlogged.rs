@@ -63,7 +63,7 @@ impl Unlogged {
             return Ok(None);
         }
         let server_id = capture.server.variable("server_id").to_owned();
-        let stored = stored.and_then(|it| serde_json::from_str::<Known>(it.get(OFFSET_KEY)?.as_str()?).ok());
+        let stored = stored.and_then(|stored| serde_json::from_str::<Known>(stored.get(OFFSET_KEY)?.as_str()?).ok());
         let known = match stored.filter(|known| known.server_id == server_id) {
             Some(known) => known,
             None => Known { server_id, checked: now(&mut capture.catalog.wire).await?, logged: BTreeMap::new() },

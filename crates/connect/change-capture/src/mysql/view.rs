@@ -45,7 +45,9 @@ pub(super) enum Locking {
 
 impl View {
     pub(super) async fn open(server: &Server, catalog: &mut Catalog, locking: Locking) -> Result<View> {
-        let (settings, mut wire, may_lock) = (&server.settings, server.connect().await?, locking != Locking::Never);
+        let settings = &server.settings;
+        let mut wire = server.connect().await?;
+        let may_lock = locking != Locking::Never;
         let mode = if may_lock { settings.config.text("snapshot.locking.mode") } else { "none" };
         // MariaDB reports the position of a view, which is exact except for XA commits.
         let uses_xa = wire.row::<2>("SHOW GLOBAL STATUS LIKE 'Com_xa_prepare'").await?[1] != "0";

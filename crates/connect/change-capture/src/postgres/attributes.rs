@@ -73,7 +73,9 @@ impl Attribute {
 
 /// The numbers of columns that have the catalog's present names.
 pub(super) fn by_name(columns: &[&str], attributes: &[Attribute]) -> Option<Names> {
-    let number = |name: &str| attributes.iter().find(|it| it.name.as_deref() == Some(name)).map(|it| it.number);
+    let number = |name: &str| {
+        attributes.iter().find(|attribute| attribute.name.as_deref() == Some(name)).map(|attribute| attribute.number)
+    };
     columns.iter().map(|name| Some((number(name)?, (*name).to_owned()))).collect()
 }
 
@@ -85,7 +87,7 @@ pub(super) fn number(columns: &[&str], attributes: &[Attribute], previous: &Numb
     let found = found.or_else(|| possible(columns, attributes, previous, |_| false));
     found.unwrap_or_else(|| Numbers {
         unknown: columns.iter().map(|name| (*name).to_owned()).collect(),
-        candidates: attributes.iter().map(|it| it.number).collect(),
+        candidates: attributes.iter().map(|attribute| attribute.number).collect(),
         ..Numbers::default()
     })
 }

@@ -45,10 +45,12 @@ impl Backfill {
     }
 
     pub(super) async fn signal(&mut self, capture: &mut Capture, signal: Result<Signal>) -> Result<()> {
-        let (catalog, settings) = (capture.catalog.clone(), capture.settings.clone());
+        let catalog = capture.catalog.clone();
+        let settings = capture.settings.clone();
         let captured = async { Ok(publication::streamed(&catalog, &settings).await?.iter().map(Listed::id).collect()) };
         if capture.queue_mut().obey(signal, captured, &settings.config).await? {
-            (self.reader, self.chunk) = (None, None);
+            self.reader = None;
+            self.chunk = None;
             capture.host.set_detail(DELAY_DETAIL, serde_json::Value::Null);
         }
         Ok(())
@@ -78,7 +80,8 @@ impl Backfill {
                 Ok(()) => {}
                 Err(error) if error.kind == ErrorKind::Failed => return Err(error),
                 Err(error) if error.kind == ErrorKind::Retriable => {
-                    (waiting, self.next_attempt) = (Some(error.message), Instant::now() + RETRY_BACKOFF);
+                    waiting = Some(error.message);
+                    self.next_attempt = Instant::now() + RETRY_BACKOFF;
                 }
                 Err(error) => self.abort(capture, &error.message),
             }
@@ -109,7 +112,8 @@ impl Backfill {
     pub(super) fn note_truncate(&mut self, table: u32) {
         let reader = self.reader.as_ref().filter(|reader| reader.table.definition.oid == table);
         if reader.is_some_and(|reader| reader.cursor.is_some()) && !self.has_read(table) {
-            (self.reader, self.chunk) = (None, None);
+            self.reader = None;
+            self.chunk = None;
         }
     }
 
@@ -120,7 +124,8 @@ impl Backfill {
             settings.warn(&job.table, "incomplete snapshot", reason);
         }
         capture.queue_mut().finish(Some(reason), &settings.config);
-        (self.reader, self.chunk) = (None, None);
+        self.reader = None;
+        self.chunk = None;
     }
 
     fn is_due(&self, offset: &Offset) -> bool {
@@ -173,17 +178,20 @@ impl Backfill {
         table: &Table,
         change: &Change,
     ) -> Result<()> {
-        let (queue, columns) = (capture.queue(), &table.definition.columns);
+        let queue = capture.queue();
+        let columns = &table.definition.columns;
         if queue.progress.columns.is_empty() || queue.current().is_none_or(|job| *job.table != *table.id) {
             return self.release(capture, offset, change.table, None).await;
         }
         let position = |name: &String| columns.iter().position(|column| column.name == *name);
         let positions: Option<Vec<usize>> = queue.progress.columns.iter().map(position).collect();
-        let (old, new) = (change.old.as_deref(), change.new.as_deref());
+        let old = change.old.as_deref();
+        let new = change.new.as_deref();
         let key = |cells: Option<&[Cell]>| row_key(positions.as_ref()?, cells?);
         // An update without an old row has kept its replica identity.
         let has_old_key = positions.iter().flatten().all(|index| columns[*index].is_identity);
-        let (from, to) = (key(old.or(new)).filter(|_| has_old_key), key(new.or(old)));
+        let from = key(old.or(new)).filter(|_| has_old_key);
+        let to = key(new.or(old));
         let keys: Option<Vec<RowKey>> = [from.clone(), to.clone()].into_iter().collect();
         self.release(capture, offset, change.table, keys.as_deref()).await?;
         let covered = self.chunk.as_ref().map_or(0, |chunk| chunk.progress.moved.len());
@@ -194,7 +202,8 @@ impl Backfill {
             let message = "too many key updates lacked a TOAST value; set REPLICA IDENTITY FULL";
             let restarts = capture.queue().progress.restarts + 1;
             table.warn("snapshot restart", message);
-            (capture.queue_mut().progress, self.chunk) = (Progress { restarts, ..Progress::default() }, None);
+            capture.queue_mut().progress = Progress { restarts, ..Progress::default() };
+            self.chunk = None;
             if restarts > MAX_RESTARTS {
                 self.abort(capture, message);
             }

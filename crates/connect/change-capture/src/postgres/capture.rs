@@ -142,7 +142,8 @@ impl Capture {
 
     /// Reports patterns that select nothing, and tables that the lists have gained since their snapshot.
     async fn check_lists(&mut self, start: &Start) -> Result<()> {
-        let (settings, config) = (&self.settings, &self.settings.config);
+        let settings = &self.settings;
+        let config = &self.settings.config;
         let captured = publication::captured(&self.catalog.tables().await?, settings)?;
         let columns = self.catalog.column_names(&captured).await?;
         let names = |it: &Listed| Names::new(&it.schema, &it.name, columns.get(&it.oid).into_iter().flatten());
@@ -375,7 +376,8 @@ impl Capture {
 
     pub(super) fn table(&mut self, definition: Definition) -> Result<Table> {
         self.topics.add(Some(definition.oid), &definition.schema, &definition.name, &self.settings.config)?;
-        let names = Names::new(&definition.schema, &definition.name, definition.columns.iter().map(|it| &it.name));
+        let names =
+            Names::new(&definition.schema, &definition.name, definition.columns.iter().map(|column| &column.name));
         self.unmatched.note(&names, &self.settings.config);
         let ids = self.columns.ids(&definition);
         Table::new(definition, ids, &self.settings, &self.events)
@@ -409,7 +411,8 @@ impl Capture {
             ends_transaction: false,
         };
         self.batches.send(Ok(batch)).await.map_err(|_| Error::failed("the task has stopped"))?;
-        (self.last_offset, self.last_flush) = (Some(offset.clone()), Instant::now());
+        self.last_offset = Some(offset.clone());
+        self.last_flush = Instant::now();
         Ok(())
     }
 }

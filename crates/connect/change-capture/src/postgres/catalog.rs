@@ -286,7 +286,8 @@ impl Catalog {
                 });
             }
         }
-        let (schema, name) = (table.schema.clone(), table.name.clone());
+        let schema = table.schema.clone();
+        let name = table.name.clone();
         let relation = Relation { oid: table.oid, schema, name, identity: b'f', columns };
         let mut definition = self.complete(&relation, &rows).await?;
         // The publication may omit the primary key. The stream then has the replica identity as its key.

@@ -103,7 +103,8 @@ fn fingerprint(table: &Listed) -> String {
 
 impl Reader {
     pub(super) async fn open(capture: &mut Capture, job: &Job) -> Result<Reader> {
-        let (catalog, settings) = (capture.catalog.clone(), capture.settings.clone());
+        let catalog = capture.catalog.clone();
+        let settings = capture.settings.clone();
         let listed = capture.tables().await?.into_iter().find(|table| table.id() == job.table);
         let listed = listed.ok_or_else(|| Error::data(GONE))?;
         let mut wire = Wire::connect(&settings.endpoint, Purpose::Sql).await?;
@@ -206,7 +207,8 @@ impl Reader {
         let visibility = self.begin().await?;
         let order = format!("{} {}", self.listed.oid, self.key.types.join(", "));
         if progress.order != order || progress.columns != self.key.columns {
-            let (columns, estimated_rows) = (self.key.columns.clone(), self.listed.estimated_rows);
+            let columns = self.key.columns.clone();
+            let estimated_rows = self.listed.estimated_rows;
             *progress = Progress {
                 columns,
                 order,
@@ -216,7 +218,8 @@ impl Reader {
                 ..Progress::default()
             };
         }
-        let (mut window, mut next) = (Window::new(), Progress { moved: Vec::new(), ..progress.clone() });
+        let mut window = Window::new();
+        let mut next = Progress { moved: Vec::new(), ..progress.clone() };
         self.read_range(&mut window, &mut next).await?;
         for key in &progress.moved {
             self.start(&format!("({}) = {}", self.columns(""), row_literal(&self.key, key))).await?;

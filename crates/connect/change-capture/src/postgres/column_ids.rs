@@ -76,7 +76,8 @@ impl KnownColumns {
         let mut added = Vec::new();
         for table in new {
             let attributes = found.remove(&table.oid).unwrap_or_default();
-            let names = attributes.into_iter().filter_map(|it| Some((it.number, it.name?))).collect();
+            let names =
+                attributes.into_iter().filter_map(|attribute| Some((attribute.number, attribute.name?))).collect();
             let ids = first_ids(&tables, table.oid, lineage);
             added.push((table.id(), Known { oid: table.oid, position, names, unnumbered: None, ids }));
         }
@@ -246,7 +247,7 @@ impl Known {
         let unknown = self.unnumbered.iter().flat_map(|it| &it.unknown);
         let mut changes = Vec::from_iter(unknown.map(|name| (name.clone(), None)));
         for (number, old) in &self.names {
-            let exists = || attributes.iter().any(|it| it.number == *number && it.name.is_some());
+            let exists = || attributes.iter().any(|attribute| attribute.number == *number && attribute.name.is_some());
             match names.get(number) {
                 Some(new) if new == old => {}
                 Some(new) => changes.push((old.clone(), Some(new.clone()))),

@@ -142,10 +142,12 @@ impl Settings {
         check_names(config)?;
         incremental::check(config)?;
         keys::check_supported(config, UNSUPPORTED)?;
-        let (selection, modes) = (Selection::new(config, "schema")?, Modes::new(config)?);
+        let selection = Selection::new(config, "schema")?;
+        let modes = Modes::new(config)?;
         // PostgreSQL keeps 63 printable ASCII characters.
         let application = format!("Vltava {}", context.name.escape_default()).chars().take(63).collect();
-        let (endpoint, signal_table) = (endpoint(context).await?, incremental::signal_table(config));
+        let endpoint = endpoint(context).await?;
+        let signal_table = incremental::signal_table(config);
         Ok(Settings { config: config.clone(), endpoint, selection, modes, application, signal_table })
     }
 

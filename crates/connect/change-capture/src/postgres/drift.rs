@@ -90,8 +90,9 @@ impl Watcher {
     pub(super) async fn check_published(&mut self, tables: &[Listed]) -> Result<()> {
         let missing = publication::report(&self.catalog, &self.settings, tables).await?;
         let before = std::mem::take(&mut self.unpublished);
-        for table in tables.iter().filter(|it| missing.contains(&it.oid) || before.contains_key(&it.oid)) {
-            let (id, mut is_stored) = (table.id(), before.get(&table.oid) == Some(&true));
+        for table in tables.iter().filter(|table| missing.contains(&table.oid) || before.contains_key(&table.oid)) {
+            let id = table.id();
+            let mut is_stored = before.get(&table.oid) == Some(&true);
             if !missing.contains(&table.oid) {
                 self.settings.config.warnings().withdraw(&format!("{id} (unpublished)"));
                 continue;
@@ -180,7 +181,7 @@ impl Capture {
     ) -> Result<()> {
         let table = format!("{}.{}", relation.schema, relation.name);
         let agrees =
-            |last: &Fingerprints| last.tables.get(&table).is_some_and(|it| it.agrees_with(relation, definition));
+            |last: &Fingerprints| last.tables.get(&table).is_some_and(|table| table.agrees_with(relation, definition));
         if agrees(&self.drift.last) && !was_renamed {
             return Ok(());
         }
@@ -326,7 +327,7 @@ impl Capture {
     }
 
     async fn report_change(&mut self, table: &str, change: &Change, now: &Observation) {
-        let Some(fingerprint) = now.fingerprints.tables.get(table).filter(|it| it.is_reported) else { return };
+        let Some(fingerprint) = now.fingerprints.tables.get(table).filter(|table| table.is_reported) else { return };
         let matters = change.effect > Effect::Followed || self.repairs.is_automatic();
         // The read of an empty table lets its copies take the column's new type.
         let needs_rows = change.needs_rows && !(change.column.is_some() && self.repairs.is_automatic());

@@ -89,7 +89,8 @@ impl Events {
     pub(super) fn new(settings: &Settings, host: Arc<dyn TaskHost>, is_transactional: bool) -> Result<Events> {
         let envelopes = Envelopes::new(&settings.config, CONNECTOR, source_schema())?;
         let own = |name: &str, fields| structure(&format!("io.debezium.connector.postgresql.{name}"), fields);
-        let (prefix, binary) = (optional("prefix", Type::String), settings.modes.binary);
+        let prefix = optional("prefix", Type::String);
+        let binary = settings.modes.binary;
         let message_body =
             own("Message", vec![prefix.clone(), Field::new("content", binary.schema().with_optional(true))]);
         let message = vec![
@@ -111,7 +112,8 @@ impl Events {
     }
 
     pub(super) fn update(&mut self, table: &Table, old: Option<&[Cell]>, new: &[Cell], source: &Source) -> Result<()> {
-        let (key, after) = (table.key(new)?, table.row(new)?);
+        let key = table.key(new)?;
+        let after = table.row(new)?;
         let Some(old) = old else {
             self.push("u", table, key, [Value::Null, after], source, None);
             return Ok(());

@@ -159,7 +159,7 @@ impl Fingerprint {
             return vec![Change::of_table(Effect::Differs, "another table has taken the name")];
         }
         let has_new_file = |(part, file): (&u32, &u32)| self.files.get(part).is_some_and(|new| new != file);
-        let rewritten = old.files.iter().filter(|it| has_new_file(*it)).count();
+        let rewritten = old.files.iter().filter(|file| has_new_file(*file)).count();
 
         let mut changes = Vec::new();
         for (number, column) in self.columns.iter().filter(|(_, it)| is_streamed(&it.name, &it.generated)) {
@@ -167,7 +167,10 @@ impl Fingerprint {
                 changes.push(Change { effect, column: Some(column.name.clone()), ..Change::of_rows(message) });
             }
         }
-        if rewritten > 0 && !self.was_streamed_since(old) && changes.iter().all(|it| it.effect == Effect::Followed) {
+        if rewritten > 0
+            && !self.was_streamed_since(old)
+            && changes.iter().all(|change| change.effect == Effect::Followed)
+        {
             changes.push(self.new_files(rewritten));
         }
 
@@ -189,7 +192,7 @@ impl Fingerprint {
     /// Finds new columns with the name of an earlier column, whose values a copy still has. `vacated` holds the names
     /// that the table no longer has, and this function updates it.
     pub(super) fn reused_names(&self, old: &Fingerprint, vacated: &mut Vec<String>) -> Vec<Change> {
-        let has_name = |table: &Fingerprint, name: &str| table.columns.values().any(|it| it.name == name);
+        let has_name = |table: &Fingerprint, name: &str| table.columns.values().any(|column| column.name == name);
         let mut changes = Vec::new();
         for (number, column) in &self.columns {
             if !old.columns.contains_key(number) && vacated.contains(&column.name) {
@@ -198,7 +201,9 @@ impl Fingerprint {
         }
 
         vacated.retain(|name| !has_name(self, name));
-        vacated.extend(old.columns.values().filter(|it| !has_name(self, &it.name)).map(|it| it.name.clone()));
+        vacated.extend(
+            old.columns.values().filter(|column| !has_name(self, &column.name)).map(|column| column.name.clone()),
+        );
         vacated.drain(..vacated.len().saturating_sub(MAX_VACATED_NAMES));
         changes
     }
@@ -275,10 +280,12 @@ impl Fingerprint {
 
     /// Whether the stream describes the table as this fingerprint does. The publication may leave columns out.
     pub(super) fn agrees_with(&self, relation: &Relation, definition: &Definition) -> bool {
-        let types: HashMap<&str, u32> = self.columns.values().map(|it| (it.name.as_str(), it.type_oid)).collect();
-        let has_columns = relation.columns.iter().all(|it| types.get(it.name.as_str()) == Some(&it.type_oid));
+        let types: HashMap<&str, u32> =
+            self.columns.values().map(|column| (column.name.as_str(), column.type_oid)).collect();
+        let has_columns =
+            relation.columns.iter().all(|column| types.get(column.name.as_str()) == Some(&column.type_oid));
 
-        let streamed: HashSet<&str> = relation.columns.iter().map(|it| it.name.as_str()).collect();
+        let streamed: HashSet<&str> = relation.columns.iter().map(|column| column.name.as_str()).collect();
         let own_key: HashSet<&str> =
             self.key.iter().filter_map(|it| Some(self.columns.get(it)?.name.as_str())).collect();
         let key: HashSet<&str> = definition.key.iter().map(|index| definition.columns[*index].name.as_str()).collect();
@@ -322,7 +329,8 @@ impl Observation {
         let reported = publication::reported_side(captured, publication.is_via_root);
         let reported: HashSet<u32> = reported.iter().map(|it| it.oid).collect();
 
-        let (mut roots, mut parts) = (Vec::new(), Vec::new());
+        let mut roots = Vec::new();
+        let mut parts = Vec::new();
         for table in &tables {
             for root in table.ancestors.iter().chain([&table.oid]).filter(|oid| oids.contains(*oid)) {
                 roots.push(*root);

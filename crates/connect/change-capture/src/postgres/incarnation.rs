@@ -80,7 +80,9 @@ impl Incarnation {
         catalog: &Catalog,
     ) -> Result<Option<&'static str>> {
         let number = |key| stored.get(key).and_then(serde_json::Value::as_u64).unwrap_or(0);
-        let (commit, slot, publication) = (Lsn(number(COMMIT_KEY)), literal(settings.slot()), settings.publication());
+        let commit = Lsn(number(COMMIT_KEY));
+        let slot = literal(settings.slot());
+        let publication = settings.publication();
         // A BEGIN message has the commit's position and time. Another publication would select other transactions.
         let sql = format!(
             "SELECT EXISTS (SELECT FROM pg_replication_slots, pg_publication p WHERE slot_name = {slot}

@@ -103,13 +103,15 @@ impl Connector for PostgresConnector {
 
     fn exclusive_resource(&self, config: &Config) -> Option<(&'static str, String)> {
         // The databases of a server share the names of slots.
-        let (host, port) = (config.text("database.hostname").to_lowercase(), config.count("database.port"));
+        let host = config.text("database.hostname").to_lowercase();
+        let port = config.count("database.port");
         let slot = format!("the replication slot {} at {host}:{port}", config.text("slot.name"));
         (config.text("snapshot.mode") != "initial_only").then_some(("slot.name", slot))
     }
 
     fn leaves_behind(&self, config: &Config) -> Option<String> {
-        let (slot, publication) = (config.text("slot.name"), identifier(config.text("publication.name")));
+        let slot = config.text("slot.name");
+        let publication = identifier(config.text("publication.name"));
         (config.text("snapshot.mode") != "initial_only" && !config.flag("slot.drop.on.stop")).then(|| {
             format!(
                 "The replication slot {slot} retains WAL until it is dropped, and can fill the database's disk. Unless \

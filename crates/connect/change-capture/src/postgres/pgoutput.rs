@@ -130,7 +130,9 @@ fn counted(body: &mut Bytes) -> Result<Bytes> {
 }
 
 fn relation(body: &mut Bytes) -> Result<Relation> {
-    let (oid, schema, name) = (body.try_get_u32().wire()?, string(body)?, string(body)?);
+    let oid = body.try_get_u32().wire()?;
+    let schema = string(body)?;
+    let name = string(body)?;
     let identity = body.try_get_u8().wire()?;
     let column = |body: &mut Bytes| {
         Ok(RelationColumn {

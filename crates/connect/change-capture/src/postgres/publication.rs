@@ -76,7 +76,8 @@ pub(super) struct Publication {
 impl Publication {
     /// The publication that the connector creates, before it has tables.
     fn planned(catalog: &Catalog) -> Publication {
-        let (server_version, has_stored_columns) = (catalog.version, catalog.version >= GENERATED_VERSION);
+        let server_version = catalog.version;
+        let has_stored_columns = catalog.version >= GENERATED_VERSION;
         Publication { server_version, has_stored_columns, needs_identity: true, ..Publication::default() }
     }
 
@@ -175,12 +176,14 @@ pub(super) async fn add_new(catalog: &Catalog, settings: &Settings, tables: &[Li
 
     for table in tables.iter().filter(|table| table.is_logged && !publication.contains(table)) {
         let mut parts = tables.iter().filter(|it| it.oid == table.oid || it.ancestors.contains(&table.oid));
-        if !settings.selection.captures(&table.schema, &table.name)? || parts.any(|it| publication.blocks(it).is_some())
+        if !settings.selection.captures(&table.schema, &table.name)?
+            || parts.any(|part| publication.blocks(part).is_some())
         {
             continue;
         }
         // The lock waits for open writes, whose rows neither the stream nor a later check would see.
-        let (name, list) = (identifier(settings.publication()), table.sql());
+        let name = identifier(settings.publication());
+        let list = table.sql();
         let sql = format!("{LOCK_TIMEOUT}; LOCK {list} IN SHARE MODE; ALTER PUBLICATION {name} ADD TABLE {list}");
         match catalog.execute(&sql).await {
             Ok(()) => tracing::info!(table = table.id(), "added a table to the publication"),
@@ -189,15 +192,17 @@ pub(super) async fn add_new(catalog: &Catalog, settings: &Settings, tables: &[Li
             Err(_) => continue,
         }
         let parts = tables.iter().filter(|it| it.oid == table.oid || it.ancestors.contains(&table.oid));
-        handled.extend(parts.map(|it| it.oid));
+        handled.extend(parts.map(|part| part.oid));
     }
     Ok(handled)
 }
 
 /// The statements that set replica identities and the publication. The inner error says why they must not run.
 pub(super) async fn plan(catalog: &Catalog, settings: &Settings) -> Result<Result<Vec<String>, ConfigError>> {
-    let (existing, mut tables) = (find(catalog, settings.publication()).await?, catalog.tables().await?);
-    let (mut statements, mut altered) = (Vec::new(), Vec::new());
+    let existing = find(catalog, settings.publication()).await?;
+    let mut tables = catalog.tables().await?;
+    let mut statements = Vec::new();
+    let mut altered = Vec::new();
     // The existing tables without a key get the identity that the guard gives to later ones.
     let is_new = existing.is_none() && settings.config.text(MODE) == "all_tables";
     let is_guarded = is_new && settings.config.flag(AUTO_REPAIR) && guard::is_wanted(catalog, settings, true).await?;
@@ -208,7 +213,8 @@ pub(super) async fn plan(catalog: &Catalog, settings: &Settings) -> Result<Resul
             || selection.wants_full_identity(&table.id())? && selection.captures(&table.schema, &table.name)?
         {
             statements.push(format!("{LOCK_TIMEOUT}; ALTER TABLE {} REPLICA IDENTITY FULL", table.sql()));
-            (table.has_identity, table.has_full_identity) = (true, true);
+            table.has_identity = true;
+            table.has_full_identity = true;
             altered.push(table.clone());
         }
     }
@@ -230,8 +236,9 @@ pub(super) async fn plan(catalog: &Catalog, settings: &Settings) -> Result<Resul
         }
     }
     let target = existing.clone().unwrap_or_else(|| Publication::planned(catalog));
-    let signals = tables.iter().find(|it| it.is_logged && settings.is_signal_table(&it.schema, &it.name));
-    let signals = signals.filter(|it| target.blocks(it).is_none() && captured.iter().all(|other| other.oid != it.oid));
+    let signals = tables.iter().find(|table| table.is_logged && settings.is_signal_table(&table.schema, &table.name));
+    let signals = signals
+        .filter(|signal| target.blocks(signal).is_none() && captured.iter().all(|other| other.oid != signal.oid));
     // Only for a new publication: a running connector may lack the right to add the table.
     captured.extend(signals.filter(|_| existing.is_none()).cloned());
     let last = statement(existing, &target, &tables, &captured, settings);
@@ -252,7 +259,8 @@ fn statement(
     let options = format!(" WITH (publish_via_partition_root = {via_root}{generated})");
     let wanted: BTreeSet<u32> = captured.iter().map(|table| table.oid).collect();
     // Another connector may share the publication, so tables are only ever added.
-    let missing = captured.iter().filter(|table| existing.as_ref().is_none_or(|it| !it.tables.contains(&table.oid)));
+    let missing =
+        captured.iter().filter(|table| existing.as_ref().is_none_or(|existing| !existing.tables.contains(&table.oid)));
     let list = missing.map(Listed::sql).collect::<Vec<_>>().join(", ");
     match (settings.config.text(MODE), existing) {
         ("disabled", None) => reject("does not exist; create it, or use another mode"),

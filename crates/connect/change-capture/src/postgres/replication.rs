@@ -103,7 +103,9 @@ impl Feed {
                 Some(_) => {}
             }
         };
-        let (size, kind, position) = (body.len(), body.try_get_u8().wire()?, lsn(&mut body)?);
+        let size = body.len();
+        let kind = body.try_get_u8().wire()?;
+        let position = lsn(&mut body)?;
         if kind == b'w' {
             take(&mut body, 16)?;
             return Ok(Some(Item::Event(pgoutput::decode(body)?, position, size)));

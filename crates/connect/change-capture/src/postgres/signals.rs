@@ -60,7 +60,8 @@ pub(super) async fn table(catalog: &Catalog, settings: &Settings) -> Result<Opti
 
 /// Checks a signal and writes it. The task gets it in order with the changes.
 pub(super) async fn send(settings: &Settings, signal: &Signal) -> Result<()> {
-    let (action, catalog) = (signal.action()?, Catalog::connect(&settings.endpoint).await?);
+    let action = signal.action()?;
+    let catalog = Catalog::connect(&settings.endpoint).await?;
     if !settings.streams() || slot::find(&catalog, settings.slot()).await?.is_none_or(|slot| slot.confirmed.is_none()) {
         return Err(Error::data("the connector has no replication slot; send the signal when its task is streaming"));
     }
@@ -89,7 +90,8 @@ async fn send_message(catalog: &Catalog, settings: &Settings, signal: &Signal) -
     if catalog.version < MESSAGES_VERSION as i32 {
         return Err(Error::data(format!("PostgreSQL 13 needs a signal table; set `{SIGNAL_TABLE}`")));
     }
-    let (content, name) = (json!(signal).to_string(), settings.slot());
+    let content = json!(signal).to_string();
+    let name = settings.slot();
     catalog.execute(&format!("SET application_name = '{}'", session_name(settings, content.as_bytes()))).await?;
     // With a transaction id, the commit flushes the message.
     let message = format!("pg_logical_emit_message(false, '{MESSAGE_PREFIX}{name}', {})", literal(&content));

@@ -42,7 +42,9 @@ pub(super) async fn find(catalog: &Catalog, name: &str) -> Result<Option<Slot>> 
     let rows = catalog.query(SLOT, &[&name]).await?;
     let Some(row) = rows.first() else { return Ok(None) };
     let lsn = |column| get::<Option<String>>(row, column)?.map(|text| text.parse()).transpose();
-    let (is_suitable, user, is_invalidated) = (get(row, 0)?, get(row, 1)?, get(row, 2)?);
+    let is_suitable = get(row, 0)?;
+    let user = get(row, 1)?;
+    let is_invalidated = get(row, 2)?;
     Ok(Some(Slot { is_suitable, user, is_invalidated, confirmed: lsn(3)?, restart: lsn(4)? }))
 }
 

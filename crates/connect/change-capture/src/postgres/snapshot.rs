@@ -138,7 +138,8 @@ impl Snapshot {
     async fn read(&mut self, capture: &mut Capture, listed: &Listed, total: usize) -> Result<()> {
         self.lock(listed).await?;
         let subset = self.subsets.remove(&listed.oid).unwrap_or_default();
-        let (settings, key) = (capture.settings.clone(), order(capture, listed).await?);
+        let settings = capture.settings.clone();
+        let key = order(capture, listed).await?;
         let scan = Scan::new(capture, listed, subset, self.omitted, key, settings.snapshot_query(&listed.id())).await?;
         if capture.repeats_until.is_some() && !scan.table.is_keyed() {
             capture.report_keyless_repeats(&scan.table.id);
@@ -149,7 +150,9 @@ impl Snapshot {
             Progress { done, .. } if done.is_empty() => "first",
             _ => "first_in_data_collection",
         };
-        let (mut cells, mut rows, mut reread) = (Vec::new(), 0_u64, Reread::default());
+        let mut cells = Vec::new();
+        let mut rows = 0_u64;
+        let mut reread = Reread::default();
         loop {
             let line = match self.wire.reader.next().await.map_err(|error| scan.classify(error))? {
                 (b'd', line) if !reread.skips(Some(&line))? => line,

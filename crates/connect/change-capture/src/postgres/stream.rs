@@ -148,7 +148,8 @@ impl<'a> Stream<'a> {
                 return Ok(ControlFlow::Break(()));
             }
             Item::Keepalive(lsn) if lsn > self.offset.resume => {
-                (self.offset.resume, self.offset.time_us) = (lsn, now_us());
+                self.offset.resume = lsn;
+                self.offset.time_us = now_us();
             }
             Item::Keepalive(_) => {}
             Item::Event(event, lsn, size) => {
@@ -216,11 +217,14 @@ impl<'a> Stream<'a> {
             Event::Message { is_transactional, prefix, content } => {
                 let repeated = self.advance(lsn, "MESSAGE");
                 if !is_transactional {
-                    (self.source.time_us, self.source.xid, self.source.origin) = (now_us(), None, None);
+                    self.source.time_us = now_us();
+                    self.source.xid = None;
+                    self.source.origin = None;
                     self.complete(lsn);
                 }
                 if let Some(slot) = prefix.strip_prefix(signals::MESSAGE_PREFIX) {
-                    let (settings, catalog) = (&self.capture.settings, &self.capture.catalog);
+                    let settings = &self.capture.settings;
+                    let catalog = &self.capture.catalog;
                     if slot == settings.slot()
                         && let Some(signal) = signals::of_message(catalog, settings, &content).await?
                     {
@@ -237,7 +241,9 @@ impl<'a> Stream<'a> {
 
     fn begin(&mut self, time_us: i64, xid: u32, lsn: Lsn) {
         self.backfill.begin(xid);
-        (self.source.time_us, self.source.xid, self.source.origin) = (time_us, Some(xid.into()), None);
+        self.source.time_us = time_us;
+        self.source.xid = Some(xid.into());
+        self.source.origin = None;
         self.source.locate(self.last_commit, lsn);
         self.current = Some(Partial { xid, lsn, count: 0, kind: "BEGIN" });
         self.processed = self.processed.filter(|processed| processed.xid == xid);
@@ -252,14 +258,17 @@ impl<'a> Stream<'a> {
     fn advance(&mut self, lsn: Lsn, kind: &'static str) -> Option<usize> {
         let current = self.current.as_mut()?;
         if lsn != current.lsn {
-            (current.lsn, current.count) = (lsn, 0);
+            current.lsn = lsn;
+            current.count = 0;
             self.source.locate(self.last_commit, lsn);
         }
-        (current.count, current.kind) = (current.count + 1, kind);
+        current.count += 1;
+        current.kind = kind;
         if self.processed.is_some_and(|processed| (lsn, current.count) <= (processed.lsn, processed.count)) {
             return Some(self.capture.events.records.len());
         }
-        (self.offset.partial, self.processed) = (self.current, None);
+        self.offset.partial = self.current;
+        self.processed = None;
         None
     }
 
@@ -270,8 +279,11 @@ impl<'a> Stream<'a> {
     }
 
     fn complete(&mut self, end: Lsn) {
-        (self.current, self.processed, self.offset.partial) = (None, None, None);
-        (self.offset.resume, self.last_commit) = (end.max(self.offset.resume), Some(end));
+        self.current = None;
+        self.processed = None;
+        self.offset.partial = None;
+        self.offset.resume = end.max(self.offset.resume);
+        self.last_commit = Some(end);
         self.source.locate(self.last_commit, end);
     }
 
@@ -375,7 +387,8 @@ impl<'a> Stream<'a> {
         }
         let undescribed = || Error::failed(format!("the server has not described the table {}", change.table));
         let Some((_, table)) = self.tables.get(&change.table).ok_or_else(undescribed)? else { return Ok(()) };
-        let (old, new) = (change.old.as_deref(), change.new.as_deref());
+        let old = change.old.as_deref();
+        let new = change.new.as_deref();
         let is_unread = match (&self.backlog, new) {
             (Some(backlog), Some(new)) => {
                 backlog.unread.contains(change.table, table, new, &self.capture.catalog).await?
@@ -388,7 +401,8 @@ impl<'a> Stream<'a> {
         }
         let has_read = self.backfill.has_read(change.table);
         self.source.part = self.capture.queue().part_of(&table.id).map(|part| if has_read { Part::Due } else { part });
-        let (events, source) = (&mut self.capture.events, &self.source);
+        let events = &mut self.capture.events;
+        let source = &self.source;
         match (old, new) {
             (Some(old), Some(new)) if is_unread && table.changes_key(old, new)? => events.delete(table, old, source),
             _ if is_unread => Ok(()),

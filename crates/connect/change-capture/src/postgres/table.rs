@@ -81,7 +81,8 @@ impl Table {
         settings: &Arc<Settings>,
         schemas: &Envelopes,
     ) -> Result<Table> {
-        let (config, selection) = (&settings.config, &settings.selection);
+        let config = &settings.config;
+        let selection = &settings.selection;
         let id = format!("{}.{}", definition.schema, definition.name);
         let topic = topic(&definition.schema, &definition.name, config);
         let schema_name = |suffix: &str| schema_name(config, &topic, suffix);
@@ -126,7 +127,7 @@ impl Table {
         for Conversion { index, field, .. } in key.iter().filter(|_| configured.is_empty()) {
             selection.check_key(&names[*index], &rules[*index], &field.schema, config)?;
         }
-        let is_in_row = |index: usize| row.conversions.iter().any(|it| it.index == index);
+        let is_in_row = |index: usize| row.conversions.iter().any(|conversion| conversion.index == index);
         if key.iter().any(|it| it.looks_like_fixed_bits() && !is_in_row(it.index)) {
             settings.warn(&id, "varbit", VARBIT_KEY);
         }
@@ -174,7 +175,7 @@ impl Table {
 
     pub(super) fn key(&self, cells: &[Cell]) -> Result<Data> {
         let Some(key) = &self.key else { return Ok(Data::NULL) };
-        if key.conversions.iter().any(|it| cells.get(it.index) == Some(&Cell::Unchanged)) {
+        if key.conversions.iter().any(|conversion| cells.get(conversion.index) == Some(&Cell::Unchanged)) {
             let problem = "has an unchanged TOAST value; remove that column from `message.key.columns`";
             return Err(Error::fatal(format!("a key of {} {problem}", self.id)));
         }

@@ -36,7 +36,8 @@ impl PostgresTask {
         let mut settings = Settings::load(&context.connector).await?;
         let catalog = Catalog::connect(&settings.endpoint).await?;
         settings.modes.server_money_digits = catalog.value("SELECT scale(1::money::numeric)").await?;
-        let (settings, host) = (Arc::new(settings), context.host);
+        let settings = Arc::new(settings);
+        let host = context.host;
         let mut details = SourceOffset::new();
         let start = if context.is_trial {
             Start::SnapshotOnly(Progress::default())

@@ -45,7 +45,8 @@ impl Converter for Binary {
             (Type::Float32, Value::Float32(number)) => out.extend(number.to_be_bytes()),
             (Type::Float64, Value::Float64(number)) => out.extend(number.to_be_bytes()),
             (kind, value) => {
-                let (expected, found) = (kind.name(), value.type_name());
+                let expected = kind.name();
+                let found = value.type_name();
                 return Err(Error::data(format!(
                     "the converter writes only {expected}, but the value is {found}; choose another converter"
                 )));
@@ -58,7 +59,8 @@ impl Converter for Binary {
         let value = match bytes {
             None => Value::Null,
             Some(bytes) => self.read(bytes).ok_or_else(|| {
-                let (count, kind) = (bytes.len(), self.schema.kind.name());
+                let count = bytes.len();
+                let kind = self.schema.kind.name();
                 Error::data(format!("these {count} bytes are not a binary {kind}; choose another converter"))
             })?,
         };

@@ -161,7 +161,8 @@ impl Parser<'_> {
     }
 
     fn quoted(&mut self) -> Option<Value> {
-        let (mut text, mut letters) = (String::new(), self.rest.chars());
+        let mut text = String::new();
+        let mut letters = self.rest.chars();
         loop {
             match letters.next()? {
                 '"' => break,
@@ -252,7 +253,8 @@ fn common_schema(mut items: Vec<&mut Value>) -> Option<Schema> {
     let rank = |item: &&mut Value| NUMBERS.iter().position(|name| *name == item.type_name());
     if let Some(widest) = items.iter().try_fold(0, |widest, item| Some(rank(item)?.max(widest))) {
         for item in &mut items {
-            let (integer, text) = (item.as_i64().unwrap_or_default(), item.to_string());
+            let integer = item.as_i64().unwrap_or_default();
+            let text = item.to_string();
             **item = match widest {
                 0 => Value::Int8(integer as i8),
                 1 => Value::Int16(integer as i16),

@@ -31,7 +31,7 @@ pub(super) fn keys() -> Vec<Key> {
 pub(super) fn new(config: &Config, _role: Role) -> Built<dyn Converter> {
     let fixed_schema = match config.get("schema.content").filter(|_| config.flag("schemas.enable")) {
         Some(text) => {
-            json::parse_schema(&text.to_owned().into()).map_err(|it| ConfigError::new("schema.content", it))?
+            json::parse_schema(&text.to_owned().into()).map_err(|error| ConfigError::new("schema.content", error))?
         }
         None => None,
     };

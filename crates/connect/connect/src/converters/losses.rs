@@ -51,7 +51,7 @@ impl<C> Reporting<C> {
         }
 
         let is_envelope =
-            data.schema.as_ref().and_then(|it| it.name.as_deref()).is_some_and(|it| it.ends_with(".Envelope"));
+            data.schema.as_ref().and_then(|schema| schema.name.as_deref()).is_some_and(|it| it.ends_with(".Envelope"));
         let is_flattened = || headers.iter().any(|header| header.key.starts_with(b"__debezium."));
         let row = if is_envelope { data.value.get("after") } else { is_flattened().then_some(&data.value) };
         let Some(Value::Struct(row)) = row else { return };

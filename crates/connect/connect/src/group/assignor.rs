@@ -86,7 +86,8 @@ impl Assignor {
 
 /// Revokes what each worker has above its quota. The busiest workers get the larger quotas, so that few jobs move.
 fn revoke_excess(loads: &mut [Vec<&Job>], free: usize, changes: &mut [Change]) {
-    let (total, workers) = (free + loads.iter().map(Vec::len).sum::<usize>(), loads.len());
+    let total = free + loads.iter().map(Vec::len).sum::<usize>();
+    let workers = loads.len();
     let mut busiest_first: Vec<usize> = (0..workers).collect();
     busiest_first.shared_sort_by_key(|worker| Reverse(loads[*worker].len()));
     for (rank, worker) in busiest_first.into_iter().enumerate() {

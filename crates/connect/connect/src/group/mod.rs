@@ -130,7 +130,8 @@ impl Member {
             sleep(delay.min(config.session_timeout().saturating_sub(elapsed))).await;
             delay = config.heartbeat_interval();
             let Some((generation, confirmed)) = *self.session.borrow() else { continue };
-            let (sent, expiry) = (Instant::now(), confirmed + config.session_timeout());
+            let sent = Instant::now();
+            let expiry = confirmed + config.session_timeout();
             match timeout_at(expiry, self.group.heartbeat()).await {
                 Ok(Ok(())) => {
                     self.confirm(sent);
@@ -186,7 +187,8 @@ impl Member {
         let config_offset = herder.configs.read(|state| state.offset);
         let metadata = Metadata { url: herder.url.clone(), config_offset, owned: herder.jobs.owned() };
         let joined = self.group.join(vec![(PROTOCOL, metadata.encode())]).await?;
-        let (generation, is_leader) = (joined.generation_id, joined.leader == joined.member_id);
+        let generation = joined.generation_id;
+        let is_leader = joined.leader == joined.member_id;
         let previous = self.session.send_replace(Some((generation, Instant::now())));
         self.ended.send_replace(None);
         if !is_leader || previous.is_none_or(|(previous, _)| previous + 1 != generation) {
@@ -198,7 +200,8 @@ impl Member {
         if herder.configs.read(|state| state.offset) < assignment.config_offset {
             herder.configs.refresh().await?;
         }
-        let (added, revoked) = (assignment.added.len(), assignment.revoked.len());
+        let added = assignment.added.len();
+        let revoked = assignment.revoked.len();
         tracing::info!(generation, leader = assignment.leader_url, added, revoked, "joined the workers' group");
         let leader = if is_leader { Leader::Here } else { Leader::At(assignment.leader_url.clone()) };
         herder.complete_rebalance(generation, leader);
@@ -211,7 +214,8 @@ impl Member {
     /// The leader's part of a rebalance.
     async fn assign(&self, joined: &JoinGroupResponse) -> Result<Vec<(String, Bytes)>, GroupError> {
         let herder = &self.herder;
-        let members: Option<Vec<Metadata>> = joined.members.iter().map(|it| Metadata::decode(&it.metadata)).collect();
+        let members: Option<Vec<Metadata>> =
+            joined.members.iter().map(|member| Metadata::decode(&member.metadata)).collect();
         let members = members.ok_or(GroupError::Malformed)?;
         // The claim comes first: it aborts the open transaction of a former leader, for which the read would wait.
         herder.configs.claim().await?;
@@ -254,7 +258,8 @@ impl Member {
         if assignment.is_config_mismatch || !assignment.revoked.is_empty() {
             return;
         }
-        let (mut configs, mut ended) = (self.herder.configs.subscribe(), self.ended.subscribe());
+        let mut configs = self.herder.configs.subscribe();
+        let mut ended = self.ended.subscribe();
         let is_delayed = assignment.delay_ms > 0 && *self.herder.leader.borrow() == Leader::Here;
         let delay = if is_delayed { Duration::from_millis(assignment.delay_ms as u64) } else { Duration::MAX };
         let event = async {

@@ -49,7 +49,8 @@ impl Metadata {
 
     pub(super) fn decode(mut bytes: &[u8]) -> Option<Metadata> {
         bytes.try_get_i16().ok()?;
-        let (url, config_offset) = (get_string(&mut bytes)?, bytes.try_get_i64().ok()?);
+        let url = get_string(&mut bytes)?;
+        let config_offset = bytes.try_get_i64().ok()?;
         let has_assignment = bytes.try_get_i32().ok()? > 0;
         let owned = if has_assignment { Assignment::decode(bytes)?.added } else { BTreeSet::new() };
         Some(Metadata { url, config_offset, owned })

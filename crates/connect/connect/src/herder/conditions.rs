@@ -42,7 +42,8 @@ impl Herder {
     pub(crate) fn further_conditions(&self, connector: &str, of_worker: &[Active]) -> Vec<Active> {
         let reporter = self.environment.conditions.reporter();
         let differences = self.difference_conditions(connector).into_iter();
-        let differences = differences.map(|it| it.describe(&reporter, None, it.since_ms.unwrap_or_default()));
+        let differences =
+            differences.map(|difference| difference.describe(&reporter, None, difference.since_ms.unwrap_or_default()));
         of_worker.iter().cloned().chain(differences).collect()
     }
 

@@ -105,7 +105,8 @@ async fn supervise(herder: &Arc<Herder>, job: &Job, config: &Properties, target:
                     .await;
             }
             Err(error) => {
-                let (trace, restarts) = (secrets.scrub(&error.message), error.kind != ErrorKind::Fatal);
+                let trace = secrets.scrub(&error.message);
+                let restarts = error.kind != ErrorKind::Fatal;
                 tracing::error!(connector = job.connector, error = trace, restarts, "the connector has failed");
                 let cause = cause::summary("it cannot divide its work into tasks", &trace);
                 let failed = CONNECTOR_FAILED.because(cause).connector(&job.connector);

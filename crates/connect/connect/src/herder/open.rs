@@ -97,7 +97,8 @@ async fn open(setup: &Setup, probe: &mut Probe, cluster: ClusterDescription) -> 
     let Setup { config, catalog, conditions, .. } = setup;
     let log = |key_prefix: &'static str| {
         let properties: Properties = config.values.properties().clone();
-        let (topic, single_partition) = (config.topic(key_prefix, cluster.nodes.len()), key_prefix == "config.storage");
+        let topic = config.topic(key_prefix, cluster.nodes.len());
+        let single_partition = key_prefix == "config.storage";
         let conditions = conditions.clone();
         LogSettings {
             topic,
@@ -128,7 +129,8 @@ async fn open(setup: &Setup, probe: &mut Probe, cluster: ClusterDescription) -> 
         Ok(signal) => signal,
         Err(_) => probe.loss_signal(&cluster).await?,
     };
-    let (plugins, files) = (catalog.plugins.clone(), catalog.files.clone());
+    let plugins = catalog.plugins.clone();
+    let files = catalog.files.clone();
     let metrics = Metrics::new(&config.metrics, &config.client.client_id, settings.clients.clone());
     Ok(Herder {
         config: config.clone(),

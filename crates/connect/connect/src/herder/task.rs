@@ -38,7 +38,8 @@ pub(super) async fn run(
     herder.environment.metrics.assigned_tasks.add(1);
     while !stop.is_cancelled() {
         let (started, since, paused, properties) = herder.configs.read(|state| {
-            let properties = state.connectors.get(name).and_then(|it| it.tasks.get(number as usize)).cloned();
+            let properties =
+                state.connectors.get(name).and_then(|connector| connector.tasks.get(number as usize)).cloned();
             (version(state, job), state.offset, is_paused(state), properties)
         });
         let runnable = started.zip(properties.filter(|properties| !properties.contains_key(JAVA_TASK_KEY)));

@@ -109,7 +109,7 @@ impl Differences {
 }
 
 fn change(key: &str, difference: Option<&Difference>) -> Change {
-    let offset = difference.and_then(|it| serde_json::to_value(it).ok()?.as_object().cloned());
+    let offset = difference.and_then(|difference| serde_json::to_value(difference).ok()?.as_object().cloned());
     (SourcePartition::from_iter([("key".to_owned(), key.into())]), offset)
 }
 

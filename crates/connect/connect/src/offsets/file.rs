@@ -24,7 +24,8 @@ impl OffsetFile {
     /// Reads the file. A missing one is created, so that a wrong path fails at the start.
     pub async fn open(path: PathBuf) -> Result<(OffsetFile, Table)> {
         blocking(move || {
-            let (file, mut table) = (OffsetFile { path, writing: Mutex::default() }, Table::default());
+            let file = OffsetFile { path, writing: Mutex::default() };
+            let mut table = Table::default();
             let problem = |cause: &dyn std::fmt::Display| {
                 let path = file.path.display();
                 Error::fatal(format!(

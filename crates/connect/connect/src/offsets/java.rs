@@ -39,7 +39,8 @@ pub(super) fn read(bytes: &[u8]) -> Option<Vec<Entry>> {
     let mut reader = Reader { rest, arrays: Vec::new() };
     let mut entries = Vec::new();
     for _ in 0..reader.number()? {
-        let (key, value) = (reader.array()?, reader.array()?);
+        let key = reader.array()?;
+        let value = reader.array()?;
         entries.extend(key.map(|key| (key.to_vec(), value.map(<[u8]>::to_vec))));
     }
     (reader.rest == [END]).then_some(entries)

@@ -21,7 +21,8 @@ fn masked(herder: &Herder, config: &Properties) -> Properties {
 fn info(herder: &Herder, name: &str) -> ApiResult<Value> {
     let stored = herder.connector(name)?;
     let tasks: Vec<Value> = (0..stored.tasks.len()).map(|task| json!({"connector": name, "task": task})).collect();
-    let (config, kind) = (masked(herder, &stored.config), herder.catalog.type_name(&stored.config));
+    let config = masked(herder, &stored.config);
+    let kind = herder.catalog.type_name(&stored.config);
     Ok(json!({"name": name, "config": config, "tasks": tasks, "type": kind}))
 }
 
@@ -49,7 +50,8 @@ pub(super) async fn list(call: &Call) -> Reply {
 }
 
 async fn put(call: &Call, new: NewConnector, existing: Existing) -> Reply {
-    let (herder, name) = (call.herder().await?, new.name.clone());
+    let herder = call.herder().await?;
+    let name = new.name.clone();
     let is_new = herder.put_connector(&call.origin(), new, existing).await?;
     let info = plugins::with_warnings(call, info(&herder, &name)?, &herder.connector(&name)?.config).await;
     if !is_new {
@@ -68,7 +70,8 @@ pub(super) async fn put_config(call: &Call, name: &str) -> Reply {
 }
 
 pub(super) async fn patch_config(call: &Call, name: &str) -> Reply {
-    let (patch, herder) = (call.json()?, call.herder().await?);
+    let patch = call.json()?;
+    let herder = call.herder().await?;
     herder.check_is_leader().await?;
     let stored = herder.connector(name)?;
     let mut config = Properties::clone(&stored.config);
@@ -83,7 +86,8 @@ pub(super) async fn patch_config(call: &Call, name: &str) -> Reply {
 
 /// Lists the keys whose values differ from the stored ones. Unlike a validation, it needs no connection to a database.
 pub(super) async fn compare(call: &Call, name: &str) -> Reply {
-    let (config, herder) = (requests::properties(&call.json()?)?, call.herder().await?);
+    let config = requests::properties(&call.json()?)?;
+    let herder = call.herder().await?;
     let stored = herder.connector(name)?.config;
     let keys = config.iter().filter(|(key, value)| stored.get(*key) != Some(value)).map(|(key, _)| key);
     ok(&json!({"differing": Vec::from_iter(keys)}))
@@ -114,7 +118,8 @@ pub(super) async fn set_target(call: &Call, name: &str, target: TargetState) -> 
 }
 
 pub(super) async fn signal(call: &Call, name: &str) -> Reply {
-    let (body, herder) = (call.json()?, call.herder().await?);
+    let body = call.json()?;
+    let herder = call.herder().await?;
     let expected = r#"The body must look like {"type":"execute-snapshot","data":{"data-collections":["public.a"]}}"#;
     let kind = body["type"].as_str().ok_or_else(|| ApiError::invalid(expected))?;
     let random = || format!("{:032x}", u128::from_be_bytes(runtime::random_bytes()));

@@ -32,7 +32,8 @@ impl Levels {
     }
 
     fn all(&self) -> BTreeMap<String, Value> {
-        let (mut levels, modified) = (self.loggers.levels(), self.modified_ms.lock());
+        let mut levels = self.loggers.levels();
+        let modified = self.modified_ms.lock();
         if let Some(root) = levels.get(ROOT).copied() {
             PARTS.iter().for_each(|part| _ = levels.entry(part.to_string()).or_insert(root));
         }
@@ -97,12 +98,13 @@ pub(super) async fn get(call: &Call, name: &str) -> Reply {
 }
 
 pub(super) async fn set(call: &Call, name: &str) -> Reply {
-    let (body, levels) = (call.json()?, &call.service.loggers);
+    let body = call.json()?;
+    let levels = &call.service.loggers;
     let level = body["level"]
         .as_str()
         .ok_or_else(|| ApiError::invalid("Desired 'level' parameter was not specified in request."))?;
     let level: Level = level.to_uppercase().parse().map_err(ApiError::not_found)?;
-    if name.len() > MAX_NAME_BYTES || !name.chars().all(|it| it.is_ascii_alphanumeric() || "_-.:$".contains(it)) {
+    if name.len() > MAX_NAME_BYTES || !name.chars().all(|char| char.is_ascii_alphanumeric() || "_-.:$".contains(char)) {
         return Err(ApiError::invalid("A logger is `root` or a path of modules, such as `vltava_connect::group`"));
     }
     if !levels.loggers.has_room_for([name].into_iter()) {

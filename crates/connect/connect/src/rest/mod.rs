@@ -131,13 +131,16 @@ fn segments(uri: &Uri) -> ApiResult<Vec<String>> {
 
 async fn respond(service: Arc<Service>, routes: Routes, request: Request) -> Reply {
     let segments = segments(request.uri())?;
-    let needed = if segments.first().is_some_and(|it| it == "admin") { Routes::Admin } else { Routes::NotAdmin };
+    let needed =
+        if segments.first().is_some_and(|segment| segment == "admin") { Routes::Admin } else { Routes::NotAdmin };
     if routes != Routes::All && routes != needed {
         return Err(ApiError::new(StatusCode::NOT_FOUND, "HTTP 404 Not Found; see the worker's key admin.listeners"));
     }
 
     let path: Vec<&str> = segments.iter().map(String::as_str).collect();
-    let (method, uri, headers) = (request.method().clone(), request.uri().clone(), request.headers().clone());
+    let method = request.method().clone();
+    let uri = request.uri().clone();
+    let headers = request.headers().clone();
     match (method.as_str(), &path[..]) {
         ("GET" | "HEAD", ["health"]) => {
             let (code, status, message) = service.health();
@@ -145,7 +148,8 @@ async fn respond(service: Arc<Service>, routes: Routes, request: Request) -> Rep
         }
         ("POST", ["connectors", name, action @ "tasks"])
         | ("PUT", ["connectors", name, action @ ("fence" | "declare")]) => {
-            let (herder, body) = (service.herder().await?, Body::from_request(request, &()).await?);
+            let herder = service.herder().await?;
+            let body = Body::from_request(request, &()).await?;
             herder.verify(uri.path(), &headers, body.bytes())?;
             let request = match *action {
                 "tasks" => Internal::Tasks(body.json()?),
@@ -200,7 +204,8 @@ impl Call {
         let mut headers = copied(&self.headers, &[header::CONTENT_TYPE]);
         headers.extend(self.caller.authorization().map(|value| (header::AUTHORIZATION, value.clone())));
         headers.extend(self.origin().headers());
-        let (herder, body) = (self.service.herder().await?, self.body.bytes().clone());
+        let herder = self.service.herder().await?;
+        let body = self.body.bytes().clone();
         let (status, headers, body) = herder.peers.send(self.method.clone(), leader, &target, headers, body).await?;
         if status.is_success() {
             // The caller's next request to this worker should see the write. It has succeeded in any case.

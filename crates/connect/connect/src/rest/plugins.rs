@@ -37,7 +37,8 @@ fn stored(call: &Call, config: &Properties) -> Arc<Properties> {
 }
 
 pub(super) async fn validate(call: &Call, name: &str) -> Reply {
-    let (mut config, catalog) = (requests::properties(&call.json()?)?, &call.service.catalog);
+    let mut config = requests::properties(&call.json()?)?;
+    let catalog = &call.service.catalog;
     let included = config.entry(CLASS_KEY.to_owned()).or_insert_with(|| name.to_owned());
     let class_of =
         |name: &str| catalog.plugins.connector(name).map(|it| it.description().class).map_err(ApiError::invalid);
@@ -65,7 +66,8 @@ pub(super) async fn try_connector(call: &Call) -> Reply {
     if !(1..=MAX_TRIAL_RECORDS).contains(&records) {
         return Err(ApiError::invalid(format!("`records` must be from 1 to {MAX_TRIAL_RECORDS}")));
     }
-    let (mut config, catalog) = (NewConnector::parse(&call.json()?)?.config, &call.service.catalog);
+    let mut config = NewConnector::parse(&call.json()?)?.config;
+    let catalog = &call.service.catalog;
     let stored = stored(call, &config);
     catalog.validate(&mut config, &stored).await?.into_result()?;
     let mut secrets = catalog.masker(&config).secrets(&config);

@@ -42,7 +42,8 @@ pub(super) fn find<'a>(
     method: &str,
     path: &[&'a str],
 ) -> Option<(Permission<'a>, BoxFuture<'a, Reply>)> {
-    let (anyone, observe) = (Permission::Authenticated, Permission::Cluster(Operation::Describe));
+    let anyone = Permission::Authenticated;
+    let observe = Permission::Cluster(Operation::Describe);
     // A connector acts with the worker's credentials and files, so configuring one is an administrator's right.
     let configure = Permission::Cluster(Operation::Alter);
     Some(match (method, path) {

@@ -48,7 +48,8 @@ pub(super) fn of_connector(herder: &Herder, name: &str, of_worker: &[Active]) ->
     let stored =
         herder.connector(name).map_err(|_| ApiError::not_found(format!("No status found for connector {name}")))?;
     let tasks = of_tasks(herder, name, stored.tasks.len());
-    let (mut connector, kind) = (of_job(herder, &Job::connector(name)), herder.catalog.type_name(&stored.config));
+    let mut connector = of_job(herder, &Job::connector(name));
+    let kind = herder.catalog.type_name(&stored.config);
     let mut conditions = connector[CONDITIONS].as_array().cloned().unwrap_or_default();
     conditions.extend(herder.further_conditions(name, of_worker).iter().map(|active| json!(active)));
     if !conditions.is_empty() {
@@ -84,7 +85,8 @@ pub(super) async fn get(call: &Call, name: &str) -> Reply {
 }
 
 pub(super) async fn dismiss(call: &Call, name: &str) -> Reply {
-    let (herder, key) = (call.herder().await?, call.query.get("key"));
+    let herder = call.herder().await?;
+    let key = call.query.get("key");
     herder.connector(name)?;
     let dismissed = herder.differences(name).dismiss(key).await?;
     if let Some(key) = key.filter(|_| dismissed.is_empty()) {
@@ -102,7 +104,8 @@ pub(super) async fn get_task(call: &Call, name: &str, task: &str) -> Reply {
 }
 
 pub(super) async fn restart(call: &Call, name: &str) -> Reply {
-    let (include_tasks, only_failed) = (call.query.flag("includeTasks"), call.query.flag("onlyFailed"));
+    let include_tasks = call.query.flag("includeTasks");
+    let only_failed = call.query.flag("onlyFailed");
     let herder = call.herder().await?;
     herder.check_is_leader().await?;
     let before = of_connector(&herder, name, &[]);

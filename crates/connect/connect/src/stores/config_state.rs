@@ -109,7 +109,8 @@ impl ConfigRecord {
             };
             Some(Self::Target(name, state))
         } else if let Some(name) = name("restart-connector-") {
-            let (include_tasks, only_failed) = (value["include-tasks"] == true, value["only-failed"] == true);
+            let include_tasks = value["include-tasks"] == true;
+            let only_failed = value["only-failed"] == true;
             Some(Self::Restart(name, Restart { include_tasks, only_failed, task: count("task") }))
         } else if let Some(name) = name("tasks-fencing-") {
             Some(Self::TaskCount(name, count("task-count")?))
@@ -181,7 +182,8 @@ impl ConfigState {
                     self.jobs_offset = self.offset;
                 }
                 let connector = self.connectors.entry(name).or_default();
-                (connector.config, connector.version) = (Arc::new(config), offset);
+                connector.config = Arc::new(config);
+                connector.version = offset;
             }
             ConfigRecord::Connector(name, None) => {
                 self.connectors.remove(&name);
@@ -218,7 +220,8 @@ impl ConfigState {
             if tasks.len() != connector.tasks.len() {
                 self.jobs_offset = self.offset;
             }
-            (connector.tasks, connector.tasks_version) = (Arc::new(tasks), offset);
+            connector.tasks = Arc::new(tasks);
+            connector.tasks_version = offset;
         }
         self.unfenced.insert(name);
     }

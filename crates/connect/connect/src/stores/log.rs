@@ -286,7 +286,8 @@ pub(crate) async fn create_topic(admin: &Admin, topic: NewTopic, key_prefix: &st
 
 /// Creates the topic or checks the existing one, and returns the number of its partitions.
 async fn prepare(admin: &Admin, settings: &LogSettings) -> Result<i32> {
-    let (topic, key) = (&settings.topic.name, settings.key_prefix);
+    let topic = &settings.topic.name;
+    let key = settings.key_prefix;
     let mut count = partition_count(admin, topic).await?;
     if count.is_none() {
         if let Some(count) =

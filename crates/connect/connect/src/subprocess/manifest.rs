@@ -100,7 +100,8 @@ fn parse(text: &[u8], directory: &Path) -> Result<Manifest, String> {
 pub(super) async fn read_all(directory: &Path) -> Result<Vec<Manifest>, String> {
     let unreadable = |error| format!("cannot read the directory {}: {error}", directory.display());
     let directory = tokio::fs::canonicalize(directory).await.map_err(unreadable)?;
-    let (mut entries, mut paths) = (tokio::fs::read_dir(&directory).await.map_err(unreadable)?, Vec::new());
+    let mut entries = tokio::fs::read_dir(&directory).await.map_err(unreadable)?;
+    let mut paths = Vec::new();
     while let Some(entry) = entries.next_entry().await.map_err(unreadable)? {
         paths.extend(Some(entry.path()).filter(|path| path.extension().is_some_and(|it| it == "json")));
     }

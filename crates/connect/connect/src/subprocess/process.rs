@@ -70,8 +70,9 @@ impl Process {
         command.args(&manifest.arguments).current_dir(&manifest.directory).process_group(0).kill_on_drop(true);
         let spawned = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
         let program = manifest.program.display();
-        let mut child = spawned
-            .map_err(|it| Error::failed(format!("cannot start {program}: {it}; check the manifest's `command`")))?;
+        let mut child = spawned.map_err(|error| {
+            Error::failed(format!("cannot start {program}: {error}; check the manifest's `command`"))
+        })?;
         let (Some(stdout), Some(stderr)) = (child.stdout.take(), child.stderr.take()) else {
             return Err(Error::failed(format!("cannot read the output of {program}")));
         };
@@ -169,7 +170,8 @@ async fn read_line(reader: &mut BufReader<impl AsyncRead + Unpin>, limit: u64) -
 }
 
 async fn log_lines(stderr: ChildStderr, connector: String, task: u32) -> String {
-    let (mut stderr, mut last) = (BufReader::new(stderr), String::new());
+    let mut stderr = BufReader::new(stderr);
+    let mut last = String::new();
     while let Some(line) = read_line(&mut stderr, MAX_LOG_LINE_BYTES).await.ok().filter(|line| !line.is_empty()) {
         if !line.trim_ascii().is_empty() {
             last = String::from_utf8_lossy(line.trim_ascii_end()).into_owned();

@@ -68,7 +68,9 @@ impl Sink {
 #[async_trait]
 impl SinkTask for Sink {
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
-        let (mut request, mut sent, mut rejected) = (br#"{"op":"put","records":["#.to_vec(), Vec::new(), Vec::new());
+        let mut request = br#"{"op":"put","records":["#.to_vec();
+        let mut sent = Vec::new();
+        let mut rejected = Vec::new();
         for record in records {
             let start = request.len();
             request.extend((!sent.is_empty()).then_some(b','));

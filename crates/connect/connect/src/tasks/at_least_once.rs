@@ -42,7 +42,8 @@ pub(super) struct AtLeastOnce {
 impl AtLeastOnce {
     pub fn new(interval: Duration, shared: Shared) -> AtLeastOnce {
         let (jobs, queue) = mpsc::unbounded_channel();
-        let (metrics, producer) = (shared.control.metrics.clone(), shared.producer.clone());
+        let metrics = shared.control.metrics.clone();
+        let producer = shared.producer.clone();
         let max_bytes = shared.max_bytes_in_flight.clamp(1, u32::MAX as usize);
         let acknowledger = Acknowledger {
             shared,
@@ -131,7 +132,9 @@ impl Acknowledger {
     }
 
     async fn acknowledge(&mut self, sent: Sent) -> Result<()> {
-        let (count, mut written, mut outcome) = (sent.count(), 0, Ok(()));
+        let count = sent.count();
+        let mut written = 0;
+        let mut outcome = Ok(());
         let mut records = Vec::with_capacity(if sent.ticket.is_some() { sent.deliveries.len() } else { 0 });
         for (index, delivery) in sent.deliveries.into_iter().enumerate() {
             let mut position = None;
@@ -176,7 +179,8 @@ impl Acknowledger {
     }
 
     async fn store(&mut self) -> Result<()> {
-        let (changes, metrics) = (self.offsets.take(), &self.shared.control.metrics);
+        let changes = self.offsets.take();
+        let metrics = &self.shared.control.metrics;
         if !changes.is_empty() {
             let began = Instant::now();
             let monitor = &self.shared.control.monitor;

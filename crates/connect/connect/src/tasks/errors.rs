@@ -229,7 +229,8 @@ impl ErrorHandler {
         self.control.metrics.filtered.add(count);
         self.control.set_detail("filtered_records", self.control.metrics.filtered.value().into());
         self.filter_log.log_up_to(MAX_DROP_LINES, self.clock.monotonic(), |left_out| {
-            let (connector, first) = (&self.connector, self.control.owner.scrub(&first()));
+            let connector = &self.connector;
+            let first = self.control.owner.scrub(&first());
             tracing::info!(connector, task = self.task, count, first, left_out, "transforms have dropped records");
         });
     }
@@ -397,13 +398,21 @@ impl<'a> Letter<'a> {
             BadRecord::Consumed(record) => Letter {
                 key: raw(&record.key),
                 value: raw(&record.value),
-                headers: record.headers.iter().map(|it| (String::from_utf8_lossy(&it.key), raw(&it.value))).collect(),
+                headers: record
+                    .headers
+                    .iter()
+                    .map(|header| (String::from_utf8_lossy(&header.key), raw(&header.value)))
+                    .collect(),
                 timestamp_ms: Some(record.timestamp_ms).filter(|ms| *ms >= 0),
             },
             BadRecord::Polled(record) => Letter {
                 key: plain(&record.key.value),
                 value: plain(&record.value.value),
-                headers: record.headers.iter().map(|it| (Cow::Borrowed(&*it.key), plain(&it.data.value))).collect(),
+                headers: record
+                    .headers
+                    .iter()
+                    .map(|header| (Cow::Borrowed(&*header.key), plain(&header.data.value)))
+                    .collect(),
                 timestamp_ms: record.timestamp_ms.filter(|ms| *ms >= 0),
             },
             BadRecord::Sent => Letter::default(),

@@ -37,10 +37,13 @@ impl Boundary {
 
 /// Makes the task's transactional producer, which fences the previous one.
 pub(super) async fn producer(start: &Start, mut config: ProducerConfig) -> Result<Producer> {
-    let (settings, spec, owner) = (&start.environment.settings, &start.spec, &start.control.owner);
+    let settings = &start.environment.settings;
+    let spec = &start.spec;
+    let owner = &start.control.owner;
     let id = settings.transactional_id(&spec.connector, spec.task);
     config.transactional_id = Some(id.clone());
-    (config.idempotence, config.acks) = (true, Acks::All);
+    config.idempotence = true;
+    config.acks = Acks::All;
     let has_timeout =
         settings.client_properties(Client::Producer, &spec.properties).contains_key("transaction.timeout.ms");
     if let (Boundary::Interval(interval), false) = (Boundary::of(start), has_timeout) {
@@ -98,7 +101,8 @@ impl ExactlyOnce {
     pub fn begin(&mut self) -> Result<()> {
         if self.open.is_none() {
             self.shared.producer.begin_transaction().map_err(|error| transaction_error(&error))?;
-            let (began, offsets) = (Instant::now(), PendingOffsets::default());
+            let began = Instant::now();
+            let offsets = PendingOffsets::default();
             self.open =
                 Some(Transaction { began, offsets, tickets: Vec::new(), tracked: 0, records: 0, unflushed_bytes: 0 });
             self.needs_abort = true;
@@ -170,7 +174,8 @@ impl ExactlyOnce {
     }
 
     async fn write_offsets_and_commit(&mut self, open: &mut Transaction) -> Result<()> {
-        let (changes, store) = (open.offsets.take(), &self.shared.offsets.store);
+        let changes = open.offsets.take();
+        let store = &self.shared.offsets.store;
         let unsupported = || Error::fatal("exactly-once sources need a distributed worker");
         let (topic, entries) = store.records(&changes).ok_or_else(unsupported)?;
         self.shared.control.monitor.store_differences().await?;

@@ -156,8 +156,9 @@ pub(super) fn check_topic(key: &str, topic: &str) -> Option<ConfigError> {
 }
 
 fn check_subscription(config: &Config) -> Result<(), ConfigError> {
-    let (topics, pattern, queue) =
-        (config.list("topics"), config.text("topics.regex").trim(), config.text(QUEUE_KEY).trim());
+    let topics = config.list("topics");
+    let pattern = config.text("topics.regex").trim();
+    let queue = config.text(QUEUE_KEY).trim();
     let reads_queue = match (topics.is_empty(), pattern.is_empty()) {
         (true, true) => return Err(ConfigError::new("topics", "a sink needs `topics` or `topics.regex`")),
         (false, false) => return Err(ConfigError::new("topics", "set either `topics` or `topics.regex`, not both")),
@@ -231,7 +232,8 @@ pub(super) fn check_overrides(
     let mut errors = check_converter_files(files, properties);
     for client in Client::ALL {
         let prefix = format!("{}override.", client.prefix());
-        let (overrides, known_errors) = (with_prefix(properties, &prefix), errors.len());
+        let overrides = with_prefix(properties, &prefix);
+        let known_errors = errors.len();
         for (name, value) in &overrides {
             let key = format!("{prefix}{name}");
             if let Err(message) = settings.check_override(name) {

@@ -66,8 +66,11 @@ impl Observer for Control {
 
     fn copy_differs(&self, key: &str, table: Option<&str>, message: &str) {
         let shorten = |text: &str| text[..text.floor_char_boundary(MAX_WARNING_BYTES)].to_owned();
-        let (key, message) = (shorten(key), shorten(&self.owner.scrub(message)));
-        let (connector, task, now_ms) = (&self.monitor.connector, self.monitor.task, clock().now_ms());
+        let key = shorten(key);
+        let message = shorten(&self.owner.scrub(message));
+        let connector = &self.monitor.connector;
+        let task = self.monitor.task;
+        let now_ms = clock().now_ms();
         self.difference_log.log(clock().monotonic(), |left_out| {
             tracing::warn!(connector, task, key, warning = message, left_out, "the copy differs from its source");
         });

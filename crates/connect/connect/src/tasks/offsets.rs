@@ -44,7 +44,8 @@ impl Start {
 impl TaskEnvironment {
     /// Opens the connector's own topic, if it has one.
     pub async fn open_offsets(&self, name: &str, properties: &Properties) -> Result<ConnectorOffsets> {
-        let (settings, shared) = (&self.settings, self.offsets.clone());
+        let settings = &self.settings;
+        let shared = self.offsets.clone();
         let client = |client| settings.client_properties(client, properties);
         let shared_topic = shared.log().map(TopicLog::topic);
         let is_other_cluster = client(Client::Producer).get("bootstrap.servers") != settings.bootstrap_servers();
@@ -54,7 +55,8 @@ impl TaskEnvironment {
         let own = match topic.filter(|topic| is_other_cluster || Some(*topic) != shared_topic) {
             Some(topic) => {
                 let topic = NewTopic { name: topic.to_owned(), ..settings.offset_topic.clone() };
-                let (producer, consumer) = (client(Client::Producer), client(Client::Consumer));
+                let producer = client(Client::Producer);
+                let consumer = client(Client::Consumer);
                 // The reader must see what the producer writes, also if only the producer has overrides.
                 let consumer = if is_other_cluster { producer.clone() } else { consumer };
                 let conditions = self.conditions.clone();

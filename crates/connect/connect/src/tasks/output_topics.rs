@@ -168,7 +168,8 @@ impl OutputTopics {
                 }
             }
             if let Err(error) = self.compare_ids(&ids, current).await {
-                let (connector, error) = (&self.control.monitor.connector, self.control.owner.scrub(&error.message));
+                let connector = &self.control.monitor.connector;
+                let error = self.control.owner.scrub(&error.message);
                 tracing::warn!(connector, error, "cannot store the ids of the source's topics; retrying");
             }
         }

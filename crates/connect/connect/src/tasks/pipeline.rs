@@ -154,7 +154,8 @@ impl Codec {
         if self.buffer.capacity() > MAX_KEPT_BUFFER_BYTES {
             self.buffer = Vec::new();
         }
-        let (mut fetches, header_count) = (0, headers.len());
+        let mut fetches = 0;
+        let header_count = headers.len();
         loop {
             self.buffer.clear();
             match self.converter.encode(topic, data, &mut self.buffer, headers) {
@@ -216,9 +217,11 @@ pub(crate) struct Transformer {
 
 impl Transformer {
     fn new(plugins: &Plugins, alias: &str, config: &Config) -> Result<Transformer, Vec<ConfigError>> {
-        let (prefix, properties) = (format!("transforms.{alias}"), config.properties());
+        let prefix = format!("transforms.{alias}");
+        let properties = config.properties();
         let transform = plugins.transform(&prefix, properties)?;
-        let (predicate_key, negate_key) = (format!("{prefix}.predicate"), format!("{prefix}.negate"));
+        let predicate_key = format!("{prefix}.predicate");
+        let negate_key = format!("{prefix}.negate");
         let is_negated = Config::parse(&[Key::new(&negate_key, KeyType::Boolean, "")], properties)?.flag(&negate_key);
         let condition = match config.text(&predicate_key).trim() {
             "" if is_negated => {
@@ -313,7 +316,7 @@ impl Pipeline {
     #[cold]
     pub async fn decode_read_end(&mut self, origin: &ConsumerRecord) -> Result<Record, Failure> {
         let mut record = self.decode(&ConsumerRecord { key: None, value: None, ..origin.clone() }).await?;
-        for router in self.transformers.iter_mut().filter(|it| it.class.ends_with("RegexRouter")) {
+        for router in self.transformers.iter_mut().filter(|transformer| transformer.class.ends_with("RegexRouter")) {
             router.apply(&mut record)?;
         }
         Ok(record)
@@ -383,7 +386,8 @@ pub(crate) fn add_filler_key(record: &mut Record, broadcast_id: i64) {
 
 /// Whether a record ends a new read of a captured table.
 pub(crate) fn ends_read(record: &Record) -> bool {
-    record.key.value.as_str() == Some(read::END_KEY) && record.headers.iter().any(|it| *it.key == *read::END_HEADER)
+    record.key.value.as_str() == Some(read::END_KEY)
+        && record.headers.iter().any(|header| *header.key == *read::END_HEADER)
 }
 
 /// A value as JSON for people to read. It needs no schema and cannot fail. Bytes are base64, and decimals are strings.

@@ -84,7 +84,9 @@ pub(super) async fn supervise(
 }
 
 async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, control: &Arc<Control>) {
-    let (mut attempts, mut caution, mut has_repeated) = (0, Caution::None, false);
+    let mut attempts = 0;
+    let mut caution = Caution::None;
+    let mut has_repeated = false;
     let failure = environment.conditions.raiser();
     let mut needs_progress = false;
     // How long the last run worked before it stalled or failed.
@@ -119,7 +121,8 @@ async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, 
         let stalled_since = control.monitor.recently_stalled_since();
         worked = stalled_since.unwrap_or_else(Instant::now).saturating_duration_since(started);
         if worked >= HEALTHY_AFTER {
-            (attempts, has_repeated) = (0, false);
+            attempts = 0;
+            has_repeated = false;
         }
         // One restart shows whether the cause lasts. Further ones would fill the topics with duplicates.
         if control.take_records_to_repeat() && std::mem::replace(&mut has_repeated, true) {
@@ -152,7 +155,8 @@ async fn clear_after_recovery(
     worked: Duration,
 ) -> std::convert::Infallible {
     let metrics = &control.metrics;
-    let (written, commits) = (metrics.written.value(), metrics.commits.value());
+    let written = metrics.written.value();
+    let commits = metrics.commits.value();
     while metrics.state() == TaskState::Failed {
         tokio::time::sleep(RECOVERY_CHECK_INTERVAL).await;
     }
@@ -198,7 +202,8 @@ fn report_failure(spec: &TaskSpec, control: &Control, error: &Error, delay: Opti
         None => tracing::error!(connector, task, %error, "the task failed; remove the cause, then restart it"),
     }
     control.update(|status| {
-        (status.state, status.trace) = (TaskState::Failed, Some(error.clone()));
+        status.state = TaskState::Failed;
+        status.trace = Some(error.clone());
         status.next_restart_ms = delay.map(|delay| clock().now_ms() + delay.as_millis() as i64);
         status.details.retain(|name, _| matches!(&**name, "warnings" | "skipped_records" | "filtered_records"));
         // This remains when the task runs again.
@@ -257,7 +262,9 @@ async fn start(
     if !errors.is_empty() {
         return Err(joined(errors));
     }
-    let (reporter, name, task) = (control.clone(), spec.connector.clone(), spec.task);
+    let reporter = control.clone();
+    let name = spec.connector.clone();
+    let task = spec.task;
     config.warnings().forward(move |key, message| reporter.warn(&name, task, key, message));
     config.warnings().observe(control.clone());
     let context = ConnectorContext::new(&spec.connector, config, environment.files.clone());

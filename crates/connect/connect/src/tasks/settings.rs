@@ -272,7 +272,8 @@ impl TaskSettings {
         let group = self.sink_group(&spec.connector, &spec.properties);
         add_defaults(&mut properties, &[("client.id", &client_id), ("group.id", &group)]);
         add_defaults(&mut properties, &CONSUMER_DEFAULTS);
-        let is_classic = properties.get("group.protocol").is_none_or(|it| it.trim().eq_ignore_ascii_case("classic"));
+        let is_classic =
+            properties.get("group.protocol").is_none_or(|property| property.trim().eq_ignore_ascii_case("classic"));
         if is_classic && !CLASSIC_GROUP_DEFAULTS.iter().any(|(key, _)| properties.contains_key(*key)) {
             add_defaults(&mut properties, &CLASSIC_GROUP_DEFAULTS);
         }

@@ -93,7 +93,8 @@ pub(super) struct Sink {
 
 impl Sink {
     pub async fn start(start: Start, caution: Caution) -> Result<Sink> {
-        let (settings, control) = (&start.environment.settings, start.control.clone());
+        let settings = &start.environment.settings;
+        let control = start.control.clone();
         let pipeline = start.pipeline()?;
         let mut consumer = Consumer::new(settings.consumer_config(&start.spec)?).map_err(Error::fatal)?;
         settings.clients.add(ClientKind::Consumer, consumer.admin().traffic());
@@ -258,7 +259,8 @@ impl Sink {
     }
 
     async fn rebalance(&mut self, first: Event) -> Result<()> {
-        let (mut next, mut is_revoking) = (Some(first), false);
+        let mut next = Some(first);
+        let mut is_revoking = false;
         while let Some(event) = next {
             // Lost partitions stay watched, because a broker that the task cannot reach may be its coordinator too.
             let is_lost = matches!(event, Event::Lost(_));
@@ -288,7 +290,8 @@ impl Sink {
             return Ok(());
         }
         let consumer = &self.member.consumer;
-        let (admin, group) = (consumer.admin().clone(), consumer.group_metadata().map(|it| it.group_id));
+        let admin = consumer.admin().clone();
+        let group = consumer.group_metadata().map(|it| it.group_id);
         let failed = |error| Error::failed(error).context("cannot read the committed offsets");
         let mut committed =
             admin.list_group_offsets(&group.unwrap_or_default(), Some(&partitions)).await.map_err(failed)?;
@@ -386,7 +389,8 @@ impl Sink {
     async fn convert_all(&mut self, records: ConsumerRecords) -> Result<()> {
         self.active.begin_batch();
         self.batch.reserve(records.len());
-        let (mut records, mut filtered) = (records.into_iter(), None);
+        let mut records = records.into_iter();
+        let mut filtered = None;
         let outcome = loop {
             let Some(origin) = records.next() else { break Ok(()) };
             self.active.note(&origin.partition.topic);

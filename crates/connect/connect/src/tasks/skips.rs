@@ -22,7 +22,8 @@ const ADVICE: &str =
 
 /// Holds the condition until the task copies records again.
 pub(super) async fn keep_judging(control: &Control) -> Infallible {
-    let (metrics, monitor) = (&control.metrics, &control.monitor);
+    let metrics = &control.metrics;
+    let monitor = &control.monitor;
     let raiser = monitor.conditions.raiser();
     // The records that transforms drop are neither good nor bad.
     let total_records = || metrics.read.value().saturating_sub(metrics.filtered.value());

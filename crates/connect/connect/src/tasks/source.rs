@@ -104,7 +104,9 @@ pub(super) struct Source {
 
 impl Source {
     pub async fn start(start: Start) -> Result<Source> {
-        let (environment, spec, control) = (&start.environment, &start.spec, start.control.clone());
+        let environment = &start.environment;
+        let spec = &start.spec;
+        let control = start.control.clone();
         let config = environment.settings.producer_config(spec, "connector-producer")?;
         let max_bytes_in_flight = max_bytes_in_flight(&config);
         let stall_timeout = KAFKA_STALL_TIMEOUT + config.linger;
@@ -190,7 +192,8 @@ impl Source {
 
     async fn poll_and_send(&mut self) -> Result<()> {
         let mut attempts = Attempts::default();
-        let (control, errors) = (self.control.clone(), self.errors.clone());
+        let control = self.control.clone();
+        let errors = self.errors.clone();
         let mut recovery_time = None;
         let interrupt = self.interrupt.clone();
         let outputs = self.outputs.clone();

@@ -125,7 +125,8 @@ impl Progress {
 
     pub fn taken(&mut self, records: &[SinkRecord], warnings: &Warnings) {
         for run in records.chunk_by(|one, next| one.origin.partition == next.origin.partition) {
-            let (first, last) = (&run[0].origin, &run[run.len() - 1].origin);
+            let first = &run[0].origin;
+            let last = &run[run.len() - 1].origin;
             let Some(next) = self.next.get_mut(&first.partition) else { continue };
             if first.offset < std::mem::replace(next, last.offset + 1) {
                 report(&first.partition.topic, warnings);

@@ -108,7 +108,8 @@ pub(super) struct TopicCreator {
 impl TopicCreator {
     /// `None` if the connector or the worker leaves the creation to the broker.
     pub fn new(start: &Start) -> Result<Option<TopicCreator>> {
-        let (settings, properties) = (&start.environment.settings, &start.spec.properties);
+        let settings = &start.environment.settings;
+        let properties = &start.spec.properties;
         let groups = Group::parse_all(properties).map_err(super::keys::joined)?;
         if groups.is_empty() || !settings.topic_creation {
             return Ok(None);
@@ -139,7 +140,8 @@ impl TopicCreator {
         {
             let mut new = NewTopic { name: topic.to_owned(), ..group.template.clone() };
             // A compacted topic would reject the record. Without `delete`, the user has asked for no retention limit.
-            if let Some(policy) = new.configs.get_mut("cleanup.policy").filter(|it| !has_key && it.contains("compact"))
+            if let Some(policy) =
+                new.configs.get_mut("cleanup.policy").filter(|config| !has_key && config.contains("compact"))
             {
                 if !std::mem::replace(policy, "delete".to_owned()).contains("delete") {
                     new.configs

@@ -107,7 +107,8 @@ impl Transform for CastFields {
 }
 
 fn plan(schema: &Schema, casts: &[(Text, Type)]) -> Result<(Schema, Vec<usize>)> {
-    let (mut new, mut positions) = (schema.fields().to_vec(), Vec::new());
+    let mut new = schema.fields().to_vec();
+    let mut positions = Vec::new();
     for (index, field) in new.iter_mut().enumerate() {
         if let Some((_, target)) = casts.iter().rfind(|(name, _)| *name == field.name) {
             field.schema = cast_schema(&field.schema, target)?;

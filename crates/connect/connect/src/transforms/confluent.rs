@@ -68,7 +68,8 @@ pub(super) fn topic_keys() -> Vec<Key> {
 
 /// Without a side, the topic is in a header.
 pub(super) fn new_topic(config: &Config, side: Option<Side>) -> Built<dyn Transform> {
-    let (field, is_path) = (config.get("field").map(str::to_owned), config.text("field.format") == "JSON_PATH");
+    let field = config.get("field").map(str::to_owned);
+    let is_path = config.text("field.format") == "JSON_PATH";
     if side.is_none() && (field.is_none() || is_path) {
         return Err(ConfigError::new("field", "name the header, with `field.format=PLAIN`"));
     }
@@ -86,7 +87,9 @@ struct ExtractTopic {
 impl Transform for ExtractTopic {
     fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
         let found = match (self.side, &self.path, self.field.as_deref()) {
-            (None, _, name) => record.headers.iter().rfind(|it| Some(&*it.key) == name).map(|it| &it.data.value),
+            (None, _, name) => {
+                record.headers.iter().rfind(|header| Some(&*header.key) == name).map(|it| &it.data.value)
+            }
             (Some(side), Some(path), _) => match path.select(&side.of(record).value)?.unwrap_or_default()[..] {
                 [] => None,
                 [value] => Some(value),

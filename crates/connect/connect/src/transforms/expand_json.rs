@@ -78,7 +78,8 @@ impl Expander {
         let mut value = parsed.map_err(|_| "it is not valid JSON")?;
         self.name_bytes.set(0);
         let schema = self.infer(Some(name), &mut value)?.ok_or(MIXED)?;
-        let (schema, mut budget) = (self.schemas.get(schema), MAX_VALUES);
+        let schema = self.schemas.get(schema);
+        let mut budget = MAX_VALUES;
         Ok((schema.clone(), self.convert(value, &schema, &mut budget)?))
     }
 
@@ -89,7 +90,9 @@ impl Expander {
             Value::Array(items) if items.is_empty() => return Ok(self.empty_array.clone()),
             Value::Map(entries) => return self.infer_object(name, entries).map(Some),
             Value::Array(items) => {
-                let (mut common, mut is_varied, has_nulls) = (None::<Schema>, false, items.iter().any(Value::is_null));
+                let mut common = None::<Schema>;
+                let mut is_varied = false;
+                let has_nulls = items.iter().any(Value::is_null);
                 for item in items {
                     let name = name.filter(|_| matches!(item, Value::Map(_)));
                     common = match (common, self.infer(name, item)?) {

@@ -32,7 +32,8 @@ pub(super) fn new(config: &Config, side: Side) -> Built<dyn Transform> {
 
 /// Splits at dots outside backticks. A backtick closes a name before a dot or at the end, unless a backslash precedes it.
 fn parse_path(text: &str) -> Option<Vec<String>> {
-    let (mut path, mut parts) = (Vec::new(), text.split('.'));
+    let mut path = Vec::new();
+    let mut parts = text.split('.');
     while let Some(part) = parts.next() {
         let Some(mut part) = part.strip_prefix('`') else {
             path.push(part.to_owned());

@@ -94,7 +94,7 @@ impl Joiner<'_> {
 
     fn flatten_map(&mut self, prefix: &str, entries: Entries, flat: &mut Entries) -> Result<()> {
         for (key, value) in entries {
-            let is_ambiguous = |name: &str| name.is_empty() || self.delimiter.chars().any(|it| name.contains(it));
+            let is_ambiguous = |name: &str| name.is_empty() || self.delimiter.chars().any(|char| name.contains(char));
             self.may_collide |= key.as_str().is_none_or(is_ambiguous);
             let name = self.join(prefix, if let Value::String(name) = key { name } else { key.to_string().into() })?;
             match value {

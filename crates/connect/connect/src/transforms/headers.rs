@@ -59,11 +59,13 @@ pub(super) fn from_keys() -> Vec<Key> {
 }
 
 pub(super) fn new_from(config: &Config, side: Side) -> Built<dyn Transform> {
-    let (fields, headers) = (fields::some_names(config, "fields")?, fields::names(config, "headers"));
+    let fields = fields::some_names(config, "fields")?;
+    let headers = fields::names(config, "headers");
     if fields.len() != headers.len() {
         return Err(ConfigError::new("headers", "the list must have as many names as `fields`"));
     }
-    let (moves, replace_null) = (config.text("operation") == "move", ReplaceNull::new(config));
+    let moves = config.text("operation") == "move";
+    let replace_null = ReplaceNull::new(config);
     Ok(Box::new(HeaderFrom {
         side,
         fields,

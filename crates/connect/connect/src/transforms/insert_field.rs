@@ -54,7 +54,8 @@ pub(super) fn new(config: &Config, side: Side) -> Built<dyn Transform> {
     if config.get("static.field").is_some() && !config.properties().contains_key("static.value") {
         return Err(ConfigError::new("static.value", "`static.field` requires this key"));
     }
-    let (static_value, replace_null) = (config.text("static.value").into(), ReplaceNull::new(config));
+    let static_value = config.text("static.value").into();
+    let replace_null = ReplaceNull::new(config);
     Ok(Box::new(InsertField {
         side,
         additions,

@@ -63,7 +63,8 @@ fn is_row(field: &Field) -> bool {
 
 impl Transform for LogicalRouter {
     fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
-        let (config, old) = (&self.config, &record.topic);
+        let config = &self.config;
+        let old = &record.topic;
         let route = self.routes.get(old, || {
             let topic = self.topic.replace(old, config.text("topic.replacement"))?.filter(|topic| !topic.is_empty());
             let shard = self.shard.replace(old, config.text("key.field.replacement"))?;

@@ -18,7 +18,8 @@ pub(super) fn keys() -> Vec<Key> {
 }
 
 pub(super) fn new(config: &Config, side: Side) -> Built<dyn Transform> {
-    let (names, replacement) = (fields::some_names(config, "fields")?, config.get("replacement").map(Text::from));
+    let names = fields::some_names(config, "fields")?;
+    let replacement = config.get("replacement").map(Text::from);
     Ok(Box::new(MaskField {
         side,
         names,

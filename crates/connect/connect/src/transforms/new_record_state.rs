@@ -141,7 +141,7 @@ impl Plan {
     fn new(event: &Schema, fields: &[Reference], headers: &[Reference], rewrites: bool) -> Result<Plan> {
         let row = event.fields()[fields::index_of(event, "after")?].schema.clone();
         let deleted = rewrites.then(|| Field::new(DELETED, Schema::of(Type::String).with_optional(true)));
-        let added = fields.iter().map(|it| Some(Field::new(it.new_name.clone(), it.schema(event)?)));
+        let added = fields.iter().map(|field| Some(Field::new(field.new_name.clone(), field.schema(event)?)));
         let added: Vec<Option<Field>> = added.collect();
         let has_field = added.iter().map(Option::is_some).collect();
         let all = row.fields().iter().cloned().chain(deleted).chain(added.into_iter().flatten()).collect();
@@ -210,7 +210,8 @@ impl NewRecordState {
         let derive = |schema: &Schema| Plan::new(schema, &self.fields, &self.headers, rewrites);
         let plan = if let Value::Struct(it) = &event { Some(self.plans.get(&it.schema, derive)?) } else { None };
         for (index, header) in self.headers.iter().enumerate() {
-            let (schema, value) = (plan.and_then(|plan| plan.headers[index].clone()), header.value(&event).cloned());
+            let schema = plan.and_then(|plan| plan.headers[index].clone());
+            let value = header.value(&event).cloned();
             if schema.is_some() || value.is_some() {
                 record
                     .headers

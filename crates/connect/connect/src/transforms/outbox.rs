@@ -175,12 +175,14 @@ impl EventRouter {
             let topic = self.pattern.replace(&route, self.config.text("route.topic.replacement"))?;
             Ok(topic.unwrap_or_else(|| route.to_string()).into())
         })?;
-        (record.key, record.partition) = (data(self.column(row, KEY)?), None);
+        record.key = data(self.column(row, KEY)?);
+        record.partition = None;
         record.headers.push(Header { key: Text::from_static("id"), data: data(self.column(row, ID)?) });
         let payload = self.column(row, PAYLOAD)?;
         let is_empty = payload.1.is_null() || payload.1.as_str().is_some_and(|text| text.trim().is_empty());
         let expander = self.expander.as_mut().filter(|_| !is_empty);
-        let payload = expander.and_then(|it| it.expand(self.config.text(PAYLOAD), &payload.1)).unwrap_or(payload);
+        let payload =
+            expander.and_then(|expander| expander.expand(self.config.text(PAYLOAD), &payload.1)).unwrap_or(payload);
         let mut envelope = Vec::new();
         for it in self.additional.iter().filter(|it| !self.ignores_missing || row.get(&it.column).is_some()) {
             let (schema, value) = column(row, ADDITIONAL, &it.column)?;

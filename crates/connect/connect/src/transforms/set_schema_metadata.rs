@@ -22,7 +22,8 @@ pub(super) fn new(config: &Config, side: Side) -> Built<dyn Transform> {
     if name.is_none() && version.is_none() {
         return Err(ConfigError::new("schema.name", "set this key, `schema.version` or both"));
     }
-    let (replace_null, schemas) = (ReplaceNull::new(config), SchemaCache::default());
+    let replace_null = ReplaceNull::new(config);
+    let schemas = SchemaCache::default();
     Ok(Box::new(SetSchemaMetadata { side, name, version, replace_null, schemas }))
 }
 
@@ -42,7 +43,8 @@ impl Transform for SetSchemaMetadata {
             return if data.value.is_null() { Ok(Verdict::Keep) } else { Err(missing()) };
         };
         let derive = |old: &Schema| {
-            let (name, version) = (self.name.clone().or_else(|| old.name.clone()), self.version.or(old.version));
+            let name = self.name.clone().or_else(|| old.name.clone());
+            let version = self.version.or(old.version);
             Ok(old.clone().with(|parts| (parts.name, parts.version) = (name, version)))
         };
         *schema = self.schemas.get(schema, derive)?.clone();

@@ -32,7 +32,8 @@ pub(super) fn keys() -> Vec<Key> {
 }
 
 pub(super) fn new(config: &Config, side: Side) -> Built<dyn Transform> {
-    let format = config.get("format").map(DatePattern::new).transpose().map_err(|it| ConfigError::new("format", it))?;
+    let format =
+        config.get("format").map(DatePattern::new).transpose().map_err(|error| ConfigError::new("format", error))?;
     let target = match config.text("target.type") {
         "string" if format.is_none() => {
             return Err(ConfigError::new("format", "`target.type=string` requires this key"));
@@ -148,7 +149,8 @@ impl Transform for TimestampConverter {
             }
             return Ok(Verdict::Keep);
         };
-        let convert = |value: &mut _| self.conversion.apply(value).map_err(|it| it.context(format!("field `{name}`")));
+        let convert =
+            |value: &mut _| self.conversion.apply(value).map_err(|error| error.context(format!("field `{name}`")));
         fields::edit(data, |fields| match fields {
             Fields::Map(entries) => convert(fields::expected(entries, name, &self.conversion.warnings, "field")),
             Fields::Struct(row) => {

@@ -14,7 +14,8 @@ pub(super) fn keys() -> Vec<Key> {
 
 pub(super) fn new(config: &Config) -> Built<dyn Transform> {
     let names = fields::some_names(config, "fields")?;
-    let (map_order, replace_null) = (hash_map_order(&names), ReplaceNull::new(config));
+    let map_order = hash_map_order(&names);
+    let replace_null = ReplaceNull::new(config);
     Ok(Box::new(ValueToKey {
         names,
         map_order,

@@ -76,7 +76,8 @@ impl Follower {
     pub(super) async fn read(&mut self, buffer: &mut BytesMut) -> Result<Progress> {
         let progress = self.advance(buffer).await?;
         if matches!(progress, Progress::Truncated | Progress::Replaced) {
-            (self.file, self.position) = (None, 0);
+            self.file = None;
+            self.position = 0;
         }
         Ok(progress)
     }
@@ -138,7 +139,8 @@ impl Follower {
             && file.seek(SeekFrom::Start(before)).await.is_ok()
             && file.read_u8().await.is_ok_and(|byte| !matches!(byte, b'\n' | b'\r'))
         {
-            let (position, remedy) = (self.position, "if the file was replaced, reset the offsets to read all of it");
+            let position = self.position;
+            let remedy = "if the file was replaced, reset the offsets to read all of it";
             self.warnings.warn(FILE, format_args!("the stored position {position} is inside a line; {remedy}"));
         }
         file.seek(SeekFrom::Start(self.position)).await.map_err(|error| failed("seek in", &path, error))?;

@@ -138,7 +138,8 @@ impl SinkTask for Appender {
         if !self.is_dirty {
             self.follow_name().await?;
         }
-        let (mut lines, file) = (std::mem::take(&mut self.lines), self.file.clone());
+        let mut lines = std::mem::take(&mut self.lines);
+        let file = self.file.clone();
         lines.clear();
         for record in records {
             match &record.record.value.value {

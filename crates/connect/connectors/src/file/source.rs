@@ -69,12 +69,13 @@ impl Connector for FileSource {
         {
             return Err(error.into());
         }
-        let (mut file, mut position) = (None, 0);
+        let mut file = None;
+        let mut position = 0;
         if let Some(name) = config.get(FILE) {
             let partition = SourcePartition::from_iter([("filename".to_owned(), name.into())]);
             let offset = context.host.offset(&partition).await?;
             position = offset.as_ref().map_or(Ok(0), position_of)?;
-            let stored = offset.as_ref().and_then(|it| it.get(FINGERPRINT)?.as_str()).map(str::to_owned);
+            let stored = offset.as_ref().and_then(|offset| offset.get(FINGERPRINT)?.as_str()).map(str::to_owned);
             file = Some((Follower::new(name, files.clone(), position, stored, config.warnings().clone()), partition));
         }
         Ok(Task::Source(Box::new(Lines {
@@ -149,7 +150,9 @@ impl Lines {
     fn repair(&mut self, line: &Bytes) -> Text {
         self.invalid_lines += 1;
         if self.invalid_lines.is_power_of_two() {
-            let (file, position, lines) = (&self.name, self.position, self.invalid_lines);
+            let file = &self.name;
+            let position = self.position;
+            let lines = self.invalid_lines;
             tracing::warn!(file, position, lines, "a line is not valid UTF-8; its invalid bytes become U+FFFD");
         }
         self.host.set_detail("invalid_utf8_lines", self.invalid_lines.into());
@@ -158,7 +161,8 @@ impl Lines {
 
     /// Takes the finished lines of the buffer. A line that is too long fails only after those before it are sent.
     fn take_lines(&mut self) -> Result<Vec<Record>> {
-        let (mut records, now) = (Vec::new(), now_ms());
+        let mut records = Vec::new();
+        let now = now_ms();
         while records.len() < self.batch_size
             && let Some((length, with_end)) = self.first_line().filter(|(length, _)| *length <= self.max_line_bytes)
         {
@@ -168,7 +172,9 @@ impl Lines {
             records.push(self.take_line(length, with_end, now));
         }
         if records.is_empty() && self.scanned > self.max_line_bytes {
-            let (name, position, limit) = (&self.name, self.position, self.max_line_bytes);
+            let name = &self.name;
+            let position = self.position;
+            let limit = self.max_line_bytes;
             return Err(Error::fatal(format!(
                 "the line at byte {position} of {name} is longer than {limit} bytes; raise `{MAX_LINE}`, or stop the \
                  connector and set its offset to a later position"
@@ -179,7 +185,8 @@ impl Lines {
 
     /// Takes a last line that will never be finished.
     fn take_rest(&mut self) -> Vec<Record> {
-        let (length, with_end) = (self.scanned, self.buffer.len());
+        let length = self.scanned;
+        let with_end = self.buffer.len();
         (with_end > 0).then(|| self.take_line(length, with_end, now_ms())).into_iter().collect()
     }
 
@@ -201,7 +208,8 @@ impl Lines {
         if let Some((follower, _)) = &mut self.file {
             follower.head.truncate(0);
         }
-        let (file, position) = (&self.name, std::mem::take(&mut self.position));
+        let file = &self.name;
+        let position = std::mem::take(&mut self.position);
         tracing::warn!(file, position, "the file was {event}; reading it from its beginning");
         self.host.set_detail(event, json!({ "position": position, "timestamp_ms": now_ms() }));
         self.batch(records)

@@ -36,7 +36,8 @@ impl Endpoint {
     pub(super) async fn new(context: &ConnectorContext) -> Result<Endpoint, ConfigError> {
         let config = &context.config;
         let [url, other] = ["a", "b"].map(|filler| parse_url(URL, &fill(config.text(URL), filler, filler)));
-        let (url, other) = (url?, other?);
+        let url = url?;
+        let other = other?;
         if (url.origin(), url.username(), url.password()) != (other.origin(), other.username(), other.password()) {
             return Err(ConfigError::new(URL, "only the path and the query may contain `${topic}` and `${key}`"));
         }
@@ -63,7 +64,8 @@ impl Endpoint {
         if let Some(url) = &self.fixed_url {
             return Ok(Cow::Borrowed(url));
         }
-        let (template, key) = (self.config.text(URL), &record.key.value);
+        let template = self.config.text(URL);
+        let key = &record.key.value;
         let key = match key {
             Value::Bytes(bytes) => percent_encode(bytes, RESERVED).to_string(),
             Value::Null => String::new(),
@@ -85,7 +87,8 @@ impl Endpoint {
 
     /// Sends a body, with retries. An error of the kind `Data` means that the server rejects this body.
     pub(super) async fn send(&self, url: &Url, body: Bytes) -> Result<()> {
-        let (mut retries, mut may_renew) = (self.config.count("max.retries"), self.oauth.is_some());
+        let mut retries = self.config.count("max.retries");
+        let mut may_renew = self.oauth.is_some();
         let mut retrying = self.config.warnings().retrying("send a request to the server");
         loop {
             let mut request = self.client.request(self.method.clone(), url.clone()).headers(self.headers.clone());
@@ -95,7 +98,8 @@ impl Endpoint {
             let (cause, wait) = match request.body(body.clone()).send().await {
                 Err(error) => (describe(error), None),
                 Ok(response) => {
-                    let (status, wait) = (response.status(), retry_after(&response));
+                    let status = response.status();
+                    let wait = retry_after(&response);
                     // Reading the body lets the connection be used again.
                     let text: String = String::from_utf8_lossy(&read(response).await).chars().take(200).collect();
                     let cause = format!("the server responds with {status}: {text}");
@@ -136,7 +140,8 @@ impl Endpoint {
     }
 
     async fn fetch_token(&self, url: &Url) -> Result<HeaderValue, String> {
-        let (id, secret) = (self.config.text("oauth2.client.id"), self.config.text("oauth2.client.secret"));
+        let id = self.config.text("oauth2.client.id");
+        let secret = self.config.text("oauth2.client.secret");
         let mut request = self.client.post(url.clone()).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
         let mut form = vec![("grant_type", "client_credentials")];
         form.extend(self.config.get("oauth2.client.scope").map(|scope| ("scope", scope)));

@@ -44,7 +44,8 @@ impl Connector for HttpSink {
     async fn start(&self, context: TaskContext) -> Result<Task> {
         let config = &context.connector.config;
         let text = |key| config.text(key).replace("\\n", "\n");
-        let (is_batched, is_array) = (keys::is_batched(config), keys::is_array(config));
+        let is_batched = keys::is_batched(config);
+        let is_array = keys::is_array(config);
         let default_size = if config.flag("batching.enabled") { keys::BATCH_SIZE } else { 1 };
         if config.text("http.url").replace("${key}", "").replace("${topic}", "").contains("${") {
             config
@@ -146,7 +147,8 @@ impl Sender {
                 }
                 Err(error) => self.reject(first.record, error).await?,
             }
-            (*lane, singles) = (&lane[count..], singles.saturating_sub(1));
+            *lane = &lane[count..];
+            singles = singles.saturating_sub(1);
         }
         Ok(())
     }
@@ -162,7 +164,8 @@ impl Sender {
     /// Returns the outcome, and the records that are not done.
     async fn send_all<'a>(&'a self, records: &'a [SinkRecord]) -> (Result<()>, Vec<&'a SinkRecord>) {
         let mut lanes: Vec<Vec<Prepared<'a>>> = std::iter::repeat_with(Vec::new).take(self.lanes).collect();
-        let (mut outcome, mut left) = (Ok(()), Vec::new());
+        let mut outcome = Ok(());
+        let mut left = Vec::new();
         for (index, record) in records.iter().enumerate() {
             if self.ignores_null && record.record.value.value.is_null() {
                 self.host.skip(record, "the value is null, and `behavior.on.null.values` skips it");

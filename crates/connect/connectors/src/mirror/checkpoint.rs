@@ -55,7 +55,8 @@ impl Connector for MirrorCheckpoint {
         let listed = listed.map_err(|error| Error::failed(error).context("the source cluster"))?;
         listed.failed.iter().for_each(|(broker, error)| tracing::warn!(broker, %error, "cannot list groups"));
         let consumers = listed.found.into_iter().filter(|it| matches!(&*it.protocol_type, "" | "consumer" | "streams"));
-        let mut groups: Vec<String> = consumers.map(|it| it.group_id).filter(|id| filter.selects(id)).collect();
+        let mut groups: Vec<String> =
+            consumers.map(|consumer| consumer.group_id).filter(|id| filter.selects(id)).collect();
         groups.sort_unstable();
         flow::warn_of_unmatched(&context.config, "groups", &groups)?;
         Ok(flow::deal(GROUPS, groups, max_tasks))
@@ -67,7 +68,8 @@ impl Connector for MirrorCheckpoint {
 
     async fn start(&self, context: TaskContext) -> Result<Task> {
         let flow = Flow::new(&context.connector)?;
-        let (source, target) = (flow.admin("source")?, flow.admin("target")?);
+        let source = flow.admin("source")?;
+        let target = flow.admin("target")?;
         if !context.is_trial {
             let factor = flow.config().integer("checkpoints.topic.replication.factor");
             target::create_internal(&target, &flow.checkpoints_topic(), factor).await?;
@@ -76,7 +78,8 @@ impl Connector for MirrorCheckpoint {
         let (side, topic) = flow.syncs_topic();
         let syncs =
             Syncs { consumer: flow.consumer(side)?, partition: TopicPartition::new(topic, 0), runs: BTreeMap::new() };
-        let (target, emitted) = (commits.then_some(target), BTreeMap::new());
+        let target = commits.then_some(target);
+        let emitted = BTreeMap::new();
         let translating = flow.config().warnings().retrying_in_background("translate the offsets of groups");
         Ok(Task::Source(Box::new(CheckpointTask {
             host: context.host,
@@ -106,7 +109,8 @@ struct Syncs {
 
 impl Syncs {
     async fn read_to_end(&mut self) -> Result<(), ConsumerError> {
-        let (partitions, admin) = ([self.partition.clone()], self.consumer.admin().clone());
+        let partitions = [self.partition.clone()];
+        let admin = self.consumer.admin().clone();
         if self.consumer.assignment().is_empty() {
             // The source connector creates the topic.
             if admin.list_topics().await?.iter().all(|topic| *topic.name != *self.partition.topic) {
@@ -130,7 +134,7 @@ impl Syncs {
                 return Err(ConsumerError::TimedOut { call: "reading the offset syncs", after: READ_TIMEOUT });
             }
             for (partition, run) in
-                records.iter().filter_map(|it| wire::read_sync(it.key.as_ref()?, it.value.as_ref()?))
+                records.iter().filter_map(|record| wire::read_sync(record.key.as_ref()?, record.value.as_ref()?))
             {
                 self.runs.entry(partition).or_default().add(run);
             }

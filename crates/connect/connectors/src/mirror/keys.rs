@@ -54,7 +54,8 @@ pub(super) fn of_no_client(config: &Config) -> Vec<ConfigError> {
             ProducerConfig::from_properties(pairs).ok()?.1.pop()?,
             AdminConfig::from_properties(pairs).ok()?.1.pop()?,
         ];
-        let best = warnings.iter().min_by_key(|it| matches!(it, KeyWarning::Unknown { nearest: None, .. }))?;
+        let best =
+            warnings.iter().min_by_key(|warning| matches!(warning, KeyWarning::Unknown { nearest: None, .. }))?;
         Some(ConfigError::new(key, best))
     };
     config.properties().keys().filter_map(check).collect()

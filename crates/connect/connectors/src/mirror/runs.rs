@@ -37,12 +37,14 @@ impl Slots {
     pub(super) fn advance(&mut self, last: Option<Run>, new: Run) {
         if last.is_none_or(|last| new.upstream <= last.upstream || new.downstream <= last.downstream) {
             // This run may invalidate earlier ones, so it gets a slot that is not reused.
-            (self.number, self.current) = (new.upstream, new.upstream);
+            self.number = new.upstream;
+            self.current = new.upstream;
             return;
         }
         // Every second run is in ring 0, every fourth in ring 1, and so on.
         self.number += 1;
-        let (ring, size) = (self.number.trailing_zeros(), MAX_RUNS as i64 / 2);
+        let ring = self.number.trailing_zeros();
+        let size = MAX_RUNS as i64 / 2;
         self.current = -1 - (i64::from(ring) * size + (self.number >> ring >> 1) % size);
     }
 }

@@ -136,8 +136,10 @@ impl CopyTask {
         let sources: Vec<TopicPartition> = flow::dealt(flow.config(), PARTITIONS).iter().filter_map(parse).collect();
         let mut consumer = flow.consumer("source")?;
         consumer.assign(sources.clone()).map_err(Error::failed)?;
-        let origins = Origins::new(consumer.admin().clone(), sources.iter().map(|it| it.topic.to_string())).await?;
-        let (mut partitions, mut resumed) = (Vec::new(), BTreeSet::new());
+        let origins =
+            Origins::new(consumer.admin().clone(), sources.iter().map(|source| source.topic.to_string())).await?;
+        let mut partitions = Vec::new();
+        let mut resumed = BTreeSet::new();
         let mut renewed = Vec::new();
         for source in &sources {
             let offset_key = SourcePartition::from_iter([
@@ -156,7 +158,7 @@ impl CopyTask {
                 _ => last,
             };
             if let Some(next) =
-                next.filter(|_| stored.as_ref().is_some_and(|it| origins.is_outdated(&source.topic, it)))
+                next.filter(|_| stored.as_ref().is_some_and(|stored| origins.is_outdated(&source.topic, stored)))
             {
                 renewed.push((offset_key.clone(), Some(origins.offset(&source.topic, next))));
             }
@@ -177,13 +179,14 @@ impl CopyTask {
                 has_grown: false,
             });
         }
-        let (mut jobs, mut syncs) = (JoinSet::new(), None);
+        let mut jobs = JoinSet::new();
+        let mut syncs = None;
         if !context.is_trial {
-            let created = Copies::new(&flow, sources.iter().map(|it| &*it.topic))?.create().await?;
+            let created = Copies::new(&flow, sources.iter().map(|source| &*source.topic))?.create().await?;
             for name in created.iter().filter(|name| resumed.contains(*name)) {
                 origins::report_deleted_copy(config.warnings(), name);
             }
-            let copies = partitions.iter().map(|it| it.name.to_string()).collect();
+            let copies = partitions.iter().map(|partition| partition.name.to_string()).collect();
             jobs.spawn(origins::watch_copies(flow.admin("target")?, copies, config.warnings().clone()));
             start_jobs(&flow, &sources, &mut jobs)?;
             jobs.spawn(watch_source(consumer.admin().clone(), config.warnings().retrying("reach the source cluster")));
@@ -206,7 +209,9 @@ impl CopyTask {
     }
 
     fn batch(&mut self, records: impl Iterator<Item = ConsumerRecord>) -> SourceBatch {
-        let (mut batch, mut origins, mut last) = (SourceBatch::default(), Vec::new(), BTreeMap::new());
+        let mut batch = SourceBatch::default();
+        let mut origins = Vec::new();
+        let mut last = BTreeMap::new();
         let data = |bytes: Option<Bytes>| Data::new(self.schema.clone(), bytes);
         for record in records {
             let Some(&index) = self.indices.get(&record.partition) else { continue };
@@ -322,7 +327,8 @@ impl SourceTask for CopyTask {
             let Some(Delivered { offset: downstream, .. }) = *delivered else { continue };
             if !self.partitions[index].run.as_mut().is_some_and(|run| run.extend(upstream, downstream)) {
                 self.write_run(index).await;
-                let (copied, run) = (&mut self.partitions[index], Run { upstream, downstream, length: 1 });
+                let copied = &mut self.partitions[index];
+                let run = Run { upstream, downstream, length: 1 };
                 copied.slots.advance(copied.run.replace(run), run);
             }
             self.partitions[index].has_grown = true;
@@ -383,7 +389,10 @@ async fn watch_source(admin: vltava_client::Admin, mut retrying: connect_api::Re
 
 /// The task that copies a topic's first partition also copies its configuration and ACLs.
 fn start_jobs(flow: &Flow, sources: &[TopicPartition], jobs: &mut JoinSet<()>) -> Result<()> {
-    let copies = Arc::new(Copies::new(flow, sources.iter().filter(|it| it.partition == 0).map(|it| &*it.topic))?);
+    let copies = Arc::new(Copies::new(
+        flow,
+        sources.iter().filter(|source| source.partition == 0).map(|source| &*source.topic),
+    )?);
     for (job, is_acls) in [("sync.topic.configs", false), ("sync.topic.acls", true)] {
         let (Some(interval), copies) = (flow::interval(flow.config(), job), copies.clone()) else { continue };
         let operation = if is_acls { "copy ACLs" } else { "copy topic configurations" };

@@ -41,7 +41,7 @@ async fn create(admin: &Admin, mut topics: Vec<NewTopic>, factor: Option<i64>) -
     let topics = topics.into_iter().map(|topic| NewTopic { replication_factor: factor, ..topic });
     for (name, outcome) in admin.create_topics(topics, Execution::Apply).await {
         tolerate(outcome.map(drop), ErrorCode::TopicAlreadyExists)
-            .map_err(|it| it.context(format!("cannot create {name}")))?;
+            .map_err(|error| error.context(format!("cannot create {name}")))?;
     }
     Ok(missing)
 }
@@ -82,12 +82,14 @@ impl Copies {
         let created = create(&self.target, wanted.clone(), self.config.integer("replication.factor")).await?;
         let present = self.target.describe_topics(self.names.values()).await;
         let grown = wanted.into_iter().filter_map(|topic| {
-            let (total, count) = (topic.partitions?, present.get(&topic.name)?.as_ref().ok()?.partitions.len());
+            let total = topic.partitions?;
+            let count = present.get(&topic.name)?.as_ref().ok()?.partitions.len();
             (count < total as usize).then_some((topic.name, NewPartitions { total, assignments: None }))
         });
         for (name, outcome) in self.target.create_partitions(grown.collect(), Execution::Apply).await {
             // Another task may have added them meanwhile.
-            tolerate(outcome, ErrorCode::InvalidPartitions).map_err(|it| it.context(format!("cannot grow {name}")))?;
+            tolerate(outcome, ErrorCode::InvalidPartitions)
+                .map_err(|error| error.context(format!("cannot grow {name}")))?;
         }
         Ok(created)
     }

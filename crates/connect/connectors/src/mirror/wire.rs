@@ -29,7 +29,8 @@ pub(super) fn read_sync(mut key: &[u8], mut value: &[u8]) -> Option<(TopicPartit
     let length = key.try_get_u16().ok()?;
     let (topic, mut rest) = key.split_at_checked(length.into())?;
     let partition = TopicPartition::new(str::from_utf8(topic).ok()?, rest.try_get_i32().ok()?);
-    let (upstream, downstream) = (value.try_get_i64().ok()?, value.try_get_i64().ok()?);
+    let upstream = value.try_get_i64().ok()?;
+    let downstream = value.try_get_i64().ok()?;
     let length = value.try_get_i64().unwrap_or(1);
     (upstream >= 0 && downstream >= 0 && length > 0).then_some((partition, Run { upstream, downstream, length }))
 }
@@ -41,7 +42,8 @@ pub(super) fn checkpoint(
     upstream: &CommittedOffset,
     downstream: i64,
 ) -> Record {
-    let (mut key, mut value) = (Vec::new(), Vec::new());
+    let mut key = Vec::new();
+    let mut value = Vec::new();
     put_string(&mut key, group);
     put_string(&mut key, &copy.topic);
     key.put_i32(copy.partition);
@@ -53,7 +55,8 @@ pub(super) fn checkpoint(
 }
 
 pub(super) fn heartbeat(topic: &str, source: &str, target: &str, now_ms: i64) -> Record {
-    let (mut key, mut value) = (Vec::new(), Vec::new());
+    let mut key = Vec::new();
+    let mut value = Vec::new();
     put_string(&mut key, source);
     put_string(&mut key, target);
     value.put_i16(VERSION);

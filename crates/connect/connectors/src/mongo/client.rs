@@ -95,7 +95,7 @@ impl Client {
         let mut options = ClientOptions::parse(uri).await.map_err(failure)?;
         options.server_selection_timeout = options.server_selection_timeout.or(default);
         // Sockets and the token files of OIDC would escape the worker's check of paths.
-        let mechanism = options.credential.as_ref().and_then(|it| it.mechanism.as_ref());
+        let mechanism = options.credential.as_ref().and_then(|credential| credential.mechanism.as_ref());
         if mechanism == Some(&AuthMechanism::MongoDbOidc) {
             return Err(Error::fatal("MONGODB-OIDC is not supported; use SCRAM, PLAIN or MONGODB-X509"));
         } else if !options.hosts.iter().all(|host| matches!(host, ServerAddress::Tcp { .. })) {
@@ -121,7 +121,9 @@ impl Client {
     pub(super) async fn check(context: &ConnectorContext) -> Result<Topology, ConfigError> {
         let hello = async { Client::with_selection_timeout(context, Some(VALIDATION_TIMEOUT)).await?.topology().await };
         let hello = tokio::time::timeout(2 * VALIDATION_TIMEOUT, hello).await;
-        hello.unwrap_or_else(|_| Err(Error::failed("MongoDB does not respond"))).map_err(|it| ConfigError::new(URI, it))
+        hello
+            .unwrap_or_else(|_| Err(Error::failed("MongoDB does not respond")))
+            .map_err(|error| ConfigError::new(URI, error))
     }
 
     /// Limits the wait for a response.
@@ -171,10 +173,12 @@ impl Client {
         batch_size: u32,
         wait: Option<Duration>,
     ) -> BoxFuture<'_, DriverResult<RawBatchCursor>> {
-        let (database, mut options) = (self.driver.database(database), RunCursorCommandOptions::default());
+        let database = self.driver.database(database);
+        let mut options = RunCursorCommandOptions::default();
         options.selection_criteria =
             self.driver.selection_criteria().filter(|_| body.contains_key("aggregate")).cloned();
-        (options.batch_size, options.max_time) = (Some(batch_size), wait);
+        options.batch_size = Some(batch_size);
+        options.max_time = wait;
         Box::pin(async move { self.within(database.run_cursor_command(body).with_options(options).batch()).await })
     }
 }
@@ -185,7 +189,8 @@ async fn prepare_tls(context: &ConnectorContext, tls: &mut TlsOptions) -> Result
         // The worker allows certificates and keys only for settings of TLS, which it recognizes by their names.
         *path = context.files.resolve("connection.uri (ssl)", &path.to_string_lossy())?;
     }
-    let (config, mut files) = (&context.config, Vec::new());
+    let config = &context.config;
+    let mut files = Vec::new();
     let file = |key| config.get(key).map(|path| ConfiguredFile { key, path });
     if let Some(store) = file(TRUST_STORE) {
         let roots = net::roots(store, config.get("connection.ssl.truststorePassword"), &*context.files).await?;

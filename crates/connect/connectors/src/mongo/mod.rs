@@ -50,7 +50,7 @@ fn tolerates_errors(config: &Config) -> bool {
 /// The value of a key that has a JSON array of objects.
 fn documents(config: &Config, key: &str) -> Result<Vec<Document>, ConfigError> {
     let parsed = parse(key, config.get(key).unwrap_or("[]"))?;
-    let items = parsed.as_array().and_then(|items| items.iter().map(|it| it.as_document().cloned()).collect());
+    let items = parsed.as_array().and_then(|items| items.iter().map(|item| item.as_document().cloned()).collect());
     items.ok_or_else(|| ConfigError::new(key, "write a JSON array of objects"))
 }
 

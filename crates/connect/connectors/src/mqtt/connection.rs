@@ -131,7 +131,8 @@ impl Connection {
 
     /// Waits for messages. It returns none after `interrupted`.
     pub(super) async fn receive(&mut self, interrupted: impl Future<Output = ()>) -> Result<Vec<Publish>> {
-        let (mut messages, mut interrupted) = (Vec::new(), std::pin::pin!(interrupted));
+        let mut messages = Vec::new();
+        let mut interrupted = std::pin::pin!(interrupted);
         loop {
             if Instant::now() >= self.next_ping {
                 self.ping().await?;

@@ -139,7 +139,8 @@ impl SourceTask for Subscription {
             return Ok(SourceBatch { offsets: vec![(session, Some(exists))], ..SourceBatch::default() });
         }
         let messages = self.connection.receive(self.host.interrupted()).await?;
-        let ids: Vec<u16> = messages.iter().filter(|it| it.qos != QoS::AtMostOnce).map(|it| it.pkid).collect();
+        let ids: Vec<u16> =
+            messages.iter().filter(|message| message.qos != QoS::AtMostOnce).map(|message| message.pkid).collect();
         let ticket = (!ids.is_empty()).then_some(0);
         self.unacknowledged.extend(ticket.map(|_| ids));
         let records = messages.into_iter().map(|message| self.record(message)).collect();

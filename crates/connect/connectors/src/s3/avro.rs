@@ -32,7 +32,9 @@ pub(super) fn encode(
     out: &mut Vec<u8>,
 ) -> Result<()> {
     let mut options = Options::default();
-    (options.is_derived, options.ignores_defaults, options.prefixes_bytes) = (true, true, true);
+    options.is_derived = true;
+    options.ignores_defaults = true;
+    options.prefixes_bytes = true;
     let writer = AvroWriter::new(avro, options);
     if own.is_some() && writer.append(own, value, out).is_ok() {
         return Ok(());

@@ -170,7 +170,8 @@ pub(super) fn unsupported(config: &Config) -> Vec<ConfigError> {
 /// The keys of formats and partitioners that the configuration does not use.
 pub(super) fn ineffective(config: &Config) -> Vec<ConfigError> {
     let names = |key: &str, part: &str| config.text(key).to_lowercase().contains(part);
-    let (has_keys, has_headers) = (config.flag("store.kafka.keys"), config.flag("store.kafka.headers"));
+    let has_keys = config.flag("store.kafka.keys");
+    let has_headers = config.flag("store.kafka.headers");
     let formats = [("format.class", true), ("keys.format.class", has_keys), ("headers.format.class", has_headers)];
     let writes = |format| formats.iter().any(|(key, is_used)| *is_used && names(key, format));
     let is_time_based = names("partitioner.class", "time");
@@ -272,7 +273,8 @@ impl Settings {
 impl Rotation {
     fn new(config: &Config) -> Rotation {
         let positive = |key| config.integer(key).filter(|number| *number > 0);
-        let (records, bytes) = (positive("flush.size"), positive("rotate.size.bytes"));
+        let records = positive("flush.size");
+        let bytes = positive("rotate.size.bytes");
         let interval_ms = positive("rotate.interval.ms");
         let fallback = records.or(bytes).or(interval_ms).is_none().then_some(DEFAULT_SCHEDULE_MS);
         Rotation { records, interval_ms, schedule_ms: positive("rotate.schedule.interval.ms").or(fallback), bytes }

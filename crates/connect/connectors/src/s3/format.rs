@@ -217,7 +217,9 @@ impl Buffer {
         if let Some(layout) = self.layout {
             return Ok((layout.shape.clone(), self.blocks));
         }
-        let (shape, mut blocks, mut row) = (self.inference.finish(), Vec::new(), Vec::new());
+        let shape = self.inference.finish();
+        let mut blocks = Vec::new();
+        let mut row = Vec::new();
         let schema = avro::schema(&shape)?;
         for block in self.blocks {
             let lines = Bytes::from(block.bytes);

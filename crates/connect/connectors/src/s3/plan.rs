@@ -27,7 +27,8 @@ impl Plan {
     pub(super) fn parse(committed: &CommittedOffset) -> Option<Plan> {
         let start = committed.offset;
         let mut words = committed.metadata.strip_prefix(PREFIX)?.split(' ');
-        let (end, clock_ms) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+        let end = words.next()?.parse().ok()?;
+        let clock_ms = words.next()?.parse().ok()?;
         // A tool that changes the offset may keep the metadata.
         if words.next()?.parse() != Ok(start) {
             return None;

@@ -146,7 +146,8 @@ fn failure(error: StoreError) -> Error {
 
 fn client(config: &Config, retries: usize, timeout: Duration) -> Result<bucket_client::Store, ConfigError> {
     let mut store = StoreConfig::new(StoreProvider::S3, host_part(config, "s3.bucket.name")?, "");
-    (store.retries, store.timeout) = (retries, timeout);
+    store.retries = retries;
+    store.timeout = timeout;
     set_credentials(&mut store, config)?;
     store.region = Some(host_part(config, "s3.region")?.to_owned());
     let is_virtual = !config.flag("s3.path.style.access.enabled");
@@ -173,7 +174,7 @@ fn client(config: &Config, retries: usize, timeout: Duration) -> Result<bucket_c
     store.options.extend(options.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned()))));
     // On the worker's threads, so that large objects do not delay the uploads of a broker in the same process.
     bucket_client::Store::open_on(&store, Handle::current())
-        .map_err(|it| ConfigError::new("s3.bucket.name", it.problem()))
+        .map_err(|error| ConfigError::new("s3.bucket.name", error.problem()))
 }
 
 /// The worker's own cloud credentials are used only for AWS, and never for a store that a configuration names.

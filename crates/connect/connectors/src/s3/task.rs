@@ -122,7 +122,8 @@ impl S3Task {
 
 impl Writer {
     async fn write(&mut self, record: &SinkRecord, partition: &mut Partition, now_ms: i64) -> Result<()> {
-        let (name, offset) = (&record.origin.partition, record.origin.offset);
+        let name = &record.origin.partition;
+        let offset = record.origin.offset;
         if partition.plan.as_ref().is_some_and(|plan| offset >= plan.end) {
             self.upload(name, partition).await?;
         }
@@ -134,7 +135,8 @@ impl Writer {
         self.directory = directory;
         partition.next_offset = offset + 1;
         let reaches = |limit: Option<i64>, amount: usize| limit.is_some_and(|limit| amount as i64 >= limit);
-        let (rotation, window) = (&self.settings.rotation, &partition.window);
+        let rotation = &self.settings.rotation;
+        let window = &partition.window;
         let is_full = reaches(rotation.records, window.records) || reaches(rotation.bytes, window.largest_file);
         if is_full && partition.plan.is_none() {
             self.upload(name, partition).await?;
@@ -263,7 +265,8 @@ impl Writer {
 
 /// Skipping such a record would lose it, and writing it could overwrite an object with other records.
 fn rewound(record: &SinkRecord, expected: i64) -> Error {
-    let (name, offset) = (&record.origin.partition, record.origin.offset);
+    let name = &record.origin.partition;
+    let offset = record.origin.offset;
     Error::fatal(format!(
         "{name} went back from offset {expected} to {offset}, so it was truncated or recreated, and new objects \
          would have the names of old ones; set another `topics.dir`"
@@ -286,7 +289,8 @@ impl SinkTask for S3Task {
     }
 
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
-        let (now_ms, is_repeating) = (now_ms(), std::mem::replace(&mut self.is_repeating, true));
+        let now_ms = now_ms();
+        let is_repeating = std::mem::replace(&mut self.is_repeating, true);
         self.upload_due(now_ms).await?;
         for record in records {
             let partition = self.partitions.entry(record.origin.partition.clone()).or_default();

@@ -178,7 +178,8 @@ impl Window {
         partition: &TopicPartition,
         settings: &Settings,
     ) -> impl FnOnce() -> Result<Vec<Object>> + use<> {
-        let (delimiter, digits) = (&settings.file_delimiter, settings.offset_digits);
+        let delimiter = &settings.file_delimiter;
+        let digits = settings.offset_digits;
         let stem = format!("{}{delimiter}{}{delimiter}", partition.topic, partition.partition);
         let outputs = settings.outputs.clone();
         move || {

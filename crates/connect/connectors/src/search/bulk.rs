@@ -68,12 +68,14 @@ impl Writer {
     pub(super) async fn send<'a>(&self, mut lane: VecDeque<Operation<'a>>, start: &SinkOffsets) -> Result<Results<'a>> {
         let mut results = Vec::new();
         let max_bytes = Some(self.config.count("bulk.size.bytes")).filter(|bytes| *bytes > 0).unwrap_or(usize::MAX);
-        let (mut limit, mut retries) = (self.config.count("batch.size"), 0);
+        let mut limit = self.config.count("batch.size");
+        let mut retries = 0;
         let mut retrying = self.config.warnings().retrying("write documents");
         let is_conditional = lane.iter().any(Operation::is_conditional);
         while !lane.is_empty() {
             let ready = if is_conditional { move_first_of_each_id_to_front(&mut lane) } else { lane.len() };
-            let (mut body, mut count) = (Vec::new(), 0);
+            let mut body = Vec::new();
+            let mut count = 0;
             while count < limit.min(ready) && body.len() < max_bytes {
                 lane[count].write(&mut body);
                 count += 1;
@@ -116,7 +118,9 @@ impl Writer {
         results: &mut Results<'a>,
         start: &SinkOffsets,
     ) -> Result<(Vec<Operation<'a>>, Option<String>)> {
-        let (mut again, mut repeated, mut cause) = (Vec::new(), HashSet::new(), None);
+        let mut again = Vec::new();
+        let mut repeated = HashSet::new();
+        let mut cause = None;
         let mut existing = Vec::new();
         for (mut operation, item) in sent {
             // The document is deleted already. A delete with a higher version has no alias to fence it, so a late copy

@@ -31,7 +31,8 @@ pub(super) struct Conflicts {
 impl Conflicts {
     /// Takes the result of an operation: a success or a conflict.
     pub(super) fn note(&mut self, operation: Operation<'_>, is_conflict: bool) {
-        let (origin, document) = (&operation.record.origin, (operation.index, operation.id));
+        let origin = &operation.record.origin;
+        let document = (operation.index, operation.id);
         if is_conflict {
             self.waiting.entry(origin.partition.clone()).or_default().entry(document).or_insert(origin.offset);
         } else if let Some(documents) = self.waiting.get_mut(&origin.partition) {
@@ -69,7 +70,7 @@ impl Conflicts {
     pub(super) fn limit(&self, mut offsets: SinkOffsets) -> SinkOffsets {
         for (partition, documents) in &self.waiting {
             if let Some(&first) = documents.values().min()
-                && offsets.get(partition).is_none_or(|it| it.offset > first)
+                && offsets.get(partition).is_none_or(|offset| offset.offset > first)
             {
                 offsets.insert(partition.clone(), CommittedOffset::new(first));
             }

@@ -148,7 +148,8 @@ impl Encoder {
     }
 
     fn document(&self, out: &mut Vec<u8>, record: &Record) -> Result<()> {
-        let (start, value) = (out.len(), &record.value.value);
+        let start = out.len();
+        let value = &record.value.value;
         let is_mapped = !keys::ignores(&self.config, "topic.schema.ignore", &record.topic);
         let mut document = self.reshape(record.value.schema.as_ref(), value, is_mapped)?;
         if let (true, Value::Map(entries)) = (self.is_stream, &mut document) {
@@ -165,7 +166,8 @@ impl Encoder {
     }
 
     fn timestamp(&self, record: &Record) -> Result<Value> {
-        let (fields, value) = (self.config.list(TIMESTAMP_FIELD), &record.value.value);
+        let fields = self.config.list(TIMESTAMP_FIELD);
+        let value = &record.value.value;
         let time = match fields.is_empty() {
             true => record.timestamp_ms.map(Value::from),
             false => {
@@ -209,7 +211,8 @@ impl Encoder {
             }
             (Value::Decimal(decimal), Some(_)) if !is_mapped => {
                 Loss::DecimalScale.note();
-                let scale = schema.and_then(|it| it.parameter("scale")?.parse().ok()).unwrap_or(decimal.scale());
+                let scale =
+                    schema.and_then(|schema| schema.parameter("scale")?.parse().ok()).unwrap_or(decimal.scale());
                 decimal.with_scale(scale)?.unscaled().clone().into()
             }
             _ => value.clone(),

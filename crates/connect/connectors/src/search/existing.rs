@@ -49,7 +49,7 @@ impl Replays {
 
     /// The worker will repeat these records.
     pub(super) fn failed(&self, records: &[SinkRecord]) {
-        self.lock().extend(records.iter().map(|it| (it.origin.partition.clone(), 0)));
+        self.lock().extend(records.iter().map(|record| (record.origin.partition.clone(), 0)));
     }
 
     pub(super) fn written(&self, records: &[SinkRecord]) {

@@ -107,7 +107,8 @@ impl Fences {
             return Err(Error::failed(format!("not all nodes have acknowledged the alias {alias}; check the cluster")));
         }
         // The user may lack privileges for this name, and Elasticsearch before 7.10 lacks the parameter.
-        let (path, body) = ([&*alias, "_update", &*alias], br#"{"doc":{}}"#.to_vec());
+        let path = [&*alias, "_update", &*alias];
+        let body = br#"{"doc":{}}"#.to_vec();
         let probe = server.request(Method::POST, &path, body, &[("require_alias", "true")]).await?;
         Ok((probe.error_type() == "document_missing_exception").then(|| alias.into()))
     }

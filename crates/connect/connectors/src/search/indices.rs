@@ -42,7 +42,8 @@ impl Indices {
     }
 
     async fn add(&mut self, server: &Server, topic: &str) -> Result<(Text, bool)> {
-        let (config, index) = (&self.config, Text::from(self.name(topic)?));
+        let config = &self.config;
+        let index = Text::from(self.name(topic)?);
         let is_stream = keys::is_data_stream(config);
         self.create(server, &index).await.map_err(|error| error.context(format!("cannot use the index {index}")))?;
         if !is_stream && let Some((other, _)) = self.known.iter().find(|(_, (known, _))| *known == index) {

@@ -16,7 +16,8 @@ const QUERY: [(&str, &str); 3] = [("actions", "indices:data/write/bulk*"), ("det
 
 /// Waits until the current bulk requests for `index` have ended. Returns false if the server does not list them.
 pub(super) async fn wait(server: &Server, index: &str) -> Result<bool> {
-    let (deadline, mut older) = (Instant::now() + TIMEOUT, None::<HashSet<String>>);
+    let deadline = Instant::now() + TIMEOUT;
+    let mut older = None::<HashSet<String>>;
     while Instant::now() < deadline {
         let list = server.request(Method::GET, &["_tasks"], Vec::new(), &QUERY).await?.body;
         let Some(tasks) = list["tasks"].as_array() else { return Ok(false) };

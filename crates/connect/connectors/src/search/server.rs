@@ -167,7 +167,9 @@ impl Server {
             let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
             body = encoder.write_all(&body).and_then(|()| encoder.finish()).map_err(Error::failed)?;
         }
-        let (body, first, mut retries) = (Bytes::from(body), self.next_url.fetch_add(1, Ordering::Relaxed), 0);
+        let body = Bytes::from(body);
+        let first = self.next_url.fetch_add(1, Ordering::Relaxed);
+        let mut retries = 0;
         let mut retrying = self.config.warnings().retrying("send a request to the cluster");
         loop {
             let mut request = self.authenticated(method.clone(), self.url(first.wrapping_add(retries), path, query));

@@ -40,7 +40,8 @@ impl Targets {
 
     /// Call it before an operation is sent.
     pub(super) async fn note(&mut self, server: &Server, operation: &Operation<'_>) -> Result<()> {
-        let (partition, index) = (&operation.record.origin.partition, &operation.index);
+        let partition = &operation.record.origin.partition;
+        let index = &operation.index;
         if self.is_stream || self.last.as_ref().is_some_and(|last| last.0 == *partition && last.1 == *index) {
             return Ok(());
         }

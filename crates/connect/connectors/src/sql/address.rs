@@ -87,7 +87,8 @@ impl Address {
         let mut parameters: BTreeMap<String, String> =
             credentials.into_iter().map(|(name, value)| (name.to_owned(), decode(value))).collect();
         parameters.extend(url.query_pairs().map(|(name, value)| (name.to_lowercase(), value.into_owned())));
-        let (host, database) = (url.host_str().unwrap_or_default(), url.path().trim_start_matches('/'));
+        let host = url.host_str().unwrap_or_default();
+        let database = url.path().trim_start_matches('/');
         Ok(Address { dialect, host: host.to_owned(), port: url.port(), database: decode(database), parameters })
     }
 

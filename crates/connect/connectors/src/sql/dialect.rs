@@ -139,7 +139,8 @@ impl Dialect {
             // driver reports a duplicate.
             Dialect::MySql if is_primary_key => {
                 let is_same = Vec::from_iter(keys.iter().map(|key| format!("{key} <=> VALUES({key})"))).join(" AND ");
-                let (first, rest) = (keys[0], if others.is_empty() { &keys[1..] } else { others });
+                let first = keys[0];
+                let rest = if others.is_empty() { &keys[1..] } else { others };
                 let value = if others.is_empty() { format!("VALUES({first})") } else { first.to_owned() };
                 let separator = if rest.is_empty() { "" } else { ", " };
                 let changes = assign(rest, |name| format!("VALUES({name})"));

@@ -34,7 +34,8 @@ struct MySql {
 }
 
 pub(super) async fn connect(address: &Address, files: &dyn FileAccess, access: Access) -> Result<Box<dyn Database>> {
-    let (mode, port) = (ssl_mode(address), address.port.unwrap_or(3306));
+    let mode = ssl_mode(address);
+    let port = address.port.unwrap_or(3306);
     let options = OptsBuilder::default()
         .ip_or_hostname(address.host.trim_matches(['[', ']']))
         .tcp_port(port)
@@ -209,7 +210,7 @@ impl Database for MySql {
             outcome => outcome.map_err(|error| classify(error, self.access))?,
         };
         let is_mariadb = self.connection.server_version().0 >= FIRST_MARIADB_MAJOR;
-        if is_mariadb && columns.iter().any(|it| matches!(it.limit, Some(Limit::TextBytes(_)))) {
+        if is_mariadb && columns.iter().any(|column| matches!(column.limit, Some(Limit::TextBytes(_)))) {
             let cells = available_rows(self, &format!("SHOW CREATE TABLE {table}")).await?.concat();
             for column in &mut columns {
                 let check = format!("CHECK (json_valid({}))", Dialect::MySql.quote(&column.name));
@@ -233,7 +234,8 @@ fn column(column: &mysql_async::Column) -> Column {
 /// What the server changes even in strict mode, and the length of a binary column.
 fn limit(column: &mysql_async::Column) -> Option<Limit> {
     use ColumnType::*;
-    let (length, scale) = (column.column_length() as usize, column.decimals());
+    let length = column.column_length() as usize;
+    let scale = column.decimals();
     match (kind(column), column.column_type()) {
         (Kind::Text, MYSQL_TYPE_STRING) => Some(Limit::Trimmed(length / BYTES_PER_CHARACTER)),
         (Kind::Text, MYSQL_TYPE_VAR_STRING) => Some(Limit::Characters(length / BYTES_PER_CHARACTER)),

@@ -120,7 +120,8 @@ impl Database for Postgres {
         let rows = self.client.query_typed(CONSTRAINTS, &[(&table, Type::TEXT)]).await;
         for row in rows.map_err(|error| self.error(&error))? {
             if let Some(column) = columns.iter_mut().find(|column| column.name == row.get::<_, &str>(0)) {
-                (column.nullable, column.is_key) = (!row.get::<_, bool>(1), row.get(2));
+                column.nullable = !row.get::<_, bool>(1);
+                column.is_key = row.get(2);
                 column.has_default = row.get(3);
             }
         }

@@ -62,7 +62,8 @@ fn split(input: &Bytes, open: u8, close: u8) -> Result<Option<Vec<(Text, Bytes)>
         scanner.skip()?;
         return scanner.finish().map(|()| None);
     }
-    let (mut parts, mut more) = (Vec::new(), scanner.open(close)?);
+    let mut parts = Vec::new();
+    let mut more = scanner.open(close)?;
     while more {
         let name = if open == b'{' { share(&text, scanner.name()?) } else { Text::new() };
         parts.push((name, input.slice_ref(scanner.skip()?.as_bytes())));
@@ -202,7 +203,8 @@ impl Reader<'_> {
     }
 
     fn array(&mut self, schema: Option<&Schema>) -> Result<Value> {
-        let (mut items, mut more) = (Vec::new(), self.scanner.open(b']')?);
+        let mut items = Vec::new();
+        let mut more = self.scanner.open(b']')?;
         while more {
             items.push(self.item(schema)?);
             more = self.scanner.more(b']')?;
@@ -226,7 +228,8 @@ impl Reader<'_> {
     fn pairs(&mut self, key_schema: &Schema, value_schema: &Schema) -> Result<Value> {
         let invalid = || Error::data("a map whose keys are not strings must be an array of [key, value] pairs");
         let require = |found: bool| if found { Ok(()) } else { Err(invalid()) };
-        let (mut entries, mut more) = (Vec::new(), self.scanner.open(b']')?);
+        let mut entries = Vec::new();
+        let mut more = self.scanner.open(b']')?;
         while more {
             require(self.scanner.peek() == Some(b'[') && self.scanner.open(b']')?)?;
             let key = self.typed(key_schema)?;
@@ -246,7 +249,8 @@ impl Reader<'_> {
 
     /// Takes the first branch that accepts the value. A number prefers a branch that does not round it.
     fn union(&mut self, schema: &Schema) -> Result<Value> {
-        let (start, mut values) = (self.scanner.clone(), vec![Value::Null; schema.fields().len()]);
+        let start = self.scanner.clone();
+        let mut values = vec![Value::Null; schema.fields().len()];
         let is_nested = matches!(self.scanner.peek(), Some(b'[' | b'{'));
         // A double is printed with at most 17 digits, and an integer has no negative zero.
         let preferred = match start.clone().number() {

@@ -114,12 +114,17 @@ impl Node {
     }
 
     fn schema(&self) -> Result<Schema> {
-        let (name, doc, parameters) = (self.text("name")?, self.text("doc")?, self.parameters()?);
+        let name = self.text("name")?;
+        let doc = self.text("doc")?;
+        let parameters = self.parameters()?;
         let version = self.value("version")?.as_i64().and_then(|version| version.try_into().ok());
         let optional = self.value("optional")? == Value::Boolean(true);
         let schema = Schema::of(self.kind()?).with(|parts| {
-            (parts.optional, parts.name, parts.version) = (optional, name, version);
-            (parts.doc, parts.parameters) = (doc, parameters);
+            parts.optional = optional;
+            parts.name = name;
+            parts.version = version;
+            parts.doc = doc;
+            parts.parameters = parameters;
         });
         match self.raw("default").filter(|text| **text != "null") {
             Some(text) => {
@@ -156,7 +161,8 @@ impl Node {
     fn fields(&self) -> Result<Vec<Field>> {
         let items = items(self.required("fields")?)?.filter(|items| items.len() <= MAX_FIELDS);
         let items = items.ok_or_else(|| Error::data(format!("`fields` must list at most {MAX_FIELDS} fields")))?;
-        let (mut fields, mut names) = (Vec::with_capacity(items.len()), HashSet::new());
+        let mut fields = Vec::with_capacity(items.len());
+        let mut names = HashSet::new();
         for item in &items {
             let node = Node::new(item)?;
             let name = node.text("field")?.ok_or_else(|| Error::data("a field has no name in `field`"))?;

@@ -64,7 +64,8 @@ fn write<const INSTANCE: bool>(
             return write_struct::<INSTANCE>(out, schema.unwrap_or(&row.schema), row, options);
         }
         (_, Some(kind)) => {
-            let (expected, found) = (kind.name(), value.type_name());
+            let expected = kind.name();
+            let found = value.type_name();
             return Err(Error::data(format!("the schema has the type {expected}, but the value is {found}")));
         }
     }
@@ -229,7 +230,8 @@ fn write_struct<const INSTANCE: bool>(
     options: Options,
 ) -> Result<()> {
     let fields = schema.fields();
-    let has_same_names = || row.schema.fields().iter().map(|it| &it.name).eq(fields.iter().map(|it| &it.name));
+    let has_same_names =
+        || row.schema.fields().iter().map(|field| &field.name).eq(fields.iter().map(|field| &field.name));
     if row.values.len() != fields.len() || !(row.schema.is(schema) || has_same_names()) {
         return Err(Error::data("a struct has other fields than its schema"));
     }

@@ -24,7 +24,8 @@ impl AvroSchema {
 
     /// The branch of a union that the JSON text of a scalar is encoded as.
     pub(super) fn branch_for(&self, union: NodeId, branches: &[NodeId], json: &[u8]) -> Option<NodeId> {
-        let (tree, mut out) = (tree::parse_data(str::from_utf8(json).ok()?).ok()?, Vec::new());
+        let tree = tree::parse_data(str::from_utf8(json).ok()?).ok()?;
+        let mut out = Vec::new();
         Losses::of(|| Encoder::new(self, &tree, &mut out).value(union, &tree, 0)).0.ok()?;
         Reader::new(&out).branch(branches).ok()
     }
@@ -114,7 +115,8 @@ impl<'a> Encoder<'a> {
     }
 
     fn record(&mut self, record: &Record, members: &Members, depth: usize) -> Encoded {
-        let (mut used, mut missing) = (0, None);
+        let mut used = 0;
+        let mut missing = None;
         for field in &record.fields {
             let given = members.get(&field.name);
             used += usize::from(given.is_some());
@@ -141,7 +143,9 @@ impl<'a> Encoder<'a> {
 
     /// Takes the branch that a wrapper or a Rust struct names, or else the first that accepts the plain value.
     fn union(&mut self, id: NodeId, branches: &[NodeId], tree: &Tree, depth: usize) -> Encoded {
-        let (schema, start, is_default) = (self.schema, self.out.len(), self.is_default);
+        let schema = self.schema;
+        let start = self.out.len();
+        let is_default = self.is_default;
         let nodes = || branches.iter().map(|branch| schema.node(*branch));
         let called = |name: &str| {
             let mut similar = nodes().enumerate().filter(|(_, node)| node.is_called(name)).map(|(index, _)| index);

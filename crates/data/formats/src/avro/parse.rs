@@ -43,7 +43,8 @@ impl AvroSchema {
                     let reason = if steps > MAX_COMPARISON_STEPS {
                         format!("checking the defaults takes more than {MAX_COMPARISON_STEPS} steps")
                     } else {
-                        let (value, expected) = (default.excerpt(), self.describe(field.node));
+                        let value = default.excerpt();
+                        let expected = self.describe(field.node);
                         format!("the default {value} of the field {:?} is not of the type {expected}", field.name)
                     };
                     return Err(SchemaError::at(text, default.at, reason));
@@ -100,7 +101,8 @@ struct Parser<'a> {
 
 impl<'a> Parser<'a> {
     fn document(&mut self, text: &'a str) -> Parsed<NodeId> {
-        (self.text, self.first_own) = (text, self.nodes.len());
+        self.text = text;
+        self.first_own = self.nodes.len();
         let root = self.schema(&tree::parse_with_comments(text)?, "")?;
         match self.undefined.values().map(|(_, used)| used).min_by_key(|used| used.at) {
             Some(used) => {
@@ -192,7 +194,8 @@ impl<'a> Parser<'a> {
         let same_field = |(a, b): (&Field, &Field)| {
             (&a.name, a.default_json(), a.order) == (&b.name, b.default_json(), b.order) && same(&a.node, &b.node)
         };
-        let (a, b) = (&self.nodes[a.0], &self.nodes[b.0]);
+        let a = &self.nodes[a.0];
+        let b = &self.nodes[b.0];
         let is_same_kind = match (&a.kind, &b.kind) {
             (Kind::Enum(a), Kind::Enum(b)) => a.symbols == b.symbols,
             (Kind::Fixed(a), Kind::Fixed(b)) => a.size == b.size,
@@ -221,7 +224,8 @@ impl<'a> Parser<'a> {
     }
 
     fn union(&mut self, tree: &Tree, branches: &[Tree], namespace: &str) -> Parsed<NodeId> {
-        let (mut ids, mut labels) = (Vec::new(), HashSet::new());
+        let mut ids = Vec::new();
+        let mut labels = HashSet::new();
         for branch in branches {
             if branch.as_array().is_some() {
                 return Err(self.error(branch, "a union cannot directly contain a union"));
@@ -289,7 +293,8 @@ impl<'a> Parser<'a> {
     fn record(&mut self, tree: &Tree, is_error: bool, enclosing: &str) -> Parsed<NodeId> {
         let name = self.name(tree, enclosing)?;
         let id = self.define(&name, Kind::Record(Record { name: name.clone(), fields: Vec::new(), is_error }), tree)?;
-        let (mut fields, mut names) = (Vec::new(), HashSet::new());
+        let mut fields = Vec::new();
+        let mut names = HashSet::new();
         for definition in self.array(self.required(tree, "fields")?, "\"fields\"")? {
             let field = self.field(definition, name.namespace())?;
             if !names.insert(field.name.clone()) {

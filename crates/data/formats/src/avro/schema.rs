@@ -275,7 +275,8 @@ impl Logical {
             ("decimal", Kind::Bytes | Kind::Fixed(_)) => {
                 // A negative scale makes the logical type invalid. It does not mean 0.
                 let scale = properties.get("scale").and_then(|scale| scale.as_i64()).unwrap_or(0);
-                let (precision, scale) = (number("precision")?, u32::try_from(scale).ok()?);
+                let precision = number("precision")?;
+                let scale = u32::try_from(scale).ok()?;
                 (precision > 0 && scale <= precision).then_some(Self::Decimal { precision, scale })?
             }
             ("uuid", Kind::String | Kind::Fixed(Fixed { size: 16, .. })) => Self::Uuid,

@@ -47,7 +47,8 @@ impl Printer<'_> {
 
     /// Prints the plain value, or `{"branch": value}` if the plain value could be encoded as another branch.
     fn union(&mut self, id: NodeId, branches: &[NodeId]) -> Written {
-        let (branch, start) = (self.reader.branch(branches)?, self.out.len());
+        let branch = self.reader.branch(branches)?;
+        let start = self.out.len();
         self.value(branch)?;
         if self.is_ambiguous(id, branches, branch, &self.out[start..]) {
             let mut wrapper = vec![b'{'];

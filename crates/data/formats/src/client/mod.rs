@@ -97,7 +97,8 @@ impl Client {
     /// Registers a version with its id and its number. The subject must be in the mode IMPORT.
     pub async fn import(&self, version: &Version) -> Result<Registered, Error> {
         let mut body = json!(version.definition);
-        (body["id"], body["version"]) = (version.id.into(), version.version.into());
+        body["id"] = version.id.into();
+        body["version"] = version.version.into();
         self.0.send(Request::new(Method::POST, &["subjects", &version.subject, "versions"]).body(body)).await
     }
 

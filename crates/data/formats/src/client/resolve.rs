@@ -77,7 +77,9 @@ impl Client {
     /// the context of `subject`.
     pub async fn resolve(&self, definition: Definition, subject: Option<&str>) -> Result<ResolvedSchema, Error> {
         let invalid = |reason: String| Err(SchemaError::new(reason).into());
-        let (mut resolved, mut names, mut bytes) = (Vec::new(), HashSet::new(), 0);
+        let mut resolved = Vec::new();
+        let mut names = HashSet::new();
+        let mut bytes = 0;
         let mut chain = vec![Pending { origin: None, references: definition.references.clone().into_iter() }];
         while let Some(pending) = chain.last_mut() {
             let Some(mut reference) = pending.references.next() else {

@@ -103,7 +103,8 @@ impl Transport {
         if let Some(segment) = request.segments.iter().find(|segment| matches!(segment.as_str(), "" | "." | "..")) {
             return Err(Error::Config(format!("{segment:?} is not a valid subject")));
         }
-        let (first, count) = (self.preferred.load(Ordering::Relaxed), self.endpoints.len());
+        let first = self.preferred.load(Ordering::Relaxed);
+        let count = self.endpoints.len();
         let mut attempts = 0;
         let mut backoff = Backoff::new(FIRST_BACKOFF, MAX_BACKOFF);
         loop {

@@ -30,13 +30,14 @@ impl Comparison<'_> {
 
     fn fail(&mut self, rule: &'static str, reader: NodeId, writer: NodeId, explanation: &str) {
         let is_listing = self.report.is_listing();
-        let (reader, writer) =
-            (is_listing.then(|| self.reader.describe(reader)), is_listing.then(|| self.writer.describe(writer)));
+        let reader = is_listing.then(|| self.reader.describe(reader));
+        let writer = is_listing.then(|| self.writer.describe(writer));
         self.report.add(rule, writer, reader, explanation);
     }
 
     fn compare_kinds(&mut self, reader: NodeId, writer: NodeId) -> Checked {
-        let (reader_node, writer_node) = (self.reader.node(reader), self.writer.node(writer));
+        let reader_node = self.reader.node(reader);
+        let writer_node = self.writer.node(writer);
         let is_same_kind = reader_node.kind.type_name() == writer_node.kind.type_name();
         if is_same_kind && !self.names_match(reader_node, writer_node)? {
             let explanation = "the type has another name; give {reader} an alias with the full name in {writer}";

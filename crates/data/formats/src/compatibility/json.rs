@@ -19,7 +19,8 @@ const COMPILE_STEPS: usize = 5000;
 const MATCH_STEPS: usize = 10;
 
 pub(super) fn check(reader: &JsonSchema, writer: &JsonSchema, policy: Policy, report: &mut Report) -> Checked {
-    let (reader, writer) = (&reader.model, &writer.model);
+    let reader = &reader.model;
+    let writer = &writer.model;
     Comparison { reader, writer, policy, report, patterns: HashMap::new() }.compare(
         "$".to_owned(),
         reader.root,
@@ -143,7 +144,8 @@ impl<'a> Comparison<'a> {
     }
 
     fn combinations(&mut self, reader: (Combinator, &[Id]), writer: (Combinator, &[Id])) -> Checked<Option<Rule>> {
-        let ((read_as, read), (written_as, written)) = (reader, writer);
+        let (read_as, read) = reader;
+        let (written_as, written) = writer;
         let may_change = read_as == Combinator::Any
             || (written.len() == 1 && (read.len() == 1 || read_as == Combinator::One))
             || (read.len() == 1 && written_as == Combinator::All);

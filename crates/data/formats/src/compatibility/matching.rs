@@ -6,7 +6,8 @@ use super::{Checked, Report};
 
 /// The size of a maximum matching. `edges[left]` lists the right vertices that `left` may be paired with.
 pub(super) fn maximum_matching(edges: &[Vec<usize>], rights: usize, report: &mut Report) -> Checked<usize> {
-    let (mut left_of, mut right_of) = (vec![None; rights], vec![None; edges.len()]);
+    let mut left_of = vec![None; rights];
+    let mut right_of = vec![None; edges.len()];
     for start in 0..edges.len() {
         let mut reached_from = vec![None; rights];
         let mut queue = VecDeque::from([start]);

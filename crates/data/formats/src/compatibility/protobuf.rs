@@ -8,7 +8,8 @@ use super::{Checked, Report};
 use crate::protobuf::{ProtobufSchema, has_presence};
 
 pub(super) fn check(reader: &ProtobufSchema, writer: &ProtobufSchema, report: &mut Report) -> Checked {
-    let (reader, writer) = (reader.file(), writer.file());
+    let reader = reader.file();
+    let writer = writer.file();
     if reader.package_name() != writer.package_name() {
         let [writer, reader] = [writer, reader].map(|file| Some(format!("package {:?}", file.package_name())));
         report.add("PACKAGE_CHANGED", writer, reader, "the package cannot change");

@@ -144,7 +144,8 @@ impl<'a> Builder<'a> {
         let mut out = Map::new();
         for (name, member) in at.tree.as_object().into_iter().flatten() {
             self.spend(name.len())?;
-            let (at, is_names) = (at.with(member), keyword.starts_with("depend") && member.as_array().is_some());
+            let at = at.with(member);
+            let is_names = keyword.starts_with("depend") && member.as_array().is_some();
             let name = if keyword == "patternProperties" { self.pattern(at, name)? } else { name.clone() };
             let value = if is_names { self.names(at)? } else { self.schema(at, scope)? };
             out.insert(name, value);

@@ -74,7 +74,8 @@ impl JsonSchema {
 
     fn compile(&self, max_pattern_bytes: usize) -> Result<Compiled, SchemaError> {
         let unusable = |reason: String| SchemaError::new(format!("cannot validate with this schema: {reason}"));
-        let (text, references) = (self.print(false), Vec::from_iter(&self.references));
+        let text = self.print(false);
+        let references = Vec::from_iter(&self.references);
         let Bundle { schema, patterns, pattern_bytes } =
             super::with_documents(&text, &crate::tree::parse(&text)?, &references, |documents| {
                 if self.model.has_dynamic_references {

@@ -112,7 +112,8 @@ impl<'a> Documents<'a> {
         let default = Url::parse(DEFAULT_BASE).map_err(|error| SchemaError::new(error.to_string()))?;
         let root_base = this.id(this.root(0)).and_then(|id| join(&default, id)).unwrap_or_else(|| default.clone());
         for document in 0..this.documents.len() {
-            let (root, name) = (this.root(document), this.documents[document].name);
+            let root = this.root(document);
+            let name = this.documents[document].name;
             let base = match name {
                 None => default.clone(),
                 Some(name) => {

@@ -82,9 +82,13 @@ impl Model {
             Shape::String { .. } => Types::STRING,
             Shape::Array(_) => Types::ARRAY,
             Shape::Object(_) => Types::OBJECT,
-            Shape::Enum(values) => Types::combined(Combinator::Any, values.values().map(|it| Types::of_literal(it))),
+            Shape::Enum(values) => {
+                Types::combined(Combinator::Any, values.values().map(|value| Types::of_literal(value)))
+            }
             Shape::Const(_, text) => Types::of_literal(text),
-            Shape::Combined(combinator, parts) => Types::combined(*combinator, parts.iter().map(|it| self.types(*it))),
+            Shape::Combined(combinator, parts) => {
+                Types::combined(*combinator, parts.iter().map(|part| self.types(*part)))
+            }
         }
     }
 
@@ -102,14 +106,14 @@ impl Model {
                 Some(property) => self.types(*property),
                 None => {
                     let others = object.patterns.values().chain([&object.additional]);
-                    Types::combined(Combinator::Any, others.map(|it| self.types(*it)))
+                    Types::combined(Combinator::Any, others.map(|other| self.types(*other)))
                 }
             },
             Shape::Combined(combinator, parts) => {
                 let parts: Vec<Types> = parts.iter().map(|part| self.property_types(*part, name)).collect();
                 // An alternative that is silent about the property would hide the type that another one gives it.
-                let is_declared = parts.iter().any(|it| ![Types::ALL, Types::NONE].contains(it));
-                Types::combined(*combinator, parts.into_iter().filter(|it| !is_declared || *it != Types::ALL))
+                let is_declared = parts.iter().any(|part| ![Types::ALL, Types::NONE].contains(part));
+                Types::combined(*combinator, parts.into_iter().filter(|part| !is_declared || *part != Types::ALL))
             }
             _ if self.types(id).contains(Types::OBJECT) => Types::ALL,
             _ => Types::NONE,

@@ -37,7 +37,8 @@ impl<'a> Entry<'a> {
 
     /// Consumes a field. It also returns all its bytes.
     pub fn read(rest: &mut &'a [u8], depth: usize) -> Read<(Self, &'a [u8])> {
-        let (start, key) = (*rest, decode_varint(rest).map_err(DataError::new)?);
+        let start = *rest;
+        let key = decode_varint(rest).map_err(DataError::new)?;
         let key = u32::try_from(key)
             .ok()
             .filter(|key| *key >= 8)
@@ -60,7 +61,8 @@ impl<'a> Entry<'a> {
             }
             DELIMITED => entry.content = decode_varint(rest).map_err(DataError::new).and_then(|it| take(rest, it))?,
             GROUP => {
-                let (start, depth) = (*rest, deeper(depth)?);
+                let start = *rest;
+                let depth = deeper(depth)?;
                 while decode_varint(&mut &**rest).map_err(DataError::new)? != key(number, GROUP_END) {
                     Self::read(rest, depth)?;
                 }
@@ -85,9 +87,12 @@ pub(crate) struct Message<'a> {
 impl<'a> Message<'a> {
     /// `depth` is that of the enclosing message.
     pub fn read(kind: &MessageDescriptor, value: &[Entry<'a>], depth: usize) -> Read<Self> {
-        let (mut entries, mut unknown, depth) = (Vec::new(), [Vec::new(), Vec::new()], deeper(depth)?);
+        let mut entries = Vec::new();
+        let mut unknown = [Vec::new(), Vec::new()];
+        let depth = deeper(depth)?;
         // For each oneof, the number of its last member and the index from which that member was set.
-        let (mut chosen, mut highest) = (vec![(0, 0); kind.oneofs().len()], 0);
+        let mut chosen = vec![(0, 0); kind.oneofs().len()];
+        let mut highest = 0;
         for part in value {
             let mut rest = if let DELIMITED | GROUP = part.wire_type { part.content } else { return Err(wrong_type()) };
             while !rest.is_empty() {
@@ -100,7 +105,7 @@ impl<'a> Message<'a> {
                 }
                 entry.oneof = field.and_then(|field| field.field_descriptor_proto().oneof_index);
                 if let Some(choice) =
-                    entry.oneof.and_then(|it| chosen.get_mut(it as usize)).filter(|it| it.0 != entry.number)
+                    entry.oneof.and_then(|oneof| chosen.get_mut(oneof as usize)).filter(|it| it.0 != entry.number)
                 {
                     *choice = (entry.number, entries.len());
                 }
@@ -110,7 +115,7 @@ impl<'a> Message<'a> {
         let mut count = 0;
         entries.retain(|entry| {
             count += 1;
-            entry.oneof.and_then(|it| chosen.get(it as usize)).is_none_or(|(_, first)| count > *first)
+            entry.oneof.and_then(|oneof| chosen.get(oneof as usize)).is_none_or(|(_, first)| count > *first)
         });
         entries.sort_by_key(|entry| entry.number);
         Ok(Message { entries, unknown, depth })
@@ -216,13 +221,16 @@ impl Field {
     pub fn of(field: &FieldDescriptor) -> Field {
         // Google's libraries always write both fields of a map's entry.
         let has_presence = has_presence(field) || field.parent_message().is_map_entry();
-        let (is_repeated, is_group, is_packed) =
-            (field.is_list() || field.is_map(), field.is_group(), field.is_packed());
+        let is_repeated = field.is_list() || field.is_map();
+        let is_group = field.is_group();
+        let is_packed = field.is_packed();
         Field { number: field.number(), kind: field.kind(), is_repeated, has_presence, is_group, is_packed }
     }
 
     pub fn of_extension(field: &ExtensionDescriptor) -> Field {
-        let (is_repeated, is_group, is_packed) = (field.is_list(), field.is_group(), field.is_packed());
+        let is_repeated = field.is_list();
+        let is_group = field.is_group();
+        let is_packed = field.is_packed();
         Field {
             number: field.number(),
             kind: field.kind(),

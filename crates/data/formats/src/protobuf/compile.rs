@@ -90,7 +90,8 @@ impl Files<'_> {
             self.add_imports(file.file_descriptor_proto())?;
             return self.linker.add_linked(file.into()).map(|()| true);
         }
-        let referenced = self.references.iter().find(|it| it.name == name).map(|it| it.text.clone());
+        let referenced =
+            self.references.iter().find(|reference| reference.name == name).map(|reference| reference.text.clone());
         let Some(text) = referenced.or_else(|| builtin::source(name)) else { return Ok(false) };
         let file = with_meta_import(parse(name, &text)?, &text);
         self.add_imports(&file)?;

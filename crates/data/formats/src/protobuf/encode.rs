@@ -38,7 +38,8 @@ pub(crate) fn encode(kind: &MessageDescriptor, tree: &Tree, depth: usize, out: &
 }
 
 fn any(kind: &MessageDescriptor, members: &Members, depth: usize, out: &mut Vec<u8>) -> Encoded {
-    let (url, mut payload) = (members[TYPE_KEY].as_str().unwrap_or_default(), Vec::new());
+    let url = members[TYPE_KEY].as_str().unwrap_or_default();
+    let mut payload = Vec::new();
     let packed =
         well_known::packed_type(kind, url).ok_or_else(|| mismatch("the URL of a known message", &members[TYPE_KEY]))?;
     match members.get("value").filter(|_| members.len() == 2 && well_known::form(&packed).is_some()) {
@@ -56,7 +57,8 @@ fn fields(kind: &MessageDescriptor, members: &Members, depth: usize, out: &mut V
     let [in_order, trailing] = UNKNOWN_KEYS.map(|key| members.get(key).map(|tree| unknown(kind, tree)).transpose());
     if let Some(bytes) = in_order? {
         let all = [out.split_off(start), bytes].concat();
-        let (mut rest, mut entries) = (&all[..], Vec::new());
+        let mut rest = &all[..];
+        let mut entries = Vec::new();
         while !rest.is_empty() {
             entries.push(Entry::read(&mut rest, 0)?);
         }

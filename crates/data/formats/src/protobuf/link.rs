@@ -39,8 +39,9 @@ impl Linker {
 
     /// Adds a file after its imports. Returns its descriptor for clients.
     pub(super) fn add(&mut self, mut file: FileDescriptorProto) -> Result<DynamicMessage, SchemaError> {
-        let (source, edition, imports) =
-            (file.source_code_info.take(), parse::edition_of(&file), file.dependency.len());
+        let source = file.source_code_info.take();
+        let edition = parse::edition_of(&file);
+        let imports = file.dependency.len();
         let lowering = match edition {
             Some(_) => Some(("editions", lower::EDITION)),
             None if file.syntax() == "proto3" && has_similar_names(&file.message_type) => {

@@ -62,7 +62,8 @@ impl ProtobufSchema {
         let (first, nested) = indexes.split_first()?;
         let outer = self.file.messages().nth(*first as usize)?;
         nested.iter().try_fold(outer, |message, index| {
-            let (index, entries) = (*index as usize, message.child_messages().filter(|it| it.is_map_entry()).count());
+            let index = *index as usize;
+            let entries = message.child_messages().filter(|it| it.is_map_entry()).count();
             declared_children(&message)
                 .nth(index)
                 .or_else(|| declared_children(&message).nth(index.checked_sub(entries)?))

@@ -51,7 +51,10 @@ pub(super) fn parse(name: &str, text: &str) -> Result<FileDescriptorProto, Schem
 /// brackets and into the parts of a dotted name.
 fn tokens(text: &str) -> Result<Vec<Range<usize>>, SchemaError> {
     let is_word = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | 0x80..);
-    let (mut tokens, mut at, mut depth, mut dots) = (Vec::new(), 0, 0_usize, 0);
+    let mut tokens = Vec::new();
+    let mut at = 0;
+    let mut depth = 0_usize;
+    let mut dots = 0;
     while at < text.len() {
         let rest = &text[at..];
         let (length, is_token) = match rest.as_bytes() {
@@ -113,9 +116,13 @@ impl<'a> Rewriter<'a> {
             let reason = "unsupported edition; use \"2023\" or \"2024\"";
             self.edition.ok_or_else(|| SchemaError::at(self.text, self.tokens[0].start, reason))?;
         }
-        let (mut out, mut copied, mut statement, mut value_depth) = (String::new(), 0, 0, 0);
+        let mut out = String::new();
+        let mut copied = 0;
+        let mut statement = 0;
+        let mut value_depth = 0;
         for index in 0..self.tokens.len() {
-            let (token, range) = (self.token(index), self.tokens[index].clone());
+            let token = self.token(index);
+            let range = self.tokens[index].clone();
             // Comments become spaces, because the parser rejects `/*` within one.
             out.extend(self.text[copied..range.start].chars().map(|c| if c == '\n' { c } else { ' ' }));
             copied = range.end;
@@ -139,7 +146,8 @@ impl<'a> Rewriter<'a> {
     fn replacement(&mut self, statement: usize, index: usize) -> Option<String> {
         let [first, previous, token, next] =
             [statement, index.wrapping_sub(1), index, index + 1].map(|index| self.token(index));
-        let (is_edition, is_2024) = (self.edition.is_some(), self.edition == Some("2024"));
+        let is_edition = self.edition.is_some();
+        let is_2024 = self.edition == Some("2024");
         let has_visibility = is_edition && matches!(first, "export" | "local") && self.token(statement + 3) == "{";
         let is_type = index == statement + usize::from(matches!(first, "optional" | "required" | "repeated"));
         let is_item = matches!(previous, "reserved" | "import" | "public" | "weak" | ",") && matches!(next, "," | ";");
@@ -205,8 +213,9 @@ impl<'a> Rewriter<'a> {
         if self.edition.is_none() {
             return Ok(());
         }
-        let (name, field_type, is_repeated) =
-            (field.name().to_owned(), field.r#type(), field.label() == Label::Repeated);
+        let name = field.name().to_owned();
+        let field_type = field.r#type();
+        let is_repeated = field.label() == Label::Repeated;
         if field.proto3_optional() {
             return Err(SchemaError::new(format!(
                 "editions have no label 'optional'; remove it from '{name}', and use features.field_presence"

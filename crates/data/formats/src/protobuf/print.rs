@@ -113,7 +113,8 @@ impl Printer<'_> {
         if self.is_sorted() {
             fields.shared_sort_by_key(|field| field.number());
         }
-        let (mut plain, mut members) = (String::new(), IndexMap::<_, String>::new());
+        let mut plain = String::new();
+        let mut members = IndexMap::<_, String>::new();
         for field in fields {
             let oneof = field.oneof_index.filter(|_| !field.proto3_optional()).map(|index| index as usize);
             match oneof.filter(|index| *index < message.oneof_decl.len()) {
@@ -149,7 +150,9 @@ impl Printer<'_> {
             }
             Label::Optional => "",
         };
-        let (name, number, options) = (field.name(), field.number(), self.field_options(field));
+        let name = field.name();
+        let number = field.number();
+        let options = self.field_options(field);
         let is_group = field.r#type == Some(Type::Group.into());
         let sibling = siblings.get_mut(field.type_name().rsplit('.').next().unwrap_or_default());
         let inline =
@@ -249,7 +252,8 @@ impl Printer<'_> {
     }
 
     fn options(&self, options: &[UninterpretedOption]) -> Vec<String> {
-        let mut options: Vec<_> = options.iter().filter(|it| !self.is_visibility(it)).map(options::option).collect();
+        let mut options: Vec<_> =
+            options.iter().filter(|option| !self.is_visibility(option)).map(options::option).collect();
         if self.is_sorted() {
             options.shared_sort_by(|a, b| a.0.trim_start_matches('(').cmp(b.0.trim_start_matches('(')));
         }

@@ -128,8 +128,9 @@ impl Printer<'_> {
 
     /// Of several entries with one key, the last counts.
     fn map(&mut self, kind: &MessageDescriptor, value: &[Entry<'_>], depth: usize) -> Written {
-        let (keys, values, mut entries) =
-            (Field::numbered(kind, 1)?, Field::numbered(kind, 2)?, indexmap::IndexMap::new());
+        let keys = Field::numbered(kind, 1)?;
+        let values = Field::numbered(kind, 2)?;
+        let mut entries = indexmap::IndexMap::new();
         for entry in value.chunks(1) {
             let entry = Message::read(kind, entry, depth)?;
             let key = match Scalar::read(&keys.kind, entry.get(1))? {

@@ -67,8 +67,8 @@ pub(super) fn text(kind: &MessageDescriptor, message: &Message<'_>) -> Option<Ve
         }
         return Some(text);
     }
-    let (seconds, nanos) =
-        (message.integer(1).ok()?, message.integer(2).ok().filter(|it| (1 - SECOND..SECOND).contains(it))?);
+    let seconds = message.integer(1).ok()?;
+    let nanos = message.integer(2).ok().filter(|it| (1 - SECOND..SECOND).contains(it))?;
     match kind.name() {
         "Timestamp" if nanos >= 0 => {
             time::write(Temporal::LocalTimestamp(TimeUnit::Millis), seconds.checked_mul(1000)?, &mut text)?

@@ -62,8 +62,8 @@ impl Tree {
                 Self::of(&Typed::Map(names.zip(row.values.iter().cloned()).collect()))?
             }
             _ => {
-                let (mut text, origin) =
-                    (Vec::new(), matches!(value, Typed::Time(_) | Typed::Timestamp(_)).then_some("ms"));
+                let mut text = Vec::new();
+                let origin = matches!(value, Typed::Time(_) | Typed::Timestamp(_)).then_some("ms");
                 data::json::write_payload(&mut text, None, value, Default::default())?;
                 Self { origin, ..parse_data(&String::from_utf8_lossy(&text)).map_err(data::Error::data)? }
             }

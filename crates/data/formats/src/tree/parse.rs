@@ -36,10 +36,12 @@ fn document(text: &str, syntax: Syntax) -> Result<Tree, SchemaError> {
 }
 
 fn value(scanner: &mut Scanner<'_>, is_data: bool) -> data::Result<Tree> {
-    let (first, at) = (scanner.peek(), scanner.position());
+    let first = scanner.peek();
+    let at = scanner.position();
     let value = match first {
         Some(b'[') => {
-            let (mut items, mut more) = (Vec::new(), scanner.open(b']')?);
+            let mut items = Vec::new();
+            let mut more = scanner.open(b']')?;
             while more {
                 items.push(value(scanner, is_data)?);
                 more = scanner.more(b']')?;
@@ -47,7 +49,8 @@ fn value(scanner: &mut Scanner<'_>, is_data: bool) -> data::Result<Tree> {
             Value::Array(items)
         }
         Some(b'{') => {
-            let (mut members, mut more) = (Box::new(Members::new()), scanner.open(b'}')?);
+            let mut members = Box::new(Members::new());
+            let mut more = scanner.open(b'}')?;
             while more {
                 if members.insert(scanner.name()?.into_owned(), value(scanner, is_data)?).is_some() && is_data {
                     return Err(scanner.expected("each key only once"));

@@ -40,7 +40,8 @@ impl<'a> AvroWriter<'a> {
     }
 
     fn write(&self, id: NodeId, schema: Option<&Schema>, value: &Value, out: &mut Vec<u8>) -> Result<()> {
-        let (node, value) = (self.avro.node(id), schema.map_or(value, |it| or_default(it, value, self.options)));
+        let node = self.avro.node(id);
+        let value = schema.map_or(value, |it| or_default(it, value, self.options));
         let (keys, values) = match schema.map(|schema| &schema.kind) {
             Some(Type::Array(items)) => (None, Some(items)),
             Some(Type::Map(keys, values)) => (Some(keys), Some(values)),
@@ -85,7 +86,7 @@ impl<'a> AvroWriter<'a> {
             (Kind::Record(record), Value::Array(items)) if schema.is_none() && items.len() == record.fields.len() => {
                 for (field, item) in record.fields.iter().zip(items) {
                     self.write(field.node, None, item, out)
-                        .map_err(|it| it.context(format_args!("the field {}", field.name)))?;
+                        .map_err(|error| error.context(format_args!("the field {}", field.name)))?;
                 }
             }
             (kind, _) => match (kind, integer(value).map(|it| in_unit(node, schema, value, it)).transpose()?) {
@@ -104,16 +105,17 @@ impl<'a> AvroWriter<'a> {
     }
 
     fn record(&self, record: &Record, schema: Option<&Schema>, row: &Struct, out: &mut Vec<u8>) -> Result<()> {
-        let (fields, mut written_values) = (row.schema.fields(), 0);
-        let is_positional =
-            self.options.is_derived && schema.is_some_and(|it| row.schema.is(it) || row.schema.kind == it.kind);
+        let fields = row.schema.fields();
+        let mut written_values = 0;
+        let is_positional = self.options.is_derived
+            && schema.is_some_and(|schema| row.schema.is(schema) || row.schema.kind == schema.kind);
         for (position, target) in record.fields.iter().enumerate() {
             let is_named = |name: &str| target.name == name || target.aliases.iter().any(|alias| alias == name);
             let index = match fields.get(position) {
                 Some(field) if is_positional || is_named(&field.name) => Some(position),
-                _ => fields
-                    .iter()
-                    .position(|it| is_named(&it.name) || (self.options.scrubs_names && is_named(&scrub(&it.name)))),
+                _ => fields.iter().position(|field| {
+                    is_named(&field.name) || (self.options.scrubs_names && is_named(&scrub(&field.name)))
+                }),
             };
             let written = match index.and_then(|index| fields.get(index).zip(row.values.get(index))) {
                 Some((field, value)) => {
@@ -125,7 +127,7 @@ impl<'a> AvroWriter<'a> {
             written.map_err(|error| error.context(format_args!("the field {}", target.name)))?;
         }
         Loss::DroppedField
-            .note_if(!is_positional && written_values < row.values.iter().filter(|it| !it.is_null()).count());
+            .note_if(!is_positional && written_values < row.values.iter().filter(|value| !value.is_null()).count());
         Ok(())
     }
 
@@ -143,15 +145,18 @@ impl<'a> AvroWriter<'a> {
             write_long(out, index as i64);
             self.write(branches[index], schema, value, out)
         };
-        let (mut schema, mut value) = (schema, value);
-        if let (Value::Struct(row), Some(UNION)) = (value, schema.and_then(|it| it.name.as_deref()))
+        let mut schema = schema;
+        let mut value = value;
+        if let (Value::Struct(row), Some(UNION)) = (value, schema.and_then(|schema| schema.name.as_deref()))
             && !nodes().any(|node| node.label().starts_with(UNION))
         {
-            (schema, value) = (None, &Value::Null);
+            schema = None;
+            value = &Value::Null;
             if let Some((position, member)) = row.member()?
                 && let Some(field) = row.schema.fields().get(position)
             {
-                (schema, value) = (Some(&field.schema), member);
+                schema = Some(&field.schema);
+                value = member;
                 match if self.options.is_derived { others().nth(position) } else { called(&field.name) } {
                     Some(index) => return write(index, schema, value),
                     None => Loss::OtherBranch.note(),
@@ -191,8 +196,9 @@ fn own_type(value: &Value) -> &'static str {
 /// Converts the number of a date or a time to the unit of `node`, which may be that of a registered schema.
 fn in_unit(node: &avro::Node, schema: Option<&Schema>, value: &Value, number: i64) -> Result<i64> {
     let Some(target) = node.temporal() else { return Ok(number) };
-    let name = schema
-        .and_then(|it| it.parameter(LOGICAL_TYPE).or_else(|| it.name.as_deref()?.strip_prefix("io.debezium.time.")));
+    let name = schema.and_then(|schema| {
+        schema.parameter(LOGICAL_TYPE).or_else(|| schema.name.as_deref()?.strip_prefix("io.debezium.time."))
+    });
     let source = match (value, name.unwrap_or_default()) {
         (Value::Date(_), _) | (_, "Date") => Temporal::Date,
         (Value::Time(_), _) | (_, "Time") => Temporal::Time(TimeUnit::Millis),
@@ -284,7 +290,9 @@ impl<'a> Input<'a> {
                 self.reader.enter(fields.len())?;
                 let mut values = Vec::with_capacity(fields.len());
                 for (source, field) in record.fields.iter().zip(fields) {
-                    values.push(self.value(avro, source.node, &field.schema).map_err(|it| it.within(&source.name))?);
+                    values.push(
+                        self.value(avro, source.node, &field.schema).map_err(|error| error.within(&source.name))?,
+                    );
                 }
                 self.reader.leave();
                 Struct::new(schema.clone(), values).into()
@@ -362,7 +370,8 @@ pub(super) fn write_anything(value: &Value, out: &mut Vec<u8>) -> Result<()> {
             return Ok(());
         }
         Value::Struct(row) => {
-            let entries = row.schema.fields().iter().map(|it| it.name.clone().into()).zip(row.values.iter().cloned());
+            let entries =
+                row.schema.fields().iter().map(|field| field.name.clone().into()).zip(row.values.iter().cloned());
             return write_anything(&Value::Map(entries.collect()), out);
         }
         Value::Decimal(decimal) => return write_anything(&decimal.to_string().into(), out),

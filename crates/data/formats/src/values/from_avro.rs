@@ -219,7 +219,7 @@ fn default(schema: &Schema, given: &Json) -> Option<Value> {
         (Type::Map(key, value), Json::Array(entries)) => Value::Map(
             entries
                 .iter()
-                .map(|it| default(key, &it["key"]).zip(default(value, &it["value"])))
+                .map(|entry| default(key, &entry["key"]).zip(default(value, &entry["value"])))
                 .collect::<Option<_>>()?,
         ),
         (Type::Struct(fields), _) if schema.name.as_deref() == Some(UNION) => {
@@ -229,7 +229,8 @@ fn default(schema: &Schema, given: &Json) -> Option<Value> {
         }
         // Members that are left to their own defaults could expand exponentially.
         (Type::Struct(fields), Json::Object(members)) => {
-            let values = fields.iter().map(|it| default(&it.schema, members.get(&*it.name).unwrap_or(&Json::Null)));
+            let values =
+                fields.iter().map(|field| default(&field.schema, members.get(&*field.name).unwrap_or(&Json::Null)));
             Struct::new(schema.clone(), values.collect::<Option<_>>()?).into()
         }
         (Type::Struct(_) | Type::Array(_) | Type::Map(..), _) => return None,

@@ -158,7 +158,8 @@ fn map_name(entry: &str) -> String {
 
 /// A parameter in the option `confluent.field_meta`.
 pub(super) fn meta(field: &FieldDescriptor, key: &str) -> Option<String> {
-    let (extension, options) = (field.parent_pool().get_extension_by_name("confluent.field_meta")?, field.options());
+    let extension = field.parent_pool().get_extension_by_name("confluent.field_meta")?;
+    let options = field.options();
     let (_, meta) = options.extensions().find(|(found, _)| *found == extension)?;
     let parameters = meta.as_message()?.get_field_by_name("params")?;
     Some(parameters.as_map()?.get(&MapKey::String(key.to_owned()))?.as_str()?.to_owned())

@@ -30,7 +30,7 @@ pub(super) fn from_connect(schema: &Schema, options: Options) -> Result<Json> {
         return required(schema, options);
     }
     // A value that fits two branches is invalid under `oneOf`.
-    let types = branches.iter().map(|it| it["type"].as_str().unwrap_or("string").replace("integer", "number"));
+    let types = branches.iter().map(|branch| branch["type"].as_str().unwrap_or("string").replace("integer", "number"));
     let overlaps = types.collect::<std::collections::BTreeSet<_>>().len() < branches.len();
     Ok(if overlaps { json!({ "anyOf": branches }) } else { json!({ "oneOf": branches }) })
 }
@@ -205,7 +205,9 @@ fn annotated(schema: Schema, node: &Json) -> Schema {
     });
     // The defaults of nested values could expand exponentially.
     let default = node.get("default").filter(|it| !it.is_null() && !it.is_object() && it[0].is_null());
-    match default.and_then(|it| json::parse_payload(&it.to_string().into(), Some(&schema), Default::default()).ok()) {
+    match default
+        .and_then(|default| json::parse_payload(&default.to_string().into(), Some(&schema), Default::default()).ok())
+    {
         Some(default) => schema.with_default(default),
         None => schema,
     }

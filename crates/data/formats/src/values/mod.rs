@@ -125,7 +125,8 @@ struct Budget {
 impl Budget {
     /// `None` beyond a limit.
     fn enter(&mut self) -> Option<()> {
-        (self.types, self.depth) = (self.types + 1, self.depth + 1);
+        self.types += 1;
+        self.depth += 1;
         (self.types <= MAX_MAPPED_TYPES && self.depth <= MAX_MAPPED_DEPTH).then_some(())
     }
 

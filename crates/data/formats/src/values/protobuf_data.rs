@@ -82,7 +82,7 @@ fn write_fields(
     check_numbers(kind, &given, |(field, ..)| field.number()).map_err(Error::data)?;
     given.iter().try_for_each(|(field, schema, value)| {
         write_field(field, schema, value, options, out)
-            .map_err(|it| it.context(format_args!("the field {}", field.name())))
+            .map_err(|error| error.context(format_args!("the field {}", field.name())))
     })
 }
 
@@ -157,8 +157,9 @@ struct Input<'a>(&'a Bytes);
 impl Input<'_> {
     fn message(&self, kind: &MessageDescriptor, value: &[Entry<'_>], schema: &Schema) -> Read {
         let message = Message::read(kind, value, 0)?;
-        Loss::DroppedField
-            .note_if(message.has_unknown() || kind.extensions().any(|it| !message.get(it.number()).is_empty()));
+        Loss::DroppedField.note_if(
+            message.has_unknown() || kind.extensions().any(|extension| !message.get(extension.number()).is_empty()),
+        );
         let number = |field| message.integer(field).map(i128::from);
         let millis = |field| {
             let nanos = message.integer(field)?;
@@ -201,7 +202,8 @@ impl Input<'_> {
     }
 
     fn field(&self, message: &Message<'_>, field: &FieldDescriptor, schema: &Schema) -> Read {
-        let (kind, value) = (field.kind(), message.get(field.number()));
+        let kind = field.kind();
+        let value = message.get(field.number());
         match &schema.kind {
             Type::Array(item) => items(&kind, value)?
                 .chunks(1)

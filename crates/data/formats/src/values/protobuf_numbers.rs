@@ -94,7 +94,8 @@ impl Encoder {
         let (Some(schema), Registered::Protobuf(file), true) = (schema, derived.schema(), options.is_derived) else {
             return self.fetch(topic, Some(derived)).await;
         };
-        let (subject, mut versions) = (self.subject(topic, Some(derived))?, Versions::default());
+        let subject = self.subject(topic, Some(derived))?;
+        let mut versions = Versions::default();
         let name = file.message(&[0]).map(|message| message.name().to_owned()).unwrap_or_default();
         versions.update(&self.client, &subject, &name, None).await?;
         for _ in 0..MAX_ATTEMPTS {
@@ -135,7 +136,7 @@ impl Versions {
             }
             let message = match client.resolve(version.definition, Some(subject)).await?.schema() {
                 Registered::Protobuf(file) => {
-                    file.file().messages().find(|it| it.name() == name).or_else(|| file.message(&[0]))
+                    file.file().messages().find(|message| message.name() == name).or_else(|| file.message(&[0]))
                 }
                 _ => None,
             };

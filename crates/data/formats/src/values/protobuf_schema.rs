@@ -95,11 +95,12 @@ fn symbols(schema: &Schema) -> impl Iterator<Item = (&str, &str)> {
 
 impl Mapper {
     fn message(&mut self, name: &str, fields: &[Field], earlier: &[MessageDescriptor]) -> Result<String> {
-        let members = fields.iter().flat_map(|it| {
-            if oneof_name(&it.schema).is_some() { it.schema.fields() } else { std::slice::from_ref(it) }
+        let members = fields.iter().flat_map(|field| {
+            if oneof_name(&field.schema).is_some() { field.schema.fields() } else { std::slice::from_ref(field) }
         });
         let numbers = Numbers::new(earlier, members.clone().filter_map(tag).collect());
-        let (mut body, mut scope) = (String::new(), Scope { members: members.collect(), numbers, nested: Vec::new() });
+        let mut body = String::new();
+        let mut scope = Scope { members: members.collect(), numbers, nested: Vec::new() };
         for field in fields {
             let Some(oneof) = oneof_name(&field.schema) else {
                 body += &self.field(field, false, &mut scope)?;
@@ -148,7 +149,9 @@ impl Mapper {
             ];
             let earlier = scope.numbers.owner(number);
             parameters.extend(
-                meaning.into_iter().filter(|(key, _)| earlier.as_ref().is_none_or(|it| meta(it, key).is_some())),
+                meaning
+                    .into_iter()
+                    .filter(|(key, _)| earlier.as_ref().is_none_or(|earlier| meta(earlier, key).is_some())),
             );
             // An existing field gets this one too, because a sink would pad its values otherwise.
             parameters.push((SOURCE_TYPE, own.and(schema.parameter(SOURCE_TYPE)).filter(|it| *it == "VARBIT")));
@@ -200,8 +203,8 @@ impl Mapper {
         let users = scope
             .members
             .iter()
-            .filter(|it| is_same(if let Type::Array(item) = &it.schema.kind { item } else { &it.schema }));
-        let users: Vec<_> = users.map(|it| self.name(&it.name)).collect();
+            .filter(|member| is_same(if let Type::Array(item) = &member.schema.kind { item } else { &member.schema }));
+        let users: Vec<_> = users.map(|user| self.name(&user.name)).collect();
         let earlier = scope.numbers.nested(&if users.is_empty() { vec![field.to_owned()] } else { users });
         let text = match &schema.kind {
             Type::Struct(fields) => self.message(&name, fields, &earlier)?,
@@ -215,7 +218,8 @@ impl Mapper {
             }
             _ => {
                 // In proto3, the first value must be 0.
-                let (mut values, zero) = (Vec::from_iter(symbols(schema)), format!("{name}_UNSET"));
+                let mut values = Vec::from_iter(symbols(schema));
+                let zero = format!("{name}_UNSET");
                 values.shared_sort_by_key(|(_, number)| *number != "0");
                 if values.first().is_none_or(|(_, number)| *number != "0") {
                     values.insert(0, (&zero, "0"));

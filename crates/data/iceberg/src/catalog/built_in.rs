@@ -53,7 +53,8 @@ impl BuiltIn {
     fn table(&self, name: &str, files: &Files, version: u64, metadata: Metadata) -> Result<Table> {
         let table = super::table(&self.warehouse, name, metadata, Some(path(files, version)))?;
         if table.files.url != files.url {
-            let (named, found) = (&table.metadata.location, files.location());
+            let named = &table.metadata.location;
+            let found = files.location();
             return Err(Error::Invalid(format!(
                 "the table in {found} was written for {named}, and cannot be moved; move it back, or drop it with `--discard-rows`"
             )));
@@ -152,7 +153,8 @@ async fn current(files: &Files) -> Result<(u64, Option<Metadata>)> {
     if content == DROPPED {
         return Ok((version, None));
     }
-    let metadata = serde_json::from_slice(&content).map_err(|it| Error::Invalid(format!("{path} is corrupt: {it}")))?;
+    let metadata =
+        serde_json::from_slice(&content).map_err(|error| Error::Invalid(format!("{path} is corrupt: {error}")))?;
     Ok((version, Some(metadata)))
 }
 

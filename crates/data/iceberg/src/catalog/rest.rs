@@ -94,7 +94,8 @@ impl Rest {
 
     pub(super) async fn names(&self) -> Result<Vec<String>> {
         let tables = self.tables_url().await?;
-        let (mut names, mut url) = (Vec::new(), tables.clone());
+        let mut names = Vec::new();
+        let mut url = tables.clone();
         for _ in 0..MAX_LISTED_PAGES {
             let response = self.call(Method::GET, &url, None).await?;
             if response.status == StatusCode::NOT_FOUND {
@@ -102,7 +103,7 @@ impl Rest {
             }
             let page: Value = response.parse()?;
             let identifiers = page["identifiers"].as_array().into_iter().flatten();
-            names.extend(identifiers.filter_map(|it| it["name"].as_str()).map(str::to_owned));
+            names.extend(identifiers.filter_map(|identifier| identifier["name"].as_str()).map(str::to_owned));
             let Some(token) = page["next-page-token"].as_str().filter(|token| !token.is_empty()) else { break };
             url = format!("{tables}?pageToken={}", encode(token));
         }
@@ -116,7 +117,8 @@ impl Rest {
 
     pub(super) async fn create(&self, mut table: NewTable) -> Result<Table> {
         table.location = self.options.location.as_ref().map(|location| format!("{location}/{}", table.name));
-        let (url, body) = (self.tables_url().await?, json!(table));
+        let url = self.tables_url().await?;
+        let body = json!(table);
         let mut response = self.call(Method::POST, &url, Some(&body)).await?;
         if response.status == StatusCode::NOT_FOUND {
             let namespace = json!({"namespace": [self.namespace], "properties": {}});

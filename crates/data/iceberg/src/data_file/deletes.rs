@@ -49,7 +49,8 @@ pub(crate) async fn read_deleted_positions(
     let schema = schema();
     let mut reader = DataReader::open(files, deletes, &schema).await?;
     while let Some(batch) = reader.next().await? {
-        let (paths, numbers) = (&batch.columns[0], batch.columns[1].words());
+        let paths = &batch.columns[0];
+        let numbers = batch.columns[1].words();
         let own = numbers.iter().take(paths.words().len()).enumerate();
         let own = own.filter(|(row, _)| paths.bytes_at(*row) == data_path.as_bytes());
         positions.extend(own.filter_map(|(_, position)| u32::try_from(*position).ok()));

@@ -92,7 +92,8 @@ fn use_type_defined_orders(file_end: &mut [u8], columns: usize) -> Result<()> {
 /// Bounds leave NaNs out. A reader that does not know their count would skip the chunk in a search for them.
 pub(super) fn without_bounds_of_nans(mut chunk: ColumnCloseResult) -> Result<ColumnCloseResult> {
     let Some(known) = chunk.metadata.statistics().filter(|it| it.nan_count_opt() > Some(0)) else { return Ok(chunk) };
-    let (nulls, nans) = (known.null_count_opt(), known.nan_count_opt());
+    let nulls = known.null_count_opt();
+    let nans = known.nan_count_opt();
     let statistics = match known {
         Statistics::Float(_) => {
             Statistics::Float(ValueStatistics::new(None, None, None, nulls, false).with_nan_count(nans))
@@ -141,7 +142,8 @@ fn write_values<T: DataType>(
     value: impl Fn(usize) -> T::T,
 ) -> Result<()> {
     let max_definition = writer.get_descriptor().max_def_level();
-    let (mut start, mut first_value) = (0, 0);
+    let mut start = 0;
+    let mut first_value = 0;
     let mut values = Vec::new();
     while start < column.entries() {
         // A step must end with a row.

@@ -63,7 +63,8 @@ impl<'a> DataReader<'a> {
     /// Reads the footer. The batches have this schema, which may be a projection.
     pub async fn open(files: &'a Files, file: &DataFile, schema: &'a Schema) -> Result<DataReader<'a>> {
         let invalid = |cause: &str| Error::Invalid(format!("cannot read {}: {cause}", file.path));
-        let (name, size) = (files.name(&file.path)?, file.bytes.cast_unsigned());
+        let name = files.name(&file.path)?;
+        let size = file.bytes.cast_unsigned();
         let mut tail = files.store.get_range(&name, size.saturating_sub(TAIL_BYTES)..size).await?;
         if tail.len() as u64 != size.min(TAIL_BYTES) {
             return Err(invalid("it is shorter than its manifest says"));
@@ -175,7 +176,8 @@ impl<'a> DataReader<'a> {
         // The columns that the file lacks are filled with nulls: within a list, one for each element.
         let entries = chunks.iter().map(|chunk| chunk.num_values()).fold(group.num_rows(), i64::max);
         let missing = self.schema.root().columns.len() - chunks.len();
-        let (mut readers, mut bytes) = (Vec::new(), entries.saturating_mul(4 * missing as i64).saturating_add(1));
+        let mut readers = Vec::new();
+        let mut bytes = entries.saturating_mul(4 * missing as i64).saturating_add(1);
         for chunk in chunks {
             let pages = SerializedPageReader::new(source.clone(), chunk, group.num_rows() as usize, None)?;
             readers.push(get_column_reader(chunk.column_descr_ptr(), Box::new(pages)));
@@ -311,7 +313,8 @@ fn read_values<T: DataType>(
     rows: usize,
     push: impl Fn(&mut Column, &T::T) -> Option<()>,
 ) -> Result<Column> {
-    let (mut column, mut values) = (Column::of(leaf), Vec::new());
+    let mut column = Column::of(leaf);
+    let mut values = Vec::new();
     let (_, _, entries) =
         reader.read_records(rows, Some(&mut column.definitions), Some(&mut column.repetitions), &mut values)?;
     // Parquet stores no levels that are always 0.

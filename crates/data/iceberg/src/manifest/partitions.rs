@@ -23,7 +23,7 @@ impl<'a> TypedSpec<'a> {
         let kind = |field: &PartitionField| {
             let schemas = [schema].into_iter().chain(metadata.schemas.iter().rev());
             let mut sources =
-                schemas.filter_map(|it| Some(Schema::from_json(it).ok()?.root().find(field.source_id)?.kind));
+                schemas.filter_map(|schema| Some(Schema::from_json(schema).ok()?.root().find(field.source_id)?.kind));
             let transform = Transform::parse(&field.transform)?;
             // Most transforms have one result type, whatever the type of a column that is gone.
             let needs_source = matches!(transform, Transform::Identity | Transform::Truncate(_));

@@ -49,7 +49,7 @@ impl Metadata {
             }
             Requirement::AssertDefaultSpecId { default_spec_id: id } => (*id == self.default_spec_id, "partitioning"),
             Requirement::AssertDefaultSortOrderId { default_sort_order_id: id } => {
-                (self.others.get("default-sort-order-id").is_some_and(|it| it == id), "sort order")
+                (self.others.get("default-sort-order-id").is_some_and(|other| other == id), "sort order")
             }
         };
         if holds { Ok(()) } else { Err(Error::Conflict(format!("it has another {what}"))) }
@@ -79,7 +79,7 @@ impl Metadata {
                 Partitioner::new(self.spec()?, &self.schema()?)?;
             }
             Update::RemovePartitionSpecs { spec_ids } => {
-                self.partition_specs.retain(|it| !spec_ids.contains(&it.spec_id))
+                self.partition_specs.retain(|spec| !spec_ids.contains(&spec.spec_id))
             }
             Update::AddSortOrder { sort_order } => added.sort_order_id = Some(self.add_sort_order(&sort_order)?),
             Update::SetDefaultSortOrder { sort_order_id } => {
@@ -162,7 +162,8 @@ impl Metadata {
         }
 
         let orders = self.list("sort-orders");
-        if let Some(id) = orders.iter().find(|known| known["fields"] == *fields).and_then(|it| it["order-id"].as_i64())
+        if let Some(id) =
+            orders.iter().find(|known| known["fields"] == *fields).and_then(|order| order["order-id"].as_i64())
         {
             return Ok(id);
         }
@@ -200,7 +201,9 @@ impl Metadata {
 
     fn set_reference(&mut self, name: String, reference: Reference, added: &Added) -> Result<()> {
         let snapshot_id = reference.snapshot_id;
-        if !self.has(snapshot_id) || !reference.others.get("type").is_some_and(|it| it == "branch" || it == "tag") {
+        if !self.has(snapshot_id)
+            || !reference.others.get("type").is_some_and(|other| other == "branch" || other == "tag")
+        {
             return Err(Error::Invalid(format!("{name} must be a branch or a tag of an existing snapshot")));
         }
 
@@ -230,7 +233,8 @@ impl Metadata {
         self.snapshot_log.drain(..last_removed.map_or(0, |index| index + 1));
 
         // Each new column adds a whole schema. The highest id stays, so that none is used twice.
-        let mut used: HashSet<i64> = self.snapshots.iter().filter_map(|it| it.schema_id).map(i64::from).collect();
+        let mut used: HashSet<i64> =
+            self.snapshots.iter().filter_map(|snapshot| snapshot.schema_id).map(i64::from).collect();
         // Only an old schema has the type of a dropped column by which files are still partitioned.
         let old_specs = self.partition_specs.iter().filter(|spec| spec.spec_id != self.default_spec_id);
         for field in old_specs.flat_map(|spec| &spec.fields) {

@@ -121,7 +121,8 @@ impl Check<'_> {
         let is_field = side.origin == Origin::Column && side.unit.is_none();
         let is_time = time.origin != Origin::Literal && time.unit == Some(Unit::Milliseconds);
         if is_field && is_time && matches!(number, Value::Integer(days) if LIKELY_DAYS.contains(days)) {
-            let (name, time) = (&side.written, &time.written);
+            let name = &side.written;
+            let time = &time.written;
             self.warn(|| format!("{name} looks like days, and {time} is in milliseconds; write 86400000 * ({name})"));
         }
     }

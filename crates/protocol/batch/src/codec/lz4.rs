@@ -58,14 +58,18 @@ pub(super) const MIN_MATCH: usize = 4;
 /// Whether a compressed block respects [`LAST_LITERALS`] and [`LAST_MATCH_MARGIN`].
 fn has_valid_end(block: &[u8]) -> Option<bool> {
     let length = |nibble: u8, at: &mut usize| {
-        let (mut length, mut continues) = (usize::from(nibble), nibble == 0x0f);
+        let mut length = usize::from(nibble);
+        let mut continues = nibble == 0x0f;
         while continues {
             let byte = *block.get(*at)?;
-            (*at, length, continues) = (*at + 1, length + usize::from(byte), byte == 0xff);
+            *at += 1;
+            length = length + usize::from(byte);
+            continues = byte == 0xff;
         }
         Some(length)
     };
-    let (mut at, mut last_match) = (0, LAST_MATCH_MARGIN);
+    let mut at = 0;
+    let mut last_match = LAST_MATCH_MARGIN;
     loop {
         let token = *block.get(at)?;
         at += 1;

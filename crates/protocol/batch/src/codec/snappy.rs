@@ -47,7 +47,8 @@ pub(super) fn is_portable(input: &[u8]) -> bool {
 
 /// The largest decompressed size that a block declares.
 pub(super) fn largest_block(input: &[u8]) -> Option<usize> {
-    let (mut blocks, mut largest) = (Unpacker::new(input, 0), 0);
+    let mut blocks = Unpacker::new(input, 0);
+    let mut largest = 0;
     while let Some(block) = blocks.next_block().ok()? {
         largest = snap::raw::decompress_len(block).ok()?.max(largest);
     }

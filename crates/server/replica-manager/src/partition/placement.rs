@@ -67,14 +67,14 @@ impl Partition {
             .zip(registration)
             .filter(|(before, now)| before.leader_epoch == now.leader_epoch && before.adding == now.adding_replicas);
         *moving = before.map(|(before, _)| before).or_else(|| {
-            let it = registration?;
-            let adding = it.adding_replicas.clone();
-            let is_added_here = it.adding_replicas.contains(&node);
+            let registration = registration?;
+            let adding = registration.adding_replicas.clone();
+            let is_added_here = registration.adding_replicas.contains(&node);
             Some(Box::new(BalancerMove {
                 adding,
                 is_added_here,
                 credit: Credit::default(),
-                leader_epoch: it.leader_epoch,
+                leader_epoch: registration.leader_epoch,
             }))
         });
         self.placement.is_balancer_move.store(moving.is_some(), Ordering::Relaxed);

@@ -50,10 +50,11 @@ fn id(context: &Context) -> Result<i32, Error> {
 
 async fn load(context: &Context, edited: &str, mut form: Form) -> Result<Page, Error> {
     let request = Graphs::request(context, health::alerts::request(super::status_request()));
-    let (id, survey) = (id(context)?, Survey::take(context, &request).await?);
+    let id = id(context)?;
+    let survey = Survey::take(context, &request).await?;
     let listings = survey.responses().filter_map(|(_, response)| health::conditions::listing(response));
     let mut conditions = health::conditions::union(listings).conditions;
-    conditions.retain(|it| it.subject.node.or(it.reporting_node) == Some(id));
+    conditions.retain(|condition| condition.subject.node.or(condition.reporting_node) == Some(id));
     let node = nodes::list(&survey, None).into_iter().find(|node| node.id == id);
     let node = node.ok_or_else(|| Error::not_found(format!("The cluster has no broker {id}.")))?;
     let mut entries = Vec::new();
@@ -69,7 +70,8 @@ async fn load(context: &Context, edited: &str, mut form: Form) -> Result<Page, E
         let scope = if entry.source == "Cluster default" { "cluster" } else { "broker" };
         form = form.or("value", entry.value.as_deref().unwrap_or_default()).or("scope", scope);
     }
-    let (mut listing, only_dynamic) = (Listing::new(context, ""), context.query("dynamic") == "true");
+    let mut listing = Listing::new(context, "");
+    let only_dynamic = context.query("dynamic") == "true";
     listing.link =
         Link::to(format!("brokers/{id}")).with("q", &listing.search).with("dynamic", context.query("dynamic"));
     entries.retain(|entry| listing.matches(&entry.key) && !(only_dynamic && entry.is_read_only));
@@ -102,7 +104,8 @@ pub(super) async fn show(context: Context) -> Outcome {
 }
 
 pub(super) async fn change(context: Context) -> Outcome {
-    let (id, mut form) = (id(&context)?, context.form());
+    let id = id(&context)?;
+    let mut form = context.form();
     let key = form.get("key").to_owned();
     let (resource, owner) = match form.get("scope") {
         "cluster" => (ConfigResource::brokers(), "all brokers".to_owned()),

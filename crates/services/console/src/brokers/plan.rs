@@ -77,12 +77,12 @@ impl Goal {
                 plan::plan(&brokers, &partitions, plan::Goal::Drain(&[*id]))
             }
             Goal::Factor(topic, factor) => {
-                partitions.retain(|it| *it.key.topic == **topic);
+                partitions.retain(|partition| *partition.key.topic == **topic);
                 partitions.first().ok_or_else(|| Error::not_found(format!("The topic {topic} does not exist.")))?;
                 plan::change_factor(&brokers, &partitions, *factor)
             }
         };
-        let moves = planned.map_err(|it| findings.extend(explain(it, &brokers, fmt::bytes))).unwrap_or_default();
+        let moves = planned.map_err(|error| findings.extend(explain(error, &brokers, fmt::bytes))).unwrap_or_default();
         findings.extend(check(snapshot, &moves));
         Ok((moves, findings))
     }
@@ -90,7 +90,7 @@ impl Goal {
 
 /// What makes these moves unsafe now. They may come from an older snapshot.
 pub(super) fn check(snapshot: &Snapshot, moves: &[Move]) -> Vec<Finding> {
-    let partitions: BTreeMap<_, _> = snapshot.partitions.iter().map(|it| (&it.key, it)).collect();
+    let partitions: BTreeMap<_, _> = snapshot.partitions.iter().map(|partition| (&partition.key, partition)).collect();
     let select = |condition: &dyn Fn(&Move, &Partition) -> bool| -> Vec<_> {
         let selected =
             moves.iter().filter(|it| partitions.get(&it.key).is_some_and(|partition| condition(it, partition)));

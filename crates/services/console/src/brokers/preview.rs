@@ -45,7 +45,8 @@ struct Planning(tokio::sync::Mutex<()>);
 type Planned = (Snapshot, Vec<Move>, Vec<health::finding::Finding>);
 
 async fn make_plan(goal: &Goal, snapshot: Snapshot, form: &mut Form) -> Result<Planned, Error> {
-    let (goal, placement) = (goal.clone(), placement(&snapshot, form));
+    let goal = goal.clone();
+    let placement = placement(&snapshot, form);
     let planned = tokio::task::spawn_blocking(move || {
         goal.plan(&snapshot, &placement).map(|(moves, findings)| (snapshot, moves, findings))
     });
@@ -90,7 +91,8 @@ struct Row {
 
 impl Page {
     fn new(context: &Context, goal: Goal, (snapshot, moves, findings): Planned, form: Form) -> Page {
-        let (resumed, mut listing) = (in_progress(&snapshot), Listing::new(context, ""));
+        let resumed = in_progress(&snapshot);
+        let mut listing = Listing::new(context, "");
         listing.link = FIELDS.iter().fold(Link::to("move-replicas"), |link, field| link.with(field, form.get(field)));
         let loads = loads(&snapshot, &targets(&resumed, &moves)).into_iter().map(|(broker, both)| Load {
             broker,
@@ -122,7 +124,8 @@ impl Page {
         if page.can_start() {
             let previews = context.shared::<Previews>();
             let mut previews = previews.0.lock();
-            let (user, run) = (context.user().map(str::to_owned), context.shared::<Runs>().active());
+            let user = context.user().map(str::to_owned);
+            let run = context.shared::<Runs>().active();
             if let Some(oldest) =
                 (0..previews.len()).filter(|index| previews[*index].user == user).nth(MAX_PREVIEWS_PER_USER - 1)
             {
@@ -167,9 +170,10 @@ pub(super) async fn show(context: Context) -> Outcome {
 
 pub(super) async fn start(context: Context) -> Outcome {
     check_permission(&context).await?;
-    let (mut form, runs) = (context.form(), context.shared::<Runs>());
-    let (goal, rate) =
-        (Goal::read(&form)?, form.number::<std::num::NonZeroU32>("throttle").map(|it| u64::from(it.get()) << 20));
+    let mut form = context.form();
+    let runs = context.shared::<Runs>();
+    let goal = Goal::read(&form)?;
+    let rate = form.number::<std::num::NonZeroU32>("throttle").map(|it| u64::from(it.get()) << 20);
     let active = runs.active();
     let previewed = context
         .shared::<Previews>()
@@ -208,7 +212,7 @@ pub(super) async fn start(context: Context) -> Outcome {
             findings.extend(plan::check(&snapshot, &moves).into_iter().chain(Throttle::new(&snapshot, rate).conflict()))
         }
     }
-    if let Some(it) = findings.iter().find(|it| it.severity == health::finding::Severity::Error) {
+    if let Some(it) = findings.iter().find(|finding| finding.severity == health::finding::Severity::Error) {
         form.fail(format!("Nothing was changed, because {}: {}.", it.problem, it.remedy.replace('`', "")));
     }
     if !form.is_valid() {

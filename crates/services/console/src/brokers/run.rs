@@ -73,8 +73,11 @@ impl Runs {
     pub(super) fn start(self: &Arc<Self>, context: &Context, job: Job) -> Result<(), Error> {
         let busy = |_| Error::invalid("This node already runs a plan. Wait for it or cancel it, under Operations.");
         let running = self.running.clone().try_lock_owned().map_err(busy)?;
-        let (runs, client, stop) = (self.clone(), context.client_config(), context.stopped());
-        let (title, user) = (job.goal.title(), context.user().map(str::to_owned));
+        let runs = self.clone();
+        let client = context.client_config();
+        let stop = context.stopped();
+        let title = job.goal.title();
+        let user = context.user().map(str::to_owned);
         *self.status.lock() = Status {
             id: runtime::random_bytes(),
             title,
@@ -128,7 +131,7 @@ impl Job {
         }
         let mut for_balancer = None;
         if let Goal::Drain(id) = self.goal
-            && self.snapshot.brokers.get(&id).is_some_and(|it| it.liveness != Liveness::Unlisted)
+            && self.snapshot.brokers.get(&id).is_some_and(|broker| broker.liveness != Liveness::Unlisted)
             && let Some(balancer) =
                 Some(reassignment::balancer::status_for_drain(admin).await?).filter(|it| it.is_working())
         {
@@ -173,7 +176,7 @@ impl Job {
 /// Ends the balancer's unfinished drains. A broker that is empty stays drained.
 async fn end_drains(admin: &Admin, snapshot: &Snapshot) -> Result<(), AdminError> {
     let mut ids = reassignment::balancer::status_for_drain(admin).await?.draining;
-    ids.retain(|id| snapshot.partitions.iter().any(|it| it.replicas.contains(id)));
+    ids.retain(|id| snapshot.partitions.iter().any(|partition| partition.replicas.contains(id)));
     if ids.is_empty() { Ok(()) } else { reassignment::balancer::set_draining(admin, &ids, false).await }
 }
 
@@ -181,7 +184,8 @@ async fn end_drains(admin: &Admin, snapshot: &Snapshot) -> Result<(), AdminError
 async fn hand_over(admin: &Admin, runs: &Runs, id: i32) -> Result<(), run::Error> {
     let show = |done: usize, total: usize| {
         let mut status = runs.status.lock();
-        (status.moves, status.work) = ((done, total), (done as u64, total as u64));
+        status.moves = (done, total);
+        status.work = (done as u64, total as u64);
     };
     let warn = |text: &str| runs.warn(text);
     if !reassignment::balancer::drain(admin, &[id], &show, &warn).await? {
@@ -197,7 +201,9 @@ impl Observer for Runs {
         if progress.moves.0 > status.moves.0 {
             status.problem = None;
         }
-        (status.moves, status.bytes, status.work) = (progress.moves, progress.bytes, progress.work);
+        status.moves = progress.moves;
+        status.bytes = progress.bytes;
+        status.work = progress.work;
     }
 
     fn warn(&self, text: &str) {

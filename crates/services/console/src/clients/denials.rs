@@ -45,7 +45,8 @@ pub(super) async fn list(context: Context) -> Outcome {
     let mut combined: BTreeMap<Denied, (i64, i64)> = BTreeMap::new();
     for denial in survey.responses().flat_map(|(_, response)| &response.denials) {
         let (at_ms, count) = combined.entry(Denied::of(denial)).or_default();
-        (*at_ms, *count) = (denial.at_ms.max(*at_ms), *count + denial.count);
+        *at_ms = denial.at_ms.max(*at_ms);
+        *count += denial.count;
     }
     let matching = combined.into_iter().filter(|(what, _)| listing.matches(&what.text()));
     let mut rows: Vec<Row> = matching.map(|(what, (at_ms, count))| Row { what, at_ms, count }).collect();

@@ -112,7 +112,8 @@ pub(super) async fn show_new(context: Context) -> Outcome {
 }
 
 pub(super) async fn show_existing(context: Context) -> Outcome {
-    let (worker, name) = (worker(&context)?, context.name("connector"));
+    let worker = worker(&context)?;
+    let name = context.name("connector");
     let config = stored_config(&worker, name).await?;
     let page = Page::new(Some(name), &config, &Report::definitions(&worker, &config).await?, Form::default());
     context.page(&page.title(), &page)
@@ -125,14 +126,16 @@ pub(super) async fn create(context: Context) -> Outcome {
 }
 
 pub(super) async fn save(context: Context) -> Outcome {
-    let (worker, name) = (worker(&context)?, context.name("connector"));
+    let worker = worker(&context)?;
+    let name = context.name("connector");
     let stored = stored_config(&worker, name).await?;
     submit(&context, &worker, Some(name), stored).await
 }
 
 /// Validates the form, and stores the connector unless the user has only asked for the validation.
 async fn submit(context: &Context, worker: &Connect, existing: Option<&str>, stored: Config) -> Outcome {
-    let (mut form, drafts) = (context.form(), context.of_session::<Drafts>());
+    let mut form = context.form();
+    let drafts = context.of_session::<Drafts>();
     let name = existing.map_or_else(|| form.required(NAME_KEY), str::to_owned);
     let (mut config, extra) = fields::read(&form);
     if config.len() > MAX_KEYS {
@@ -166,7 +169,8 @@ async fn submit(context: &Context, worker: &Connect, existing: Option<&str>, sto
         }
     }
     let draft = drafts.keep(form.get("draft"), typed_secrets);
-    let (is_validated, warnings) = (form.is_valid(), report.warnings());
+    let is_validated = form.is_valid();
+    let warnings = report.warnings();
     let page = Page { is_validated, warnings, draft, extra, ..Page::new(existing, &config, &report, form) };
     if page.is_validated { context.page(&page.title(), &page) } else { context.rejected(&page.title(), &page) }
 }

@@ -15,7 +15,7 @@ pub(crate) struct Failure {
 
 pub(crate) async fn failures(context: &Context) -> Vec<Failure> {
     let connectors = super::all_connectors(context, |error| context.missing(format!("The connectors: {error}"))).await;
-    let failures = connectors.iter().filter(|it| it.has_failed()).map(|connector| {
+    let failures = connectors.iter().filter(|connector| connector.has_failed()).map(|connector| {
         let cause = connector.first_error().unwrap_or("the worker reports no error".to_owned());
         let condition = CONNECTOR_FAILED.because(cause).connector(&connector.name).with("url", &connector.worker_url);
         let group = connector.is_sink().then(|| connector.group.clone());
@@ -29,18 +29,18 @@ impl Failure {
     pub(crate) fn not_among(failures: &[Failure], raised: &[Finding]) -> Vec<Finding> {
         let raised = raised.iter().flat_map(|it| &it.conditions).filter(|it| it.severity == CONNECTOR_FAILED.severity);
         let is_new = |new: &&Active| !raised.clone().any(|it| it.subject.connector == new.subject.connector);
-        let conditions = failures.iter().map(|it| &it.condition).filter(is_new).cloned().collect();
+        let conditions = failures.iter().map(|failure| &failure.condition).filter(is_new).cloned().collect();
         health::conditions::findings(Listing { conditions, ..Listing::default() })
     }
 
     /// Whether a failed sink consumes with this group.
     pub(crate) fn has_group(failures: &[Failure], group: &str) -> bool {
-        failures.iter().any(|it| it.group.as_deref() == Some(group))
+        failures.iter().any(|failure| failure.group.as_deref() == Some(group))
     }
 
     /// Points the link to a failed connector at its own Connect cluster.
     pub(crate) fn relink(failures: &[Failure], (_, link): &mut (String, String)) {
-        if let Some(failure) = failures.iter().find(|it| it.link.ends_with(&format!("/{link}"))) {
+        if let Some(failure) = failures.iter().find(|failure| failure.link.ends_with(&format!("/{link}"))) {
             link.clone_from(&failure.link);
         }
     }

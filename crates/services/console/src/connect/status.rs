@@ -61,7 +61,9 @@ impl Job {
         let shown = |text: &str| if is_masked { MASKED_ERROR } else { text }.to_owned();
         let details = status["details"].as_object().into_iter().flatten().filter(|(name, _)| *name != "warnings");
         let details = details.filter_map(|(name, value)| match value {
-            Value::String(text) if text.contains(' ') && trace.is_some_and(|it| it.contains(text.as_str())) => None,
+            Value::String(text) if text.contains(' ') && trace.is_some_and(|trace| trace.contains(text.as_str())) => {
+                None
+            }
             Value::String(text) => Some((name.clone(), if is_masked { "[hidden]" } else { text }.to_owned())),
             Value::Array(_) | Value::Object(_) if is_masked => None,
             _ => Some((name.clone(), value.to_string())),
@@ -73,9 +75,9 @@ impl Job {
             state: text(&status["state"]),
             worker: text(&status["worker_id"]),
             trace: trace.map(shown),
-            position: position
-                .as_ref()
-                .and_then(|it| Some((TopicPartition::new(&it[1], it[2].parse().ok()?), it[3].parse().ok()?))),
+            position: position.as_ref().and_then(|position| {
+                Some((TopicPartition::new(&position[1], position[2].parse().ok()?), position[3].parse().ok()?))
+            }),
             is_record_gone: false,
             record: position
                 .map(|it| (it[0].to_owned(), format!("records/{}/{}/{}", url::segment(&it[1]), &it[2], &it[3]))),
@@ -232,7 +234,8 @@ struct List {
 }
 
 pub(crate) async fn list(context: Context) -> Outcome {
-    let (topic, clusters) = (crate::topics::scope(&context).await?, context.connect_clusters());
+    let topic = crate::topics::scope(&context).await?;
+    let clusters = context.connect_clusters();
     let mut listing = Listing::new(&context, "name");
     let default_url = context.config().default_connect_url.clone();
     let Some(worker) = context.connect()? else {
@@ -243,10 +246,10 @@ pub(crate) async fn list(context: Context) -> Outcome {
     };
     let all = worker.call(Method::GET, &["connectors"], "expand=status&expand=info", None).await?;
     let mut connectors: Vec<Connector> = Connector::all_in(&context, &all).collect();
-    connectors.retain(|it| listing.matches(&format!("{} {}", it.name, it.plugin())));
+    connectors.retain(|connector| listing.matches(&format!("{} {}", connector.name, connector.plugin())));
     if let Some(topic) = &topic {
         let users = super::topics::users(&context, &worker, &all, topic).await;
-        connectors.retain(|it| users.contains(&it.name));
+        connectors.retain(|connector| users.contains(&connector.name));
     }
     connectors.shared_sort_by(|a, b| a.name.cmp(&b.name));
     if listing.sort == "state" {
@@ -296,15 +299,17 @@ pub(super) async fn show(context: Context) -> Outcome {
 }
 
 async fn show_from_worker(context: &Context) -> Outcome {
-    let (worker, name) = (worker(context)?, context.name("connector"));
-    let (status, topics) = (part(&worker, name, "status"), part(&worker, name, "topics"));
+    let worker = worker(context)?;
+    let name = context.name("connector");
+    let status = part(&worker, name, "status");
+    let topics = part(&worker, name, "topics");
     let (config, status, topics) = join3(stored_config(&worker, name), status, topics).await;
     let config = config?;
     let mut connector = Connector::of(context, name, &status?, &config);
     let positions: BTreeSet<Position> = connector.tasks.iter().filter_map(|task| task.position.clone()).collect();
     let absent = pages::absent_records(&context.admin(), positions).await;
     for task in &mut connector.tasks {
-        task.is_record_gone = task.position.as_ref().is_some_and(|it| absent.contains(it));
+        task.is_record_gone = task.position.as_ref().is_some_and(|position| absent.contains(position));
     }
     // A worker whose topic tracking is off rejects the request, and the page says so too.
     let topics = context.partial("The topics that the connector has used", topics);

@@ -33,9 +33,9 @@ impl Configured {
     pub(super) fn of(config: &Config) -> Configured {
         let value = |key: &str| config.get(key).map(|it| it.trim()).filter(|it| !it.is_empty());
         let lists = TOPIC_KEYS.iter().filter(|key| **key != DEAD_LETTER_KEY).filter_map(|key| value(key));
-        let names: BTreeSet<String> = lists.flat_map(|it| it.split(',')).map(|it| it.trim().to_owned()).collect();
+        let names: BTreeSet<String> = lists.flat_map(|list| list.split(',')).map(|it| it.trim().to_owned()).collect();
         let is_routed = value("topics").is_none() && value("transforms").is_some();
-        let is_literal = !names.is_empty() && !names.iter().any(|it| it.contains('$'));
+        let is_literal = !names.is_empty() && !names.iter().any(|name| name.contains('$'));
         // A standing query reads the topics in its statement.
         let is_query = value("query").is_some() && value("every.ms").is_some();
         let is_complete = is_literal && !is_routed && !is_query && value("topics.regex").is_none();
@@ -50,7 +50,8 @@ impl Configured {
 
 /// `all` is the response to `GET /connectors?expand=info`.
 pub(super) async fn users(context: &Context, worker: &Connect, all: &Value, topic: &str) -> BTreeSet<String> {
-    let (mut found, mut others) = (BTreeSet::new(), Vec::new());
+    let mut found = BTreeSet::new();
+    let mut others = Vec::new();
     for (name, connector) in all.as_object().into_iter().flatten() {
         match names_topic(&connector["info"]["config"], topic) {
             true => _ = found.insert(name.clone()),
@@ -67,7 +68,7 @@ pub(super) async fn users(context: &Context, worker: &Connect, all: &Value, topi
         let has_failed = responses.iter().all(Result::is_err);
         for (name, response) in names.iter().zip(responses) {
             let used = context.partial("The topics that connectors have used", response).unwrap_or_default();
-            found.extend(items(&used[name]["topics"]).iter().any(|it| it == topic).then(|| name.clone()));
+            found.extend(items(&used[name]["topics"]).iter().any(|item| item == topic).then(|| name.clone()));
         }
         if has_failed {
             break;

@@ -12,7 +12,8 @@ const TOPIC_KEY: &str = "errors.deadletterqueue.topic.name";
 /// Names the topic at the group, and shows the group as a writer of that topic.
 pub(super) async fn add_to(context: &Context, topics: &mut BTreeMap<String, Topic>) {
     let readers = topics.values().flat_map(|topic| &topic.readers);
-    let groups: BTreeSet<String> = readers.filter(|it| it.kind == SHARE_GROUP).map(|it| it.name.clone()).collect();
+    let groups: BTreeSet<String> =
+        readers.filter(|reader| reader.kind == SHARE_GROUP).map(|reader| reader.name.clone()).collect();
     if groups.is_empty() {
         return;
     }
@@ -23,7 +24,7 @@ pub(super) async fn add_to(context: &Context, topics: &mut BTreeMap<String, Topi
         let entry = entries.into_iter().flatten().find(|entry| entry.name == TOPIC_KEY);
         let Some(name) = entry.and_then(|entry| entry.value).filter(|name| !name.is_empty()) else { continue };
         let readers = topics.values_mut().flat_map(|topic| &mut topic.readers);
-        for reader in readers.filter(|it| it.kind == SHARE_GROUP && it.name == group.name) {
+        for reader in readers.filter(|reader| reader.kind == SHARE_GROUP && reader.name == group.name) {
             reader.dead_letter_topic = Some(name.clone());
         }
         if let Some(topic) = topics.get_mut(&name) {

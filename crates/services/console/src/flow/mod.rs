@@ -109,7 +109,7 @@ impl Peer {
     /// A producer, or the source connector that it belongs to.
     fn of_writer(client_id: &str, principal: &str, connectors: &[Connector], link: String) -> Peer {
         let name = activity_reports::source_connector(client_id);
-        let connector = connectors.iter().find(|it| Some(&*it.name) == name);
+        let connector = connectors.iter().find(|connector| Some(&*connector.name) == name);
         connector.map_or_else(|| Peer::of_client("Producer", client_id, principal, link), Peer::of_connector)
     }
 
@@ -145,9 +145,11 @@ async fn show(context: Context) -> Outcome {
     );
     // A user without the permission for mirrors sees the rest.
     let mirrors = mirrors.unwrap_or_default();
-    let of_connectors = connectors.iter().flat_map(|it| it.configured.names.iter().map(|topic| (&*it.name, &**topic)));
+    let of_connectors = connectors
+        .iter()
+        .flat_map(|connector| connector.configured.names.iter().map(|topic| (&*connector.name, &**topic)));
     let of_mirrors =
-        mirrors.iter().flat_map(|it| it.topics.iter().map(|topic| (it.name.as_str(), topic.name.as_str())));
+        mirrors.iter().flat_map(|mirror| mirror.topics.iter().map(|topic| (mirror.name.as_str(), topic.name.as_str())));
     let named = of_connectors.chain(of_mirrors).filter(|(name, topic)| listing.matches(name) || listing.matches(topic));
     let named: Vec<&str> = named.map(|(_, topic)| topic).collect();
     let mut topics = choose_topics(&context, &listing.search, &ranked, named).await?;
@@ -160,10 +162,10 @@ async fn show(context: Context) -> Outcome {
     if uses.hides_clients {
         context.missing("Other users' clients and all clients' rates are hidden without Describe on the cluster.");
     }
-    let rates: Vec<&ClientRate> = reports.iter().flat_map(|it| &it.clients).collect();
+    let rates: Vec<&ClientRate> = reports.iter().flat_map(|report| &report.clients).collect();
     add_clients(&mut topics, &rates, &connectors);
 
-    let running = reports.lags().into_iter().filter(|it| it.members > 0).take(MAX_DESCRIBED_GROUPS);
+    let running = reports.lags().into_iter().filter(|lag| lag.members > 0).take(MAX_DESCRIBED_GROUPS);
     let running = running.map(|it| it.group.clone()).collect();
     let (members, ()) = tokio::join!(
         Members::of_groups(&context, running),
@@ -174,10 +176,8 @@ async fn show(context: Context) -> Outcome {
 
     for connector in &connectors {
         for topic in topics.values_mut().filter(|topic| connector.configured.names.contains(&topic.name)) {
-            let (peers, peer) = (
-                if connector.is_sink() { &mut topic.readers } else { &mut topic.writers },
-                Peer::of_connector(connector),
-            );
+            let peers = if connector.is_sink() { &mut topic.readers } else { &mut topic.writers };
+            let peer = Peer::of_connector(connector);
             if !peers.iter().any(|it| it.link == peer.link) {
                 peers.insert(0, peer);
             }
@@ -195,7 +195,8 @@ async fn show(context: Context) -> Outcome {
         }
     }
     topics.shared_sort_by_key(|topic| topic.writers.is_empty() && topic.readers.is_empty());
-    let (drawing, is_full) = (Drawing::of(&topics), topics.len() == MAX_TOPICS);
+    let drawing = Drawing::of(&topics);
+    let is_full = topics.len() == MAX_TOPICS;
     context.page("Flow", &Page { topics, is_full, drawing, listing })
 }
 
@@ -212,8 +213,11 @@ async fn choose_topics(
 ) -> Result<BTreeMap<String, Topic>, crate::frame::Error> {
     let mut clients: Vec<&ClientRate> = ranked.iter().flat_map(|it| &it.clients).collect();
     clients.shared_sort_by(|a, b| (b.rates[0] + b.rates[1]).total_cmp(&(a.rates[0] + a.rates[1])));
-    let lists =
-        [clients.iter().map(|it| &*it.topic).collect(), ranked.lags().iter().map(|it| &*it.topic).collect(), named];
+    let lists = [
+        clients.iter().map(|client| &*client.topic).collect(),
+        ranked.lags().iter().map(|lag| &*lag.topic).collect(),
+        named,
+    ];
     let longest = lists.iter().map(Vec::len).max().unwrap_or(0);
     let in_turns = (0..longest).flat_map(|index| lists.iter().filter_map(move |list| list.get(index).copied()));
     let mut seen = BTreeSet::new();
@@ -231,7 +235,8 @@ async fn choose_topics(
     let mut topics = BTreeMap::new();
     for usage in found {
         if topics.len() < MAX_TOPICS {
-            let (bytes_in_per_second, bytes_out_per_second) = (usage.bytes_in_per_second, usage.bytes_out_per_second);
+            let bytes_in_per_second = usage.bytes_in_per_second;
+            let bytes_out_per_second = usage.bytes_out_per_second;
             let topic =
                 Topic { name: usage.name.clone(), bytes_in_per_second, bytes_out_per_second, ..Topic::default() };
             topics.insert(usage.name, topic);
@@ -280,7 +285,10 @@ async fn add_groups(
         let (Some(topic), Ok(index)) = (topics.get_mut(&row.topic), ids.binary_search(&&*row.group)) else { continue };
         let in_topic = positions[index].iter().filter(|(partition, _)| *partition.topic == *row.topic);
         let lag = Lag::of(&in_topic.map(|(partition, position)| (partition.clone(), *position)).collect());
-        let peer = connectors.iter().find(|it| it.is_sink() && it.group == row.group).map(Peer::of_connector);
+        let peer = connectors
+            .iter()
+            .find(|connector| connector.is_sink() && connector.group == row.group)
+            .map(Peer::of_connector);
         let peer = peer.unwrap_or_else(|| Peer {
             kind: if row.is_share { SHARE_GROUP } else { "Group" },
             name: crate::groups::label(&row.group).to_owned(),

@@ -48,14 +48,15 @@ impl Recent<'_> {
 
     fn connector_of(&self, reader: &User) -> Option<&Connector> {
         let (name, _task) = reader.client_id.strip_prefix("connector-consumer-")?.rsplit_once('-')?;
-        self.connectors.iter().find(|it| it.name == name)
+        self.connectors.iter().find(|connector| connector.name == name)
     }
 
     /// A source connector reads topics if it is a standing query.
     fn reader(&self, topic: &str, user: &User) -> Peer {
         let identity = [topic, &user.client_id, &user.principal, &user.host];
-        let rates = self.rates.iter().filter(|it| [&*it.topic, &it.client_id, &it.principal, &it.host] == identity);
-        let bytes_per_second = rates.map(|it| f64::from(it.rates[1])).reduce(|a, b| a + b);
+        let rates =
+            self.rates.iter().filter(|rate| [&*rate.topic, &rate.client_id, &rate.principal, &rate.host] == identity);
+        let bytes_per_second = rates.map(|rate| f64::from(rate.rates[1])).reduce(|a, b| a + b);
         let client = || Peer::of_client("Reader", &user.client_id, &user.principal, link(topic));
         Peer { bytes_per_second, ..self.connector_of(user).map_or_else(client, Peer::of_connector) }
     }

@@ -40,7 +40,8 @@ pub(super) fn report_read(session: &Session, address: IpAddr, topic: &str, now_m
 
 /// No page waits for the history. What it has not accepted goes to the log, and the next read is reported again.
 fn report(session: &Session, address: IpAddr, change: Change) {
-    let (admin, reads) = (session.admin.clone(), session.state.get::<Reads>());
+    let admin = session.admin.clone();
+    let reads = session.state.get::<Reads>();
     let user = session.principal.clone().unwrap_or_default();
     let Change { action, name: topic, .. } = change.clone();
     let change = Change { address: address.to_string(), ..change };

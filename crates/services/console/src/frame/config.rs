@@ -168,13 +168,13 @@ fn login(keys: &Properties, http: &HttpSettings) -> Login {
     let names = get(keys, "sasl.enabled.mechanisms").unwrap_or(DEFAULT_MECHANISMS);
     let mechanisms = names.split(',').filter_map(|name| Mechanism::parse(name.trim()));
     // A browser has no ticket to pass on.
-    let mechanisms: Vec<Mechanism> = mechanisms.filter(|it| *it != Mechanism::Gssapi).collect();
+    let mechanisms: Vec<Mechanism> = mechanisms.filter(|mechanism| *mechanism != Mechanism::Gssapi).collect();
     if mechanisms.is_empty() { Login::Impossible } else { Login::Sasl(mechanisms) }
 }
 
 fn prefix(text: &str) -> Result<String, ConfigError> {
     let segments = text.split('/').filter(|segment| !segment.is_empty());
-    match text.chars().all(|it| it.is_ascii_alphanumeric() || "/-_".contains(it)) {
+    match text.chars().all(|char| char.is_ascii_alphanumeric() || "/-_".contains(char)) {
         true => Ok(segments.map(|segment| format!("/{segment}")).collect()),
         false => Err(invalid("path.prefix", text, "a path of letters, digits, `-` and `_`, such as /kafka")),
     }

@@ -88,7 +88,8 @@ impl Listing {
 
     /// `51–100 of 1,234`.
     pub(crate) fn range(&self) -> String {
-        let (first, last) = ((self.page - 1) * PAGE_SIZE + 1, self.total.min(self.page * PAGE_SIZE));
+        let first = (self.page - 1) * PAGE_SIZE + 1;
+        let last = self.total.min(self.page * PAGE_SIZE);
         format!("{}–{} of {}", fmt::count(first), fmt::count(last), fmt::count(self.total))
     }
 }

@@ -86,7 +86,7 @@ fn render(visit: &Visit, status: StatusCode, form: Form) -> Outcome {
     };
     let page = LoginPage {
         head: Head::new(visit, "Log in"),
-        takes_password: mechanisms.iter().any(|it| *it != Mechanism::OAuthBearer),
+        takes_password: mechanisms.iter().any(|mechanism| *mechanism != Mechanism::OAuthBearer),
         takes_token: mechanisms.contains(&Mechanism::OAuthBearer),
         sign_on: visit.shared.config.oidc.as_ref().map(|_| Link::to("login/oidc").with("next", form.get("next"))),
         form,
@@ -97,7 +97,9 @@ fn render(visit: &Visit, status: StatusCode, form: Form) -> Outcome {
 /// Returns the id of the new session.
 async fn log_in(visit: &Visit, mechanisms: &[Mechanism], form: &Form) -> Result<String, Error> {
     let shared = &visit.shared;
-    let (name, password, token) = (form.get("user"), form.raw("password"), form.get("token"));
+    let name = form.get("user");
+    let password = form.raw("password");
+    let token = form.get("token");
     // SASL/PLAIN separates its fields with NUL.
     let is_malformed = |text: &str, limit| text.is_empty() || text.len() > limit || text.contains('\0');
     let candidates = match token {
@@ -146,7 +148,8 @@ fn with_password(client: &ClientConfig, mechanisms: &[Mechanism], name: &str, pa
     let candidate = |mechanism: &Mechanism| {
         let mut client = client.clone();
         client.sasl_mechanism = mechanism.name().to_owned();
-        (client.sasl_username, client.sasl_password) = (Some(name.to_owned()), Some(password.into()));
+        client.sasl_username = Some(name.to_owned());
+        client.sasl_password = Some(password.into());
         let credentials = Credentials::Basic { user: name.to_owned(), password: password.to_owned() };
         User {
             name: name.to_owned(),
@@ -156,7 +159,7 @@ fn with_password(client: &ClientConfig, mechanisms: &[Mechanism], name: &str, pa
             lifetime: MAX_LIFETIME,
         }
     };
-    mechanisms.iter().filter(|it| **it != Mechanism::OAuthBearer).map(candidate).collect()
+    mechanisms.iter().filter(|mechanism| **mechanism != Mechanism::OAuthBearer).map(candidate).collect()
 }
 
 /// The session ends when the token expires. Its subject is only a label: the broker derives the principal.
@@ -164,7 +167,8 @@ pub(super) fn with_token(client: &ClientConfig, token: &str, now_ms: i64) -> Opt
     let left_ms = u64::try_from(security::jwt::expires_at_ms(token).ok()?.saturating_sub(now_ms)).ok()?;
     let claims = claims(token)?;
     let mut client = client.clone();
-    (client.sasl_mechanism, client.sasl_token) = (Mechanism::OAuthBearer.name().to_owned(), Some(token.into()));
+    client.sasl_mechanism = Mechanism::OAuthBearer.name().to_owned();
+    client.sasl_token = Some(token.into());
     Some(User {
         name: claims["sub"].as_str().unwrap_or("token").chars().take(MAX_USER_BYTES).collect(),
         principal: None,

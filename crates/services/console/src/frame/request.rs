@@ -84,7 +84,7 @@ impl Visit {
         // Behind a proxy that ends TLS, only the browser's `Origin` shows that the page uses HTTPS.
         let is_secure = self.shared.is_https
             || self.header("origin").starts_with("https:")
-            || self.shared.config.oidc.as_ref().is_some_and(|it| it.is_https());
+            || self.shared.config.oidc.as_ref().is_some_and(|oidc| oidc.is_https());
         let cookie = format!(
             "{}={value}; Path={}/; HttpOnly; SameSite={}{}{}",
             self.cookie_name(name),

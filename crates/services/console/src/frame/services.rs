@@ -31,8 +31,10 @@ pub(super) fn registry(config: &ConsoleConfig, session: &Session) -> Result<Opti
     let Some(url) = &config.registry_url else { return Ok(None) };
     let client = session.registry.get_or_init(|| {
         let mut options = ClientOptions::new(url);
-        (options.credentials, options.ssl) = (session.credentials.clone(), config.trust.clone());
-        (options.timeout, options.retries) = (REGISTRY_TIMEOUT.max(config.timeout), 0);
+        options.credentials = session.credentials.clone();
+        options.ssl = config.trust.clone();
+        options.timeout = REGISTRY_TIMEOUT.max(config.timeout);
+        options.retries = 0;
         Client::new(options)
     });
     Ok(Some(client.clone()?))
@@ -101,7 +103,8 @@ impl RestClient {
             let name = capitalized(self.name);
             return Err(Error::invalid(format!("{name}'s REST API cannot address a name that is empty, `.` or `..`.")));
         }
-        let path: String = segments.iter().map(|it| format!("/{}", http_server::encode_segment(it))).collect();
+        let path: String =
+            segments.iter().map(|segment| format!("/{}", http_server::encode_segment(segment))).collect();
         let target = format!("{path}{}{query}", if query.is_empty() { "" } else { "?" });
 
         let first = self.preferred.load(Ordering::Relaxed);
@@ -141,9 +144,11 @@ impl RestClient {
     }
 
     async fn read(&self, url: &str, mut response: reqwest::Response) -> Result<Value, Error> {
-        let bytes =
-            http_client::read_body(&mut response, MAX_RESPONSE_BYTES).await.map_err(|it| self.failed(url, &it))?;
-        let (status, value) = (response.status(), serde_json::from_slice::<Value>(&bytes));
+        let bytes = http_client::read_body(&mut response, MAX_RESPONSE_BYTES)
+            .await
+            .map_err(|error| self.failed(url, &error))?;
+        let status = response.status();
+        let value = serde_json::from_slice::<Value>(&bytes);
         let name = capitalized(self.name);
         if !status.is_success() {
             let message = value.ok().and_then(|value| value["message"].as_str().map(str::to_owned));
@@ -172,7 +177,8 @@ struct Discovery(Mutex<(Option<Duration>, bool)>);
 /// The default URL, if a worker of this cluster responds there.
 pub(super) async fn discover_connect(shared: &Shared, session: &Session) -> Option<String> {
     let url = shared.config.default_connect_url.as_ref()?;
-    let (discovery, now) = (shared.state.get::<Discovery>(), shared.clock.monotonic());
+    let discovery = shared.state.get::<Discovery>();
+    let now = shared.clock.monotonic();
     let (searched_at, mut is_found) = *discovery.0.lock();
     if searched_at.is_none_or(|at| now > at + DISCOVERY_INTERVAL) {
         let search = async {

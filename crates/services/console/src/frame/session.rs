@@ -97,9 +97,13 @@ impl Sessions {
         let id = URL_SAFE_NO_PAD.encode(runtime::random_bytes::<32>());
         table.insert(id.clone(), session.clone());
         access::report_login(&session, address);
-        let (table, key, clock, idle_timeout) = (self.by_id.clone(), id.clone(), self.clock.clone(), self.idle_timeout);
+        let table = self.by_id.clone();
+        let key = id.clone();
+        let clock = self.clock.clone();
+        let idle_timeout = self.idle_timeout;
         tokio::spawn(async move {
-            let (mut lifetime, end) = (user.lifetime, tokio::time::Instant::now() + MAX_LIFETIME);
+            let mut lifetime = user.lifetime;
+            let end = tokio::time::Instant::now() + MAX_LIFETIME;
             loop {
                 let user = tokio::select! {
                     () = session.ended.cancelled() => break,

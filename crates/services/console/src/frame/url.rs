@@ -36,7 +36,8 @@ impl Link {
 
     /// The same link with this value of a parameter. An empty value removes the parameter.
     pub(crate) fn with(&self, name: &str, value: impl fmt::Display) -> Link {
-        let (mut link, value) = (self.clone(), value.to_string());
+        let mut link = self.clone();
+        let value = value.to_string();
         link.parameters.retain(|(key, _)| key != name);
         if !value.is_empty() {
             link.parameters.push((name.to_owned(), value));

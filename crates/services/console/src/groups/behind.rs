@@ -44,11 +44,16 @@ pub(crate) async fn find(context: &Context) -> Vec<Behind> {
     let reports =
         Reports::read(context, &ActivityQuery { lags: Some(history::first(MAX_ROWS)), ..ActivityQuery::default() })
             .await;
-    let (mut candidates, mut seen) = (reports.lags(), BTreeSet::new());
+    let mut candidates = reports.lags();
+    let mut seen = BTreeSet::new();
     // A redrive keeps its progress as the offsets of a group, which no consumer follows.
     let is_redrive = |id: &str| id.starts_with(&redrive::progress_group(""));
-    candidates
-        .retain(|it| it.offsets > 0 && !it.predates_assignment && !is_redrive(&it.group) && seen.insert(&it.group));
+    candidates.retain(|candidate| {
+        candidate.offsets > 0
+            && !candidate.predates_assignment
+            && !is_redrive(&candidate.group)
+            && seen.insert(&candidate.group)
+    });
     candidates.truncate(MAX_CANDIDATES);
     if candidates.is_empty() {
         return Vec::new();

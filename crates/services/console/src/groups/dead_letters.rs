@@ -39,7 +39,8 @@ struct Page {
 
 impl Page {
     async fn load(context: &Context, form: Form, count: Option<String>) -> Result<Page, Error> {
-        let (group, admin) = (Head::new(&describe(context).await?, "dead-letters"), context.admin());
+        let group = Head::new(&describe(context).await?, "dead-letters");
+        let admin = context.admin();
         let topic = redrive::dead_letter_topic(&admin, &group.id).await?;
         let names: BTreeSet<String> = topic.iter().cloned().collect();
         let pages = Pages::of_topics(context, names).await;
@@ -80,7 +81,8 @@ pub(super) async fn show(context: Context) -> Outcome {
 
 /// Runs a redrive that sends nothing.
 pub(super) async fn count(context: Context) -> Outcome {
-    let (group, mut form) = (describe(&context).await?, context.form());
+    let group = describe(&context).await?;
+    let mut form = context.form();
     let options = options(&group.group_id, &mut form);
     let mut count = None;
     if form.is_valid() {
@@ -90,7 +92,8 @@ pub(super) async fn count(context: Context) -> Outcome {
 }
 
 pub(super) async fn submit(context: Context) -> Outcome {
-    let (group, mut form) = (describe(&context).await?, context.form());
+    let group = describe(&context).await?;
+    let mut form = context.form();
     let options = Options { execute: true, ..options(&group.group_id, &mut form) };
     if form.confirm(&group.group_id) && form.is_valid() {
         let outcome = run(&context, options).await?;
@@ -144,7 +147,8 @@ async fn run(context: &Context, options: Options) -> Result<Redriven, Error> {
         return Err(Error::new(StatusCode::CONFLICT, "Another redrive is running. Try again when it has finished."));
     }
     let registration = Registration(running, options.group.clone());
-    let (admin, mut producer) = (context.admin(), ProducerConfig::new(context.client_config()));
+    let admin = context.admin();
+    let mut producer = ProducerConfig::new(context.client_config());
     producer.max_request_size = redrive::MAX_RECORD_BYTES;
     producer.buffer_memory = redrive::MAX_RECORD_BYTES;
     // In a task, so that a browser that leaves does not stop it between a send and the commit of its progress.

@@ -30,7 +30,9 @@ impl Page {
     fn topics(&self) -> Vec<(String, String)> {
         let topics = self.committed.chunk_by(|a, b| a.topic == b.topic);
         topics
-            .map(|it| (it[0].topic.to_string(), format!("{} ({})", it[0].topic, fmt::plural(it.len(), "offset"))))
+            .map(|topic| {
+                (topic[0].topic.to_string(), format!("{} ({})", topic[0].topic, fmt::plural(topic.len(), "offset")))
+            })
             .collect()
     }
 
@@ -60,8 +62,10 @@ pub(super) async fn submit(context: Context) -> Outcome {
 }
 
 pub(super) async fn offsets(context: Context) -> Outcome {
-    let (page, mut form) = (Page::load(&context, Form::default()).await?, context.form());
-    let (id, topic) = (context.name("group"), form.required("topic"));
+    let page = Page::load(&context, Form::default()).await?;
+    let mut form = context.form();
+    let id = context.name("group");
+    let topic = form.required("topic");
     let partitions: Vec<TopicPartition> = page.committed.iter().filter(|it| *it.topic == *topic).cloned().collect();
     if partitions.is_empty() {
         form.reject("topic", "The group has no offsets in this topic.");

@@ -180,7 +180,7 @@ async fn standby_tasks(context: &Context, group: &GroupDescription) -> BTreeMap<
         return BTreeMap::new();
     }
     let described = context.admin().describe_streams_groups([&group.group_id]).await.remove(&group.group_id);
-    let described = described.and_then(|it| context.partial("The standby tasks", it));
+    let described = described.and_then(|described| context.partial("The standby tasks", described));
     let line = |(subtopology, tasks)| format!("subtopology {subtopology}: {}", selection::ranges(tasks));
     let members = described.into_iter().flat_map(|group| group.members);
     members.map(|member| (member.member_id, member.assignment.standby.into_iter().map(line).collect())).collect()
@@ -225,10 +225,17 @@ async fn recent_rebalances(context: &Context, group: &GroupDescription) -> Optio
         return None;
     }
     let group = context.partial("The rebalances", response)?.groups.pop()?;
-    let rebalances = group.rebalances.into_iter().map(|it| {
-        let (client_id, host) = activity::rebalances::client(&it).unzip();
-        let member_id = it.member_id.map(Into::into);
-        Rebalance { at_ms: it.at_ms, epoch: it.epoch, member_id, client_id, host, reason: it.reason.into() }
+    let rebalances = group.rebalances.into_iter().map(|rebalance| {
+        let (client_id, host) = activity::rebalances::client(&rebalance).unzip();
+        let member_id = rebalance.member_id.map(Into::into);
+        Rebalance {
+            at_ms: rebalance.at_ms,
+            epoch: rebalance.epoch,
+            member_id,
+            client_id,
+            host,
+            reason: rebalance.reason.into(),
+        }
     });
     Some(rebalances.collect())
 }

@@ -76,7 +76,7 @@ impl Position {
         let is_empty = self.uncommitted() == Some(0);
         self.measured = measured;
         self.lag_records = measured.map(|it| it.records).or(is_empty.then_some(0));
-        self.lag_ms = measured.and_then(|it| it.ms).or(is_empty.then_some(0));
+        self.lag_ms = measured.and_then(|measured| measured.ms).or(is_empty.then_some(0));
     }
 }
 
@@ -108,8 +108,9 @@ pub(crate) struct Lag {
 impl Lag {
     pub(crate) fn of(positions: &Positions) -> Lag {
         let all = || positions.values();
-        let is_estimate =
-            all().any(|position| position.lag_ms.is_none() || position.measured.is_some_and(|it| it.is_estimate));
+        let is_estimate = all().any(|position| {
+            position.lag_ms.is_none() || position.measured.is_some_and(|measured| measured.is_estimate)
+        });
         Lag {
             lag_records: all().filter_map(|position| position.lag_records).reduce(i64::saturating_add),
             lacks_a_partition: all().any(|position| position.lag_records.is_none()),
@@ -158,7 +159,7 @@ pub(super) fn time_text(lag_ms: Option<i64>) -> String {
 
 /// The partitions of a group's members.
 pub(super) fn assignment(group: &GroupDescription) -> Vec<TopicPartition> {
-    group.members.iter().flat_map(|it| &it.assignment).cloned().collect()
+    group.members.iter().flat_map(|member| &member.assignment).cloned().collect()
 }
 
 /// A group that has not been described.
@@ -170,12 +171,18 @@ pub(crate) struct Listed<'a> {
 
 /// [`in_records`] for such groups.
 pub(crate) async fn of_listed(context: &Context, groups: &[Listed<'_>]) -> Vec<Positions> {
-    let active: Vec<String> = groups.iter().filter(|it| it.has_members).map(|it| it.id.to_owned()).collect();
+    let active: Vec<String> =
+        groups.iter().filter(|group| group.has_members).map(|group| group.id.to_owned()).collect();
     let described = context.admin().describe_groups(active).await;
     let errors = described.values().filter_map(|it| it.as_ref().err());
-    report(context, "The assignments of", "group", errors.filter(|it| it.code() != Some(ErrorCode::GroupIdNotFound)));
+    report(
+        context,
+        "The assignments of",
+        "group",
+        errors.filter(|error| error.code() != Some(ErrorCode::GroupIdNotFound)),
+    );
     let assigned = described.iter().filter_map(|(id, group)| Some((id.as_str(), assignment(group.as_ref().ok()?))));
-    let ids: Vec<(&str, bool)> = groups.iter().map(|it| (it.id, it.is_share)).collect();
+    let ids: Vec<(&str, bool)> = groups.iter().map(|group| (group.id, group.is_share)).collect();
     in_records(context, &ids, &assigned.collect()).await
 }
 
@@ -193,7 +200,7 @@ pub(crate) async fn in_records(
     let mut started = context.admin().list_offsets_of_share_groups(&shares).await;
     report(context, "The start offsets of", "group", started.values().filter_map(|it| it.as_ref().err()));
     let partitions = started.values().flatten().flat_map(BTreeMap::values);
-    report(context, "The start offsets of", "partition", partitions.filter_map(|it| it.as_ref().err()));
+    report(context, "The start offsets of", "partition", partitions.filter_map(|partition| partition.as_ref().err()));
     report(context, "The committed offsets of", "group", committed.values().filter_map(|it| it.as_ref().err()));
     let positions_of = |&(id, is_share): &(&str, bool)| {
         let assigned = assigned.get(id).into_iter().flatten();
@@ -245,10 +252,10 @@ async fn add_log_offsets(context: &Context, groups: &mut [Positions]) {
         admin.list_offsets(specs, IsolationLevel::ReadUncommitted)
     };
     let (starts, ends) = join(list(OffsetSpec::Earliest), list(OffsetSpec::Latest)).await;
-    report(context, "The end offsets of", "partition", ends.values().filter_map(|it| it.as_ref().err()));
+    report(context, "The end offsets of", "partition", ends.values().filter_map(|end| end.as_ref().err()));
     for (partition, position) in groups.iter_mut().flatten() {
-        position.start = starts.get(partition).and_then(|it| it.as_ref().ok()?.offset);
-        position.end = ends.get(partition).and_then(|it| it.as_ref().ok()?.offset);
+        position.start = starts.get(partition).and_then(|start| start.as_ref().ok()?.offset);
+        position.end = ends.get(partition).and_then(|end| end.as_ref().ok()?.offset);
         if !position.is_share {
             position.lag = position.end.zip(position.committed).map(|(end, committed)| offsets_behind(committed, end));
         }

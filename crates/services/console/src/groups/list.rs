@@ -74,7 +74,8 @@ impl Row {
 /// The parameter `page` is the last id of the previous page.
 pub(crate) async fn show(context: Context) -> Outcome {
     let topic = crate::topics::scope(&context).await?;
-    let (listing, query) = (Listing::new(&context, "id"), context.form());
+    let listing = Listing::new(&context, "id");
+    let query = context.form();
     let is_by_lag = listing.sort == "lag";
     let after = Some(query.raw("page")).filter(|id| !id.is_empty() && !is_by_lag);
     let (mut groups, mut positions, total, next) = if is_by_lag {
@@ -88,7 +89,7 @@ pub(crate) async fn show(context: Context) -> Outcome {
         let positions = positions_of(&context, &found.groups).await;
         (found.groups, positions, found.total, next)
     };
-    let trends = Trend::of_groups(&context, groups.iter().map(|it| it.id.clone()).collect());
+    let trends = Trend::of_groups(&context, groups.iter().map(|group| group.id.clone()).collect());
     let (trends, (), ()) =
         tokio::join!(trends, summaries::count_members(&context, &mut groups), lag::add_time(&context, &mut positions));
     let row = |((group, positions), trend): ((Summary, Positions), Trend)| {
@@ -103,8 +104,11 @@ pub(crate) async fn show(context: Context) -> Outcome {
 }
 
 async fn positions_of(context: &Context, groups: &[Summary]) -> Vec<Positions> {
-    let listed =
-        groups.iter().map(|it| Listed { id: &it.id, is_share: it.kind == "share", has_members: it.state != "Empty" });
+    let listed = groups.iter().map(|group| Listed {
+        id: &group.id,
+        is_share: group.kind == "share",
+        has_members: group.state != "Empty",
+    });
     lag::of_listed(context, &Vec::from_iter(listed)).await
 }
 

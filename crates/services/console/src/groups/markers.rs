@@ -48,7 +48,8 @@ impl Search {
         records.limit_decompression(MAX_BATCH_BYTES);
         records.limit_headers(MAX_HEADERS);
         if offset != self.position {
-            (self.seen_from, self.position) = (offset, offset);
+            self.seen_from = offset;
+            self.position = offset;
         }
         for record in records.by_ref() {
             let Some(record) = record.ok().filter(|_| budget > 0) else { return };

@@ -55,7 +55,8 @@ impl Change {
             None if planned.no_record => "no record is that recent".to_owned(),
             None => String::new(),
         };
-        let (topic, partition) = (partition.topic.to_string(), partition.partition);
+        let topic = partition.topic.to_string();
+        let partition = partition.partition;
         Change { topic, partition, current, offset: planned.offset, note }
     }
 

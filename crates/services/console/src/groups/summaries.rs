@@ -52,7 +52,7 @@ async fn paged_by_brokers(
     limit: usize,
 ) -> Result<Option<Found>, Error> {
     let admin = context.admin();
-    let brokers: Vec<i32> = admin.describe_cluster(false).await?.nodes.iter().map(|it| it.node.id).collect();
+    let brokers: Vec<i32> = admin.describe_cluster(false).await?.nodes.iter().map(|node| node.node.id).collect();
     let mut request = DescribeActivityRequest {
         include_groups: true,
         include_rebalances: true,
@@ -70,7 +70,7 @@ async fn paged_by_brokers(
     if (is_unfiltered && !topic.is_empty())
         || responses
             .values()
-            .any(|it| it.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::UnsupportedVersion)))
+            .any(|response| response.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::UnsupportedVersion)))
     {
         return Ok(None);
     }
@@ -134,7 +134,8 @@ pub(super) async fn count_members(context: &Context, groups: &mut [Summary]) {
     for group in groups.iter_mut().filter(|group| group.state == "Empty") {
         group.member_count = Some(0);
     }
-    let unknown: Vec<String> = groups.iter().filter(|it| it.member_count.is_none()).map(|it| it.id.clone()).collect();
+    let unknown: Vec<String> =
+        groups.iter().filter(|group| group.member_count.is_none()).map(|group| group.id.clone()).collect();
     let described = context.admin().describe_groups(unknown).await;
     for group in groups {
         if let Some(Ok(description)) = described.get(&group.id) {

@@ -70,7 +70,8 @@ fn direction(values: &[f64]) -> Option<&'static str> {
     let recent = &values[values.len().saturating_sub(DIRECTION_POINTS)..];
     let range = |half: &[f64]| half.iter().copied().reduce(f64::min).zip(half.iter().copied().reduce(f64::max));
     let (older, newer) = Some(recent).filter(|it| it.len() >= MIN_DIRECTION_POINTS)?.split_at(recent.len() / 2);
-    let ((older_min, older_max), (newer_min, newer_max)) = (range(older)?, range(newer)?);
+    let (older_min, older_max) = range(older)?;
+    let (newer_min, newer_max) = range(newer)?;
     // A coordinator samples once a minute, so the halves can share a value.
     Some(match (newer_min >= older_max && newer_max > older_max, newer_max <= older_min && newer_min < older_min) {
         (true, _) => "growing",

@@ -44,7 +44,8 @@ pub(super) async fn health(context: Context) -> Outcome {
     reassignment::placement::offer_drains(&mut findings, &snapshot);
     reassignment::balancer::explain_findings(&context.admin(), &mut findings).await;
     let findings = Findings::by_cause(&context, findings).await;
-    let (brokers, partitions) = (snapshot.brokers.len(), snapshot.partitions.len());
+    let brokers = snapshot.brokers.len();
+    let partitions = snapshot.partitions.len();
     let is_healthy = !findings.has_error();
     context.page("Health check", &Health { checked_at_ms: context.now_ms(), is_healthy, brokers, partitions, findings })
 }
@@ -57,7 +58,7 @@ pub(super) async fn safe_to_stop(context: Context) -> Outcome {
         Ok(voters) => {
             let snapshot = Snapshot::read(&admin, Parts::default(), STYLE).await?;
             let ids: BTreeSet<i32> =
-                snapshot.brokers.keys().copied().chain(voters.members.iter().map(|it| it.id)).collect();
+                snapshot.brokers.keys().copied().chain(voters.members.iter().map(|member| member.id)).collect();
             let nodes = ids.into_iter().map(|id| {
                 let mut findings = health::safe_to_stop::findings(&snapshot, &voters, id, Severity::Error);
                 if findings.iter().all(|finding| finding.severity != Severity::Error) {

@@ -41,8 +41,8 @@ pub(super) async fn list(context: Context) -> Outcome {
     let oldest = survey.responses().min_by_key(|(_, response)| response.started_at_ms);
     let (broker, response) = oldest.ok_or_else(|| Error::unavailable("No broker is active."))?;
     let mut rows: Vec<Row> = response.events.iter().map(Row::of).collect();
-    rows.retain(|it| {
-        listing.matches(&format!("{} {} {} {}", it.label(), it.summary, it.cause, it.partitions.join(" ")))
+    rows.retain(|row| {
+        listing.matches(&format!("{} {} {} {}", row.label(), row.summary, row.cause, row.partitions.join(" ")))
     });
     let page = Events { broker, since_ms: response.started_at_ms, events: listing.page_of(rows), listing };
     context.page("Elections and ISR changes", &page)
@@ -56,7 +56,11 @@ impl Row {
             summary: event.summary.to_string(),
             cause: capitalized(&event.cause),
             partition_count: event.partition_count,
-            partitions: event.event_partitions.iter().map(|it| format!("{}-{}", it.topic, it.partition)).collect(),
+            partitions: event
+                .event_partitions
+                .iter()
+                .map(|partition| format!("{}-{}", partition.topic, partition.partition))
+                .collect(),
         }
     }
 

@@ -78,7 +78,12 @@ impl Row {
 
 fn replica<'a>(survey: &'a Survey, broker: i32, key: &TopicPartition) -> Option<&'a Replica> {
     let topics = &survey.results.get(&broker)?.as_ref().ok()?.topics;
-    topics.iter().find(|it| it.name == *key.topic)?.replicas.iter().find(|it| it.partition == key.partition)
+    topics
+        .iter()
+        .find(|topic| topic.name == *key.topic)?
+        .replicas
+        .iter()
+        .find(|replica| replica.partition == key.partition)
 }
 
 fn records_behind(leader: &Replica, copy: &Replica) -> i64 {

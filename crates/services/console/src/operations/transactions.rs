@@ -106,7 +106,8 @@ async fn find_hanging(context: &Context, minutes: u32) -> Result<(usize, Option<
 }
 
 async fn list_open(context: &Context, listing: &mut Listing) -> Result<Vec<Open>, Error> {
-    let (admin, states) = (context.admin(), OPEN_STATES.map(str::to_owned).into());
+    let admin = context.admin();
+    let states = OPEN_STATES.map(str::to_owned).into();
     let mut listed = admin.list_transactions(&TransactionFilter { states, ..Default::default() }).await?;
     for (broker, error) in &listed.failed {
         context.missing(format!("The transactions that broker {broker} coordinates: {error}"));
@@ -126,8 +127,8 @@ async fn list_open(context: &Context, listing: &mut Listing) -> Result<Vec<Open>
             state: details.as_ref().map_or(it.state, |it| it.state.clone()),
             producer_id: it.producer_id,
             open_ms: details.as_ref().and_then(|it| Some((context.now_ms() - it.start_time_ms?).max(0))),
-            timeout_ms: details.as_ref().map(|it| it.timeout_ms),
-            partitions: details.map(|it| some_of(&it.partitions)).unwrap_or_default(),
+            timeout_ms: details.as_ref().map(|detail| detail.timeout_ms),
+            partitions: details.map(|detail| some_of(&detail.partitions)).unwrap_or_default(),
         })
     });
     Ok(rows.collect())

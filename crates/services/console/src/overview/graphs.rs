@@ -42,10 +42,12 @@ impl Graphs {
         let responses = || survey.responses().filter(|(id, _)| broker.is_none_or(|broker| broker == *id));
         let (_, newest) = responses().max_by_key(|(_, response)| response.now_at_ms)?;
         let brokers: Vec<_> = responses().map(|(id, response)| (id, &response.samples[..])).collect();
-        let (now_ms, interval_ms) = (newest.now_at_ms, newest.sample_interval_ms.into());
+        let now_ms = newest.now_at_ms;
+        let interval_ms = newest.sample_interval_ms.into();
         let recent = History::new(brokers.clone(), now_ms, interval_ms, MIN_SPAN_MS);
         let history = History::new(brokers, now_ms, interval_ms, history::span_ms(context));
-        let (bytes_in, bytes_out) = (history.sum(|it| it.bytes_in_per_sec), history.sum(|it| it.bytes_out_per_sec));
+        let bytes_in = history.sum(|it| it.bytes_in_per_sec);
+        let bytes_out = history.sum(|it| it.bytes_out_per_sec);
         let log_bytes = history.sum(|it| it.log_bytes as f64);
         let latest = |value| recent.sum(value).into_iter().rev().flatten().next();
         let latency = if broker.is_some() { "Latency" } else { "Latency of the slowest broker" };
@@ -111,9 +113,12 @@ impl<'a> History<'a> {
     /// The mean of a broker's samples at each point. Negative values mean that nothing was measured.
     fn line(&self, samples: &[Sample], value: impl Fn(&Sample) -> f64) -> Line {
         let mut sums = vec![(0.0, 0.0); self.points()];
-        for sample in samples.iter().filter(|it| (self.start_ms..self.end_ms).contains(&it.at_ms) && value(it) >= 0.0) {
+        for sample in
+            samples.iter().filter(|sample| (self.start_ms..self.end_ms).contains(&sample.at_ms) && value(sample) >= 0.0)
+        {
             let (sum, count) = &mut sums[((sample.at_ms - self.start_ms) / self.step_ms) as usize];
-            (*sum, *count) = (*sum + value(sample), *count + 1.0);
+            *sum = *sum + value(sample);
+            *count += 1.0;
         }
         sums.into_iter().map(|(sum, count)| (count > 0.0).then(|| sum / count)).collect()
     }

@@ -66,7 +66,7 @@ async fn overview(context: Context) -> Outcome {
         health: verdict::examine(&context, &survey, quorum.as_ref(), connectors, &groups_behind).await,
         groups_behind,
         brokers: survey.cluster.nodes.len(),
-        running_brokers: nodes.iter().filter(|it| it.is_broker && it.is_running()).count(),
+        running_brokers: nodes.iter().filter(|node| node.is_broker && node.is_running()).count(),
         topics: crate::topics::count(&context, responder).await,
         partitions: status.map(|it| it.partition_count),
         graphs: Graphs::of(&context, &survey, None),

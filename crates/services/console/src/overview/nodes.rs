@@ -75,10 +75,11 @@ impl Node {
 
     fn add_status(&mut self, response: &DescribeActivityResponse) {
         let status = &response.status;
-        let disks = status.log_dirs.iter().filter(|it| it.total_bytes > 0);
-        let disks = disks.map(|it| (1.0 - it.usable_bytes as f64 / it.total_bytes as f64, it.usable_bytes));
+        let disks = status.log_dirs.iter().filter(|dir| dir.total_bytes > 0);
+        let disks = disks.map(|disk| (1.0 - disk.usable_bytes as f64 / disk.total_bytes as f64, disk.usable_bytes));
         (self.disk_used, self.disk_free_bytes) = disks.max_by(|a, b| a.0.total_cmp(&b.0)).unzip();
-        (self.leaders, self.replicas) = (Some(status.leader_count), Some(status.replica_count));
+        self.leaders = Some(status.leader_count);
+        self.replicas = Some(status.replica_count);
         self.version = Some(status.version.to_string());
         self.uptime_ms = Some((response.now_at_ms - response.started_at_ms).max(0));
     }
@@ -86,8 +87,10 @@ impl Node {
 
 pub(crate) fn list(survey: &Survey, quorum: Option<&QuorumDescription>) -> Vec<Node> {
     let mut nodes: BTreeMap<i32, Node> = BTreeMap::new();
-    for broker in survey.cluster.nodes.iter().map(|it| &it.node) {
-        let (id, address, rack) = (broker.id, broker.address(), broker.rack.clone());
+    for broker in survey.cluster.nodes.iter().map(|node| &node.node) {
+        let id = broker.id;
+        let address = broker.address();
+        let rack = broker.rack.clone();
         let mut node = Node { id, is_broker: true, state: "Running", address, rack, ..Node::default() };
         match survey.results.get(&id) {
             Some(Ok(response)) => node.add_status(response),
@@ -105,10 +108,11 @@ pub(crate) fn list(survey: &Survey, quorum: Option<&QuorumDescription>) -> Vec<N
 
 fn add_quorum(nodes: &mut BTreeMap<i32, Node>, quorum: &QuorumDescription) {
     for voter in Voters::of(quorum).members {
-        let listener = quorum.nodes.iter().find(|it| it.id == voter.id).and_then(|it| it.listeners.first());
+        let listener = quorum.nodes.iter().find(|node| node.id == voter.id).and_then(|node| node.listeners.first());
         let address = listener.map(|(_, host, port)| format!("{host}:{port}")).unwrap_or_default();
         let node = nodes.entry(voter.id).or_insert(Node { id: voter.id, state: "Running", address, ..Node::default() });
-        (node.is_voter, node.is_active_controller) = (true, voter.id == quorum.leader);
+        node.is_voter = true;
+        node.is_active_controller = voter.id == quorum.leader;
         if !voter.is_caught_up && node.is_running() {
             node.state = "Behind";
         }

@@ -104,7 +104,8 @@ async fn examine_cluster(
     quorum: Result<&QuorumDescription, &AdminError>,
 ) -> (Vec<Finding>, Option<(String, String)>) {
     let unfit = health::fitness::unfit(survey.responses());
-    let (cluster_id, voters) = (survey.cluster.cluster_id.clone(), quorum.ok().map(Voters::of));
+    let cluster_id = survey.cluster.cluster_id.clone();
+    let voters = quorum.ok().map(Voters::of);
     let files = health::conditions::files(survey.responses());
     let mut snapshot = Snapshot { cluster_id, voters, brokers: brokers(survey), unfit, files, ..Snapshot::default() };
     snapshot.disks = health::conditions::disks(survey.responses());
@@ -140,7 +141,7 @@ fn stopped_writes(snapshot: &Snapshot, total: usize, is_internal: impl Fn(&str) 
     // Such leaders keep their ISRs, so the partitions look healthy.
     let is_full = |id: &i32| {
         let mut problems = snapshot.unfit.get(id).into_iter().flatten();
-        problems.any(|it| it.cause == Cause::FullDisk && it.stage == Stage::Confirmed)
+        problems.any(|problem| problem.cause == Cause::FullDisk && problem.stage == Stage::Confirmed)
     };
     let alive = snapshot.alive();
     if !alive.is_empty() && alive.iter().all(|id| is_full(id) && snapshot.brokers[id].directories.len() <= 1) {
@@ -168,7 +169,7 @@ fn stopped_writes(snapshot: &Snapshot, total: usize, is_internal: impl Fn(&str) 
     }
 
     // With an unreachable broker the snapshot has the healthy topics too, so it stands for the cluster.
-    let has_unreachable = snapshot.brokers.values().any(|it| matches!(it.liveness, Liveness::Unreachable(_)));
+    let has_unreachable = snapshot.brokers.values().any(|broker| matches!(broker.liveness, Liveness::Unreachable(_)));
     let compared = if !has_quorum && has_unreachable { snapshot.partitions.len() } else { total };
     let is_everywhere = stopped.len() >= compared;
     let is_sample = !has_quorum || snapshot.topic_configs.len() >= MAX_EXAMINED_TOPICS as usize;
@@ -200,15 +201,16 @@ async fn add_topics(
     mut names: Vec<String>,
     has_quorum: bool,
 ) -> Option<Finding> {
-    let (all, examined) = (fmt::plural(report.topic_count, "topic"), report.topics.len());
+    let all = fmt::plural(report.topic_count, "topic");
+    let examined = report.topics.len();
     if examined < report.topic_count as usize {
         context.missing(format!("The problems cover the first {examined} of {all}. The health check covers all."));
     }
-    names.extend(report.topics.iter().map(|it| it.name.to_string()));
+    names.extend(report.topics.iter().map(|topic| topic.name.to_string()));
     names.sort();
     names.dedup();
     names.first()?;
-    let reads_reassignments = has_quorum && report.topics.iter().any(|it| it.reassigning_count > 0);
+    let reads_reassignments = has_quorum && report.topics.iter().any(|topic| topic.reassigning_count > 0);
     let failure =
         snapshot.add_topics(&context.admin(), names, reads_reassignments).await.err().filter(|_| examined > 0)?;
     let problem = format!("partitions of {all} are offline, under-replicated or being reassigned");
@@ -217,15 +219,15 @@ async fn add_topics(
 }
 
 fn brokers(survey: &Survey) -> BTreeMap<i32, Broker> {
-    let brokers = survey.cluster.nodes.iter().map(|it| {
-        let mut broker = Broker { rack: it.node.rack.clone(), ..Broker::default() };
-        match survey.results.get(&it.node.id) {
+    let brokers = survey.cluster.nodes.iter().map(|node| {
+        let mut broker = Broker { rack: node.node.rack.clone(), ..Broker::default() };
+        match survey.results.get(&node.node.id) {
             None => broker.liveness = Liveness::Fenced,
             Some(Err(error)) if is_rejection(error) => {}
             Some(Err(error)) => broker.liveness = Liveness::Unreachable(error.to_string()),
             Some(Ok(response)) => broker.directories.extend(response.status.log_dirs.iter().map(directory)),
         }
-        (it.node.id, broker)
+        (node.node.id, broker)
     });
     brokers.collect()
 }

@@ -157,7 +157,8 @@ impl<'a> Printer<'a> {
 
     fn items(&mut self, length: Option<u64>, is_map: bool) -> Parsed {
         self.put(if is_map { "{" } else { "[" })?;
-        let (mut count, mut keys) = (0, Vec::new());
+        let mut count = 0;
+        let mut keys = Vec::new();
         while length.map_or_else(|| !self.take_break(), |length| count < length) {
             self.put(if count > 0 { "," } else { "" })?;
             if is_map {

@@ -58,7 +58,8 @@ impl Browse {
 }
 
 pub(super) async fn show(context: Context) -> Outcome {
-    let (topic, mut form) = (context.name("topic").to_owned(), context.form());
+    let topic = context.name("topic").to_owned();
+    let mut form = context.form();
     super::mask_scope::learn(&context).await;
     let query = Query::read(&context, &mut form);
     let source = Source::of(&context, query.isolation, query.view.clone())?;
@@ -66,7 +67,8 @@ pub(super) async fn show(context: Context) -> Outcome {
     if let Err(error) = source::check_partition(query.scope.partition, extent.partition_count) {
         form.reject("partition", error);
     }
-    let (title, waiting) = (format!("Records of {topic}"), context.link().with("wait", true));
+    let title = format!("Records of {topic}");
+    let waiting = context.link().with("wait", true);
     let mut page = Browse {
         topic,
         form,

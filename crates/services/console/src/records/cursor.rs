@@ -10,7 +10,8 @@ use types::Offset;
 pub(super) type Cursor = BTreeMap<i32, Offset>;
 
 pub(super) fn parse(text: &str) -> Option<Cursor> {
-    let (mut cursor, mut next) = (Cursor::new(), 0_i32);
+    let mut cursor = Cursor::new();
+    let mut next = 0_i32;
     for entry in text.split('.').filter(|entry| !entry.is_empty()) {
         let (partition, offset) = match entry.split_once('_') {
             Some((partition, offset)) => (partition.parse().ok()?, offset),
@@ -24,7 +25,8 @@ pub(super) fn parse(text: &str) -> Option<Cursor> {
 
 /// The text is never empty, because an empty parameter counts as absent.
 pub(super) fn format(cursor: &Cursor) -> String {
-    let (mut text, mut next) = (String::new(), 0);
+    let mut text = String::new();
+    let mut next = 0;
     for (partition, offset) in cursor {
         // Writing to a string cannot fail.
         let _ = if *partition == next { write!(text, "{offset}.") } else { write!(text, "{partition}_{offset}.") };

@@ -48,8 +48,10 @@ impl DeadLetter {
         let prefix_of = |key: &[u8]| [SHARE_PREFIX, CONNECT_PREFIX].into_iter().find(|prefix| is_source(prefix, key));
         let prefix = record.headers.iter().rev().find_map(|header| prefix_of(&header.key))?;
         let header = |name: &str| {
-            let found =
-                record.headers.iter().rfind(|it| it.key.strip_prefix(prefix.as_bytes()) == Some(name.as_bytes()));
+            let found = record
+                .headers
+                .iter()
+                .rfind(|header| header.key.strip_prefix(prefix.as_bytes()) == Some(name.as_bytes()));
             let value = found?.value.as_deref()?;
             Some(String::from_utf8_lossy(&value[..value.len().min(MAX_TEXT_BYTES)]).into_owned())
         };
@@ -74,7 +76,8 @@ impl DeadLetter {
 
     /// The label and the link of the original record.
     pub(crate) fn original(&self) -> Option<(String, String)> {
-        let (topic, (partition, offset)) = (&self.topic, self.partition.zip(self.offset)?);
+        let topic = &self.topic;
+        let (partition, offset) = self.partition.zip(self.offset)?;
         let link = format!("records/{}/{partition}/{offset}", url::segment(topic));
         Some((format!("{topic}-{partition} at offset {offset}"), link))
     }
@@ -116,7 +119,7 @@ impl Letters {
         scan.failures.check_access()?;
         scan.warnings().into_iter().for_each(|warning| context.missing(warning));
         let mut rows: Vec<LetterRow> = rows.collect();
-        original::verify(context, rows.iter_mut().map(|it| &mut it.letter).collect()).await;
+        original::verify(context, rows.iter_mut().map(|row| &mut row.letter).collect()).await;
         Ok(Letters { rows })
     }
 }

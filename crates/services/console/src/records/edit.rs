@@ -86,7 +86,7 @@ fn with_headers(record: &ConsumerRecord) -> Result<Form, Error> {
             .map(|it| Vec::from_iter([&it.key].into_iter().chain(&it.value).map(|it| text(it))).join("="));
         let lines = Vec::from_iter(lines).join("\n");
         let parsed = parse_headers(&lines, is_escaped).ok()?;
-        let original = record.headers.iter().map(|it| (&it.key[..], it.value.as_deref()));
+        let original = record.headers.iter().map(|header| (&header.key[..], header.value.as_deref()));
         let is_same = original.eq(parsed.iter().map(|(name, value)| (name.as_bytes(), value.as_deref())));
         is_same.then(|| Form::default().or("headers", lines).or("escaped", is_escaped))
     });

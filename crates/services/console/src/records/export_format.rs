@@ -95,7 +95,7 @@ fn json_line(record: &ConsumerRecord, mark: Mark, parts: &[Decoded; 2]) -> Strin
 fn json_headers(record: &ConsumerRecord) -> Value {
     let headers = record.headers.iter();
     headers
-        .map(|it| json!({ "key": String::from_utf8_lossy(&it.key), "value": json_bytes(it.value.as_deref()) }))
+        .map(|header| json!({ "key": String::from_utf8_lossy(&header.key), "value": json_bytes(header.value.as_deref()) }))
         .collect()
 }
 

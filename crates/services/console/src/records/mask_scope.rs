@@ -38,7 +38,7 @@ pub(super) async fn learn(context: &Context) {
     let connectors = crate::connect::all_connectors(context, drop).await;
     let known = context.shared::<ConnectorTopics>();
     let mut known = known.0.lock();
-    for configured in connectors.iter().map(|it| &it.configured) {
+    for configured in connectors.iter().map(|connector| &connector.configured) {
         let Some(topic) = configured.dead_letters.as_ref().filter(|_| known.len() < MAX_TOPICS) else { continue };
         let sources = known.entry(topic.clone()).or_insert(Some(BTreeSet::new()));
         let union = sources.as_ref().zip(configured.all()).map(|(old, new)| old | new);
@@ -109,12 +109,13 @@ impl Masker {
     }
 
     async fn sources(&mut self, record: &ConsumerRecord) -> Sources {
-        if record.headers.iter().any(|it| it.key == PATH_HEADER) {
+        if record.headers.iter().any(|header| header.key == PATH_HEADER) {
             return None;
         }
         let named = |prefix: &str| -> BTreeSet<String> {
-            let headers = record.headers.iter().filter(|it| it.key.strip_prefix(prefix.as_bytes()) == Some(b"topic"));
-            headers.filter_map(|it| Some(String::from_utf8_lossy(it.value.as_deref()?).into_owned())).collect()
+            let headers =
+                record.headers.iter().filter(|header| header.key.strip_prefix(prefix.as_bytes()) == Some(b"topic"));
+            headers.filter_map(|header| Some(String::from_utf8_lossy(header.value.as_deref()?).into_owned())).collect()
         };
         let mut sources = named(CONNECT_PREFIX);
         if let Some(configured) = self.scope.connector_topics.get(&self.scope.topic).filter(|_| sources.is_empty()) {
@@ -139,7 +140,7 @@ impl Masker {
             return true;
         }
         let configs = self.admin.describe_configs([ConfigResource::topic(topic)], DescribeConfigs::default()).await;
-        let is_indirect = configs.into_values().any(|it| may_hold_dead_letters(it.ok()));
+        let is_indirect = configs.into_values().any(|config| may_hold_dead_letters(config.ok()));
         self.is_indirect.insert(topic.to_owned(), is_indirect);
         is_indirect
     }

@@ -117,11 +117,12 @@ impl Rule {
             }
         };
         let stem = |item: &str| item.strip_suffix('*').unwrap_or(item).to_owned();
-        let mut is_topic =
-            |item: &str| item != ".*" && stem(item).chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it));
+        let mut is_topic = |item: &str| {
+            item != ".*" && stem(item).chars().all(|char| char.is_ascii_alphanumeric() || "._-".contains(char))
+        };
         let mut is_principal = |item: &str| item.rfind("User:") == Some(0) && !stem(item).contains(['*', ';']);
-        let (mut mask, principals) =
-            (Mask::default(), "principals such as User:alice or User:support-*, separated by commas");
+        let mut mask = Mask::default();
+        let principals = "principals such as User:alice or User:support-*, separated by commas";
         items("fields", "key, value, a path such as value.card.number, or header.NAME", &mut |field| mask.add(field))?;
         Ok(Rule {
             topics: items("topics", "a topic's name, or a prefix followed by *", &mut is_topic)?,
@@ -178,7 +179,8 @@ impl Mask {
 
     /// Replaces the masked parts with JSON or with the mask. Returns whether the record has changed.
     pub(super) async fn apply(&self, decoding: &mut Decoding, record: &mut ConsumerRecord) -> bool {
-        let (decoded, mut has_changed) = (decoding.decode(record, self.parts()).await, false);
+        let decoded = decoding.decode(record, self.parts()).await;
+        let mut has_changed = false;
         for ((part, decoded), paths) in [&mut record.key, &mut record.value].into_iter().zip(decoded).zip(&self.paths) {
             let Some(bytes) = decoded.or(part.as_deref()).filter(|_| !paths.is_empty()) else { continue };
             let whole = if let Some(Err(_)) = decoded.outcome { UNDECODED_MASK } else { MASK };
@@ -190,7 +192,8 @@ impl Mask {
             let key = String::from_utf8_lossy(&header.key);
             let has_data = ERROR_HEADERS.contains(&&*key) || (key == COPIED_KEY_HEADER && self.parts()[0]);
             if has_data || self.headers.iter().any(|name| normalized(&key).eq(normalized(name))) {
-                (header.value, has_changed) = (Some(MASK.into()), true);
+                header.value = Some(MASK.into());
+                has_changed = true;
             }
         }
         has_changed
@@ -210,7 +213,8 @@ pub(super) fn decode(masked: &[u8], out: &mut Vec<u8>) -> Result<Origin, String>
 /// `None` if all of it must be hidden.
 fn mask_json(bytes: &[u8], paths: &[Vec<String>]) -> Option<String> {
     let text = str::from_utf8(bytes).ok().filter(|text| text.len() <= MAX_JSON_BYTES && is_container(text))?;
-    let (mut masked, mut copied) = (String::new(), 0);
+    let mut masked = String::new();
+    let mut copied = 0;
     for range in find(text, &Vec::from_iter(paths.iter().map(Vec::as_slice)), false)? {
         masked.extend([&text[copied..range.start], "\"", MASK, "\""]);
         copied = range.end;
@@ -241,7 +245,8 @@ impl Search<'_> {
     /// `paths` are the steps that are left. Other members may lie between them, such as envelopes and Avro's unions.
     /// `is_opaque` hides a string, because it may be an encoded form of the fields below.
     fn value(&mut self, paths: &[&[String]], is_opaque: bool) -> Option<()> {
-        let (first, start) = (self.scanner.peek()?, self.scanner.position());
+        let first = self.scanner.peek()?;
+        let start = self.scanner.position();
         let is_hidden = match first {
             _ if paths.iter().any(|path| path.is_empty()) => self.scanner.skip().map(|_| true).ok()?,
             b'{' => return self.items(b'}', paths, is_opaque),
@@ -261,7 +266,8 @@ impl Search<'_> {
 
     fn items(&mut self, close: u8, paths: &[&[String]], is_opaque: bool) -> Option<()> {
         let mut has_more = self.scanner.open(close).ok()?;
-        let (mut is_any, mut packed) = (false, None);
+        let mut is_any = false;
+        let mut packed = None;
         while has_more {
             if close == b']' {
                 self.value(paths, is_opaque)?;

@@ -29,7 +29,7 @@ pub(super) struct Identity {
 impl Identity {
     pub(super) fn of(letter: &ConsumerRecord) -> Identity {
         let header = |name: &str| {
-            let found = letter.headers.iter().rfind(|it| it.key == name.as_bytes())?;
+            let found = letter.headers.iter().rfind(|header| header.key == name.as_bytes())?;
             str::from_utf8(found.value.as_deref()?).ok()
         };
         Identity {
@@ -68,13 +68,13 @@ pub(super) async fn mark_gone(admin: &Admin, rows: &mut [Row]) {
 
 /// Sets the warning of each letter whose offset has another record now, and marks those whose original is deleted.
 pub(super) async fn verify(context: &Context, mut letters: Vec<&mut DeadLetter>) {
-    let topics: BTreeSet<String> = letters.iter().map(|it| it.topic.clone()).collect();
+    let topics: BTreeSet<String> = letters.iter().map(|letter| letter.topic.clone()).collect();
     let all = async {
         for topic in &topics {
             // If an existing topic cannot be read, the link leads to that error and not to a wrong record.
             let verified = verify_topic(context, topic, &mut letters).await;
             if verified.is_err_and(|error| error.status == axum::http::StatusCode::NOT_FOUND) {
-                letters.iter_mut().filter(|it| it.topic == *topic).for_each(|it| it.is_gone = true);
+                letters.iter_mut().filter(|letter| letter.topic == *topic).for_each(|letter| letter.is_gone = true);
             }
         }
     };
@@ -88,7 +88,7 @@ async fn verify_topic(context: &Context, topic: &str, letters: &mut [&mut DeadLe
     let extent = source.extent(Scope::default()).await?;
     let ids = topic_ids(&source.admin, topic).await;
     let mut offsets: BTreeMap<i32, BTreeSet<i64>> = BTreeMap::new();
-    for letter in letters.iter_mut().filter(|it| it.topic == topic) {
+    for letter in letters.iter_mut().filter(|letter| letter.topic == topic) {
         let Some((partition, offset)) = letter.partition.zip(letter.offset) else { continue };
         let Some(range) = extent.ranges.get(&partition) else { continue };
         letter.is_gone = !range.contains(&offset);
@@ -99,7 +99,7 @@ async fn verify_topic(context: &Context, topic: &str, letters: &mut [&mut DeadLe
     }
     let mut reader = source.reader();
     for (partition, offsets) in offsets {
-        reader.add(partition, &Vec::from_iter(offsets.into_iter().map(|it| it..it + 1)));
+        reader.add(partition, &Vec::from_iter(offsets.into_iter().map(|offset| offset..offset + 1)));
     }
     while let Some(event) = reader.next().await {
         let Event::Record(found) = event else { continue };
@@ -107,7 +107,9 @@ async fn verify_topic(context: &Context, topic: &str, letters: &mut [&mut DeadLe
         let is_comparable = source.view.scope.is_none() && !reader.has_masked;
         let content = is_comparable.then(|| hash([&found.key, &found.value]));
         let position = (Some(found.partition.partition), Some(found.offset));
-        for letter in letters.iter_mut().filter(|it| it.topic == topic && (it.partition, it.offset) == position) {
+        for letter in
+            letters.iter_mut().filter(|letter| letter.topic == topic && (letter.partition, letter.offset) == position)
+        {
             let mismatch = letter.identity.mismatch(&found, content, ids.as_deref());
             letter.warning = mismatch.map(|it| format!("The record at this offset {it}."));
         }
@@ -120,6 +122,7 @@ async fn topic_ids(admin: &Admin, topic: &str) -> Option<Vec<Uuid>> {
     let id = admin.describe_topics([topic.to_owned()]).await.into_values().next()?.ok()?.id;
     let configs = admin.describe_configs([ConfigResource::topic(topic)], DescribeConfigs::default()).await;
     let entries = configs.into_values().next()?.ok()?;
-    let former = entries.iter().find(|it| it.name == "vltava.former.topic.ids").and_then(|it| it.value.as_deref());
+    let former =
+        entries.iter().find(|entry| entry.name == "vltava.former.topic.ids").and_then(|entry| entry.value.as_deref());
     Some(former.unwrap_or_default().split(',').filter_map(|it| it.parse().ok()).chain([id]).collect())
 }

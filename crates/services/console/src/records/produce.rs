@@ -114,7 +114,8 @@ async fn process(context: Context, sends: bool) -> Outcome {
     let headers = parse_headers(form.raw("headers"), form.is_checked("escaped"));
     let headers = headers.inspect_err(|error| form.reject("headers", error)).unwrap_or_default();
     let headers: Vec<_> = headers.iter().map(|(name, value)| (name.as_str(), value.as_deref())).collect();
-    let (key, value) = (key.as_deref(), value.as_deref());
+    let key = key.as_deref();
+    let value = value.as_deref();
     let record = ProducerRecord { partition, key, value, headers: &headers, ..ProducerRecord::to(&topic) };
     // The page sends the warnings that it has shown.
     if sends && !warnings.is_empty() && form.fields().any(|(field, shown)| field == "warned" && shown != warnings) {
@@ -131,7 +132,8 @@ async fn process(context: Context, sends: bool) -> Outcome {
 
 /// The encoder for the schema that the form names. `None` means that the form has an error.
 async fn writer(context: &Context, registry: &Client, form: &mut Form, part: &str) -> Option<Writer> {
-    let (subject, mut options) = (format!("{part}_subject"), EncoderOptions::default());
+    let subject = format!("{part}_subject");
+    let mut options = EncoderOptions::default();
     options.subject = SubjectStrategy::Fixed(form.get(&subject).to_owned());
     options.selection = form.number(&format!("{part}_schema_id")).map_or(Selection::Latest, Selection::Id);
     options.message = Some(form.get(&format!("{part}_message")).to_owned()).filter(|it| !it.is_empty());
@@ -217,15 +219,18 @@ pub(super) async fn send(
     }
     let mut config = ProducerConfig::new(context.client_config()).linger(Duration::ZERO);
     config.client.request_timeout = config.client.request_timeout.min(SEND_TIMEOUT);
-    (config.max_block, config.delivery_timeout) = (SEND_TIMEOUT, SEND_TIMEOUT);
+    config.max_block = SEND_TIMEOUT;
+    config.delivery_timeout = SEND_TIMEOUT;
     // With idempotence, a missing Write permission would be reported as a missing permission on the cluster.
-    (config.idempotence, config.retries) = (false, 0);
+    config.idempotence = false;
+    config.retries = 0;
     config.max_request_size = MAX_RECORD_BYTES;
     let RecordMetadata { partition, offset, .. } = match deliver(Producer::new(config)?, record).await {
         Ok(metadata) => metadata,
         Err(error) => return fail(form, Error::of_kafka(error.code(), error.to_string())).map(|()| None),
     };
-    let (list, number) = (super::path(record.topic), partition.partition);
+    let list = super::path(record.topic);
+    let number = partition.partition;
     let link = offset.map_or_else(|| list.clone(), |offset| format!("{list}/{number}/{offset}"));
     context
         .redirect(link, &format!("The record was written to partition {number} of {}.{warnings}", record.topic))

@@ -52,7 +52,10 @@ impl Uploads {
             messages.push(chosen);
         }
         let hash = decoder.split('.').next().unwrap_or_default();
-        messages.iter().map(|it| (format!("{hash}.{}", it.full_name()), format!("Protobuf: {}", it.name()))).collect()
+        messages
+            .iter()
+            .map(|message| (format!("{hash}.{}", message.full_name()), format!("Protobuf: {}", message.name())))
+            .collect()
     }
 
     /// Compiles the files, and returns the name of the decoder. By default that is the first message of a file that no
@@ -68,7 +71,8 @@ impl Uploads {
             let defines = ["{", " ", "\n"].iter().any(|end| file.text.contains(&format!("message {short_name}{end}")));
             (defines, !imported.iter().any(|path| is_named(path, file)), file.name.clone())
         });
-        let (main, mut references) = (files.pop().ok_or("Choose a file, or paste its text.")?, Vec::new());
+        let main = files.pop().ok_or("Choose a file, or paste its text.")?;
+        let mut references = Vec::new();
         resolve(&main.text, &mut files, &mut references);
         let schema = Schema::parse(SchemaType::Protobuf, &main.text, &references).map_err(|error| {
             format!("{error}{}", [&main].into_iter().chain(&references).find_map(invisible).unwrap_or_default())
@@ -147,7 +151,9 @@ pub(super) async fn upload(context: Context) -> Outcome {
     let files = page.form.fields().filter(|(_, text)| !text.trim().is_empty()).filter_map(|(field, text)| {
         Some(ResolvedReference { name: field.strip_prefix("file:")?.to_owned(), text: text.replace("\r\n", "\n") })
     });
-    let (files, message, uploads) = (files.collect(), page.form.get("message").to_owned(), context.shared::<Uploads>());
+    let files = files.collect();
+    let message = page.form.get("message").to_owned();
+    let uploads = context.shared::<Uploads>();
     let added = tokio::task::spawn_blocking(move || {
         let _slot = slot;
         uploads.add(files, Some(message.as_str()).filter(|name| !name.is_empty()))

@@ -58,7 +58,7 @@ impl Page {
             },
             leader_epoch: record.leader_epoch,
             headers: headers
-                .map(|it| ShownHeader { key: show(Some(&it.key)), value: show(it.value.as_deref()) })
+                .map(|header| ShownHeader { key: show(Some(&header.key)), value: show(header.value.as_deref()) })
                 .collect(),
             is_masked: has_masks || source.view.mask.is_some(),
             list: source.view.link(""),
@@ -105,7 +105,8 @@ pub(super) async fn download(context: Context) -> Outcome {
     let (part, bytes) = if context.query("part") == "key" { ("key", &record.key) } else { ("value", &record.value) };
     // A copy, so that a slow download does not keep the whole batch.
     let bytes = bytes.as_ref().ok_or_else(|| Error::not_found(format!("The record's {part} is null.")))?.to_vec();
-    let (topic, partition) = (url::segment(&source.topic), record.partition.partition);
+    let topic = url::segment(&source.topic);
+    let partition = record.partition.partition;
     let disposition = format!("attachment; filename=\"{topic}-{partition}-{}-{part}.bin\"", record.offset);
     let headers = [(header::CONTENT_TYPE, "application/octet-stream"), (header::CONTENT_DISPOSITION, &disposition)];
     Ok((headers, bytes).into_response())
@@ -116,14 +117,17 @@ pub(super) async fn resend(context: Context) -> Outcome {
     let _slot = slots::acquire(&context, Kind::Page).await?;
     let (source, record) = read_unmasked(&context).await?;
     let mut form = context.form();
-    let (topic, partition) = (form.required("topic"), form.number("partition"));
+    let topic = form.required("topic");
+    let partition = form.number("partition");
     let partition = partition.or((topic == *source.topic).then_some(record.partition.partition));
-    let headers = record.headers.iter().map(|it| Some((str::from_utf8(&it.key).ok()?, it.value.as_deref())));
+    let headers =
+        record.headers.iter().map(|header| Some((str::from_utf8(&header.key).ok()?, header.value.as_deref())));
     let headers = headers.collect::<Option<Vec<_>>>().unwrap_or_else(|| {
         form.fail("The name of a header is not UTF-8, so the record cannot be sent unchanged.");
         Vec::new()
     });
-    let (key, value) = (record.key.as_deref(), record.value.as_deref());
+    let key = record.key.as_deref();
+    let value = record.value.as_deref();
     let copy = ProducerRecord { partition, key, value, headers: &headers, ..ProducerRecord::to(&topic) };
     if let Some(redirect) = produce::send(&context, &mut form, copy, "").await? {
         return Ok(redirect);

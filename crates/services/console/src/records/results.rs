@@ -106,7 +106,7 @@ impl Pager {
             is_complete,
             is_search: !self.query.filter.is_empty(),
             is_oldest_first: self.query.order == Direction::Newer,
-            is_unused: !has_time && warnings.is_empty() && self.extent.ranges.values().all(|it| it.is_empty()),
+            is_unused: !has_time && warnings.is_empty() && self.extent.ranges.values().all(|range| range.is_empty()),
             scanned_records: self.scan.matcher.records,
             scanned_bytes: self.scan.matcher.bytes,
             total_offsets: self.total_offsets,
@@ -124,7 +124,7 @@ impl Pager {
         })?;
         let mut cursor = cursor.clone();
         if cursor.len() > MAX_COMPLETE_CURSOR {
-            cursor.retain(|partition, at| ranges.get(partition).is_none_or(|it| self.query.origin(it) != *at));
+            cursor.retain(|partition, at| ranges.get(partition).is_none_or(|range| self.query.origin(range) != *at));
         }
         let text = cursor::format(&cursor);
         if text.len() > MAX_CURSOR_BYTES {

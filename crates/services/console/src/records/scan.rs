@@ -140,9 +140,11 @@ impl Scan {
             true => (4 * limit).div_ceil(busy).min(limit),
             false => FIRST_SEARCH_RECORDS.div_ceil(busy),
         };
-        let (mut reader, mut lanes) = (source.reader(), BTreeMap::new());
+        let mut reader = source.reader();
+        let mut lanes = BTreeMap::new();
         for (partition, unread) in ranges {
-            let (window_length, window) = (first_length as i64, Window::default());
+            let window_length = first_length as i64;
+            let window = Window::default();
             let mut lane = Lane { unread, window_length, window, time: i64::MIN, first_dropped: None };
             reader.add(partition, &[lane.open_window(direction)]);
             lanes.insert(partition, lane);
@@ -239,7 +241,8 @@ impl Scan {
         for (partition, offset) in wanted.iter().filter(|position| !self.rows.contains_key(position)) {
             missing.entry(*partition).or_default().push(*offset..offset + 1);
         }
-        let (mut reader, mut transactions) = (self.source.reader(), Transactions::default());
+        let mut reader = self.source.reader();
+        let mut transactions = Transactions::default();
         for (partition, mut ranges) in missing {
             if self.direction == Direction::Older {
                 ranges.reverse();

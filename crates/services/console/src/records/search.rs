@@ -45,7 +45,8 @@ pub(super) async fn start(
 ) -> Result<BoxStream<'static, Result<Snapshot, Error>>, Error> {
     let job: Job<Snapshot> = Box::new(move |source, output| {
         Box::pin(async move {
-            let (mut pager, deadline) = (Pager::new(source, query, extent), Instant::now() + mode.time_limit());
+            let mut pager = Pager::new(source, query, extent);
+            let deadline = Instant::now() + mode.time_limit();
             loop {
                 let is_complete = pager.scan.run(PROGRESS_INTERVAL).await;
                 let is_last = is_complete || Instant::now() >= deadline;

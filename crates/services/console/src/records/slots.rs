@@ -118,9 +118,11 @@ pub(super) async fn spawn<T: Send + 'static>(
         Kind::Search => acquire_search(context, "a search or an export of records", &source.topic).await?,
         Kind::Page | Kind::Tail => acquire(context, kind).await?,
     };
-    let (client, ended) = (context.client_config(), context.ended());
+    let client = context.client_config();
+    let ended = context.ended();
     let timeout = context.config().timeout.max(REQUEST_TIMEOUT);
-    let ((sender, mut items), (finish, finished)) = (mpsc::channel(1), oneshot::channel());
+    let (sender, mut items) = mpsc::channel(1);
+    let (finish, finished) = oneshot::channel();
     let work = move || -> LocalBoxFuture<'static, ()> {
         Box::pin(async move {
             let output = Output(sender);

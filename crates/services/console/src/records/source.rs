@@ -104,7 +104,9 @@ impl Source {
     pub(super) async fn extent(&self, scope: Scope) -> Result<Extent, AdminError> {
         let partitions = partitions(&self.admin, &self.topic).await?;
         let mut extent = Extent { partition_count: partitions.len(), ..Extent::default() };
-        for partition in partitions.iter().filter(|it| scope.partition.is_none_or(|chosen| chosen == it.partition)) {
+        for partition in
+            partitions.iter().filter(|partition| scope.partition.is_none_or(|chosen| chosen == partition.partition))
+        {
             // A request for a partition without a leader would wait for its timeout.
             if partition.leader.is_some() {
                 extent.ranges.insert(partition.partition, 0..Offset::MAX);

@@ -50,7 +50,8 @@ async fn follow(source: Source, mut query: Query, output: &Output<Event>) -> Res
     let scope = Scope { partition: query.scope.partition, ..Scope::default() };
     let mut seen = query.paging.take().map(|(_, cursor)| cursor).unwrap_or_default();
     let mut matcher = Matcher::new(&source, query.filter.clone(), scope);
-    let (mut partition_count, mut reported) = (None, None);
+    let mut partition_count = None;
+    let mut reported = None;
     loop {
         let extent = source.extent(scope).await?;
         let first_new = *partition_count.get_or_insert(extent.partition_count);
@@ -76,7 +77,8 @@ async fn follow(source: Source, mut query: Query, output: &Output<Event>) -> Res
         if has_news || warnings != reported {
             output.send(event(&round, &seen, warnings.as_deref())?).await;
         }
-        (matcher, reported) = (scan.matcher, warnings);
+        matcher = scan.matcher;
+        reported = warnings;
         tokio::time::sleep(ROUND_INTERVAL).await;
     }
 }

@@ -31,7 +31,8 @@ impl Transactions {
             return None;
         }
         if self.partition != record.partition.partition || !self.offsets.contains(&record.offset) {
-            let (partition, offsets) = (record.partition.partition, record.offset..Offset::MAX);
+            let partition = record.partition.partition;
+            let offsets = record.offset..Offset::MAX;
             *self = Transactions { partition, offsets, aborted: Vec::new(), others: Some("unknown") };
             // Boxed because this future is large, and an export marks every record.
             Box::pin(self.load(source, &record.partition)).await;
@@ -53,7 +54,8 @@ impl Transactions {
             self.aborted = all.into_iter().filter(|offset| committed.binary_search(offset).is_err()).collect();
             end = end.min(all_end);
         }
-        (self.offsets.end, self.others) = (end, None);
+        self.offsets.end = end;
+        self.others = None;
         Some(())
     }
 }

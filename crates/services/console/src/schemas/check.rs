@@ -45,7 +45,8 @@ impl Page {
             Err(formats::Error::Registry { code: SUBJECT_NOT_FOUND, .. }) => (Vec::new(), None),
             versions => (versions?, Some(registry.version(subject, None, false).await?)),
         };
-        let versions = versions.into_iter().rev().map(|it| (it.to_string(), format!("Version {it} only")));
+        let versions =
+            versions.into_iter().rev().map(|version| (version.to_string(), format!("Version {version} only")));
         let targets =
             [(String::new(), "What registering would check".to_owned())].into_iter().chain(versions).collect();
         Ok(Page {
@@ -63,7 +64,8 @@ impl Page {
 
     /// Checks the form's schema, and returns it if it is compatible.
     async fn check(&mut self, registry: &Client) -> Option<Definition> {
-        let (definition, version) = (read_definition(&mut self.form), self.form.number("version"));
+        let definition = read_definition(&mut self.form);
+        let version = self.form.number("version");
         self.form.is_valid().then_some(())?;
         match registry.check(&self.subject, version, &definition, false).await {
             Ok(result) => (self.is_compatible, self.messages) = (Some(result.is_compatible), result.messages),
@@ -89,7 +91,10 @@ pub(super) async fn show(context: Context) -> Outcome {
     let registry = super::registry(&context)?;
     let mut page = Page::new(&context, &registry, Form::default()).await?;
     if let Some(Version { definition: latest, .. }) = &page.latest {
-        let references = latest.references.iter().map(|it| format!("{}={}@{}\n", it.name, it.subject, it.version));
+        let references = latest
+            .references
+            .iter()
+            .map(|reference| format!("{}={}@{}\n", reference.name, reference.subject, reference.version));
         let form = Form::default().or("type", latest.schema_type).or("schema", super::readable(latest));
         page.form = form.or("references", references.collect::<String>());
     }

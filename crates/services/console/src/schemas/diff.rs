@@ -50,13 +50,16 @@ impl Page {
 
 /// By default it compares the latest version with the one before.
 pub(super) async fn show(context: Context) -> Outcome {
-    let (registry, subject) = (super::registry(&context)?, context.name("subject"));
+    let registry = super::registry(&context)?;
+    let subject = context.name("subject");
     let mut versions = registry.versions(subject, false).await?;
     versions.sort_unstable();
     let new = registry.version(subject, super::version_parameter(&context, "to")?, false).await?;
     let previous = versions.iter().copied().rfind(|version| *version < new.version).unwrap_or(new.version);
-    let (from, to) = (super::version_parameter(&context, "from")?.unwrap_or(previous), new.version);
-    let (old, new) = (registry.version(subject, Some(from), false).await?.definition, new.definition);
+    let from = super::version_parameter(&context, "from")?.unwrap_or(previous);
+    let to = new.version;
+    let old = registry.version(subject, Some(from), false).await?.definition;
+    let new = new.definition;
     let lines = lines(&super::readable(&old), &super::readable(&new));
     let verdicts = context.partial("Compatibility", verdicts(&registry, subject, old, new).await).unwrap_or_default();
     let form = Form::default().or("from", from).or("to", to);
@@ -70,7 +73,8 @@ async fn verdicts(
     old: Definition,
     new: Definition,
 ) -> Result<Vec<Verdict>, formats::Error> {
-    let (old, new) = (registry.resolve(old, Some(subject)).await?, registry.resolve(new, Some(subject)).await?);
+    let old = registry.resolve(old, Some(subject)).await?;
+    let new = registry.resolve(new, Some(subject)).await?;
     let mut verdicts = Vec::new();
     for (name, direction) in [("backward", Direction::Backward), ("forward", Direction::Forward)] {
         let differences = new.schema().check(old.schema(), direction, Policy::Strict)?;
@@ -81,7 +85,8 @@ async fn verdicts(
 
 /// The changes with their context. Empty if the texts are the same.
 pub(super) fn lines(old: &str, new: &str) -> Vec<Line> {
-    let (edits, mut lines) = (formats::text::diff_lines(old, new, MAX_LINE_PAIRS), Vec::new());
+    let edits = formats::text::diff_lines(old, new, MAX_LINE_PAIRS);
+    let mut lines = Vec::new();
     for (index, (mark, text)) in edits.iter().enumerate() {
         let near = &edits[index.saturating_sub(CONTEXT_LINES)..edits.len().min(index + CONTEXT_LINES + 1)];
         match (mark, near.iter().any(|(mark, _)| *mark != ' '), lines.last_mut()) {

@@ -33,7 +33,8 @@ struct Page {
 
 impl Page {
     async fn load(context: &Context, form: Form) -> Result<Page, Error> {
-        let (registry, subject) = (super::registry(context)?, context.name("subject"));
+        let registry = super::registry(context)?;
+        let subject = context.name("subject");
         let versions = registry.versions(subject, false).await?;
         let own = context.partial("The compatibility level", registry.config(Some(subject), false).await).flatten();
         let level = own.as_ref().and_then(|config| config.get(LEVEL_KEY)?.as_str()).unwrap_or_default();
@@ -46,7 +47,12 @@ impl Page {
 
     fn targets(&self) -> Vec<(String, String)> {
         let all = ("all".to_owned(), format!("The subject with its {}", fmt::plural(self.versions.len(), "version")));
-        self.versions.iter().rev().map(|it| (it.to_string(), format!("Version {it}"))).chain([all]).collect()
+        self.versions
+            .iter()
+            .rev()
+            .map(|version| (version.to_string(), format!("Version {version}")))
+            .chain([all])
+            .collect()
     }
 }
 
@@ -60,7 +66,8 @@ pub(super) async fn set_default_level(context: Context) -> Outcome {
 }
 
 pub(super) async fn set_subject_level(context: Context) -> Outcome {
-    let (registry, subject) = (super::registry(&context)?, context.name("subject"));
+    let registry = super::registry(&context)?;
+    let subject = context.name("subject");
     if !context.form().get("level").is_empty() {
         return set_level(&context, Some(subject)).await;
     }
@@ -88,7 +95,8 @@ async fn set_level(context: &Context, subject: Option<&str>) -> Outcome {
 
 /// A soft delete, so records with these schemas stay readable.
 pub(super) async fn delete(context: Context) -> Outcome {
-    let (registry, subject) = (super::registry(&context)?, context.name("subject"));
+    let registry = super::registry(&context)?;
+    let subject = context.name("subject");
     let mut page = Page::load(&context, context.form()).await?;
     let version = if page.form.required("version") == "all" { None } else { page.form.number::<i32>("version") };
     if page.form.confirm(subject) && page.form.is_valid() {

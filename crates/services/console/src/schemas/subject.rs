@@ -64,13 +64,15 @@ impl Subject {
 }
 
 pub(super) async fn show(context: Context) -> Outcome {
-    let (registry, subject) = (super::registry(&context)?, context.name("subject"));
+    let registry = super::registry(&context)?;
+    let subject = context.name("subject");
     let (versions, version, level) = tokio::join!(
         registry.versions(subject, false),
         registry.version(subject, super::version_parameter(&context, "version")?, false),
         super::level(&context, &registry, Some(subject)),
     );
-    let (mut versions, version) = (versions?, version?);
+    let mut versions = versions?;
+    let version = version?;
     versions.sort_unstable();
     let shown = Shown::new(version.definition);
     let topic = super::existing_topics(&context, &[subject.to_owned()]).await.pop().flatten();

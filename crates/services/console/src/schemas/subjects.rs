@@ -38,7 +38,8 @@ impl Page {
 }
 
 pub(crate) async fn show(context: Context) -> Outcome {
-    let (topic, listing) = (crate::topics::scope(&context).await?, Listing::new(&context, "name"));
+    let topic = crate::topics::scope(&context).await?;
+    let listing = Listing::new(&context, "name");
     let mut page =
         Page { topic, has_registry: false, default_level: None, subjects: Vec::new(), details: Vec::new(), listing };
     if let Some(registry) = context.registry()? {

@@ -171,7 +171,8 @@ pub(super) async fn create(context: Context) -> Outcome {
 
 /// One ACL for each checked operation. Returns `None` after it has added errors to the form.
 fn read(form: &mut Form) -> Option<Vec<Acl>> {
-    let (principal, host) = (form.required("principal"), form.required("host"));
+    let principal = form.required("principal");
+    let host = form.required("host");
     if principal.split_once(':').is_none_or(|(kind, name)| kind.is_empty() || name.is_empty()) {
         form.reject("principal", "Enter a type and a name, such as User:alice.");
     }
@@ -193,7 +194,9 @@ fn read(form: &mut Form) -> Option<Vec<Acl>> {
     }
     let checked = checked_operations(form, kind);
     let (permission, pattern) = permission.zip(pattern).filter(|_| form.is_valid())?;
-    let (name, principal, host) = (name.as_str(), principal.as_str(), host.as_str());
+    let name = name.as_str();
+    let principal = principal.as_str();
+    let host = host.as_str();
     let acl = |operation| Acl {
         kind,
         pattern,

@@ -169,7 +169,8 @@ impl Page {
         let changes = read_limits(&mut self.form, &entity);
         match self.form.is_valid() && alter(context, entity, changes, &mut self.form).await? {
             true => {
-                let doubts = LIMITS.iter().filter_map(|it| health::doubts::setting(it.key, self.form.get(it.key)));
+                let doubts =
+                    LIMITS.iter().filter_map(|limit| health::doubts::setting(limit.key, self.form.get(limit.key)));
                 context.redirect_with("security/quotas", "Saved the quota.", &doubts.collect::<Vec<_>>())
             }
             false => self.respond(context),
@@ -182,7 +183,8 @@ type Changes = Vec<(String, Option<f64>)>;
 fn read_limits(form: &mut Form, entity: &QuotaEntity) -> Changes {
     let mut changes = Changes::new();
     for limit in LIMITS {
-        let (value, is_blank) = (limit.parse(form.get(limit.key)), form.get(limit.key).is_empty());
+        let value = limit.parse(form.get(limit.key));
+        let is_blank = form.get(limit.key).is_empty();
         match limit.applies_to(entity) {
             true if value.is_some() || is_blank => changes.push((limit.key.to_owned(), value)),
             true => form.reject(limit.key, "Enter a positive number."),
@@ -250,7 +252,8 @@ pub(super) async fn save(context: Context) -> Outcome {
 }
 
 pub(super) async fn delete(context: Context) -> Outcome {
-    let (quota, mut form) = (Quota::named(&context).await?, context.form());
+    let quota = Quota::named(&context).await?;
+    let mut form = context.form();
     let changes = quota.limits.keys().map(|key| (key.clone(), None)).collect();
     if form.confirm(&quota.name) && alter(&context, quota.entity.clone(), changes, &mut form).await? {
         return context.redirect("security/quotas", &format!("Deleted the quota for {}.", quota.name));

@@ -189,10 +189,8 @@ pub(super) async fn show(context: Context) -> Outcome {
 }
 
 pub(super) async fn change_password(context: Context) -> Outcome {
-    let (mut page, name) = (
-        Page { user: Some(User::named(&context).await?), form: context.form(), ..Page::default() },
-        context.name("user"),
-    );
+    let mut page = Page { user: Some(User::named(&context).await?), form: context.form(), ..Page::default() };
+    let name = context.name("user");
     match page.set_password(&context, name).await? {
         true => context.redirect("security", &format!("Changed the password of {name}.")),
         false => page.respond(&context),
@@ -200,7 +198,8 @@ pub(super) async fn change_password(context: Context) -> Outcome {
 }
 
 pub(super) async fn delete(context: Context) -> Outcome {
-    let (user, mut form) = (User::named(&context).await?, context.form());
+    let user = User::named(&context).await?;
+    let mut form = context.form();
     let changes = user.mechanisms().into_iter().map(ScramChange::Delete).collect();
     if form.confirm(&user.name) && alter(&context, &user.name, changes, &mut form).await? {
         let done = format!("Deleted the user {}.", user.name);

@@ -72,7 +72,7 @@ pub(super) async fn show(context: Context) -> Outcome {
         writers: Table::of(&uses, name, None),
         readers: Table::of(&uses, name, Some(&members)),
         last_use: uses.last_use(name),
-        omits_clients: uses.topics.get(name).is_some_and(|it| it.omits_users),
+        omits_clients: uses.topics.get(name).is_some_and(|topic| topic.omits_users),
         hides_clients: uses.hides_clients,
     };
     context.page(&page.topic, &page)
@@ -103,7 +103,7 @@ impl Table {
         table.last_at_ms = time(usage.last);
         for user in &usage.users {
             let Some(last_at_ms) = time(user.last) else { continue };
-            let groups = members.map(|it| it.groups_of(topic, user)).unwrap_or_default();
+            let groups = members.map(|member| member.groups_of(topic, user)).unwrap_or_default();
             let User { principal, client_id, host, .. } = user.clone();
             table.clients.push(Row { client_id, principal, host, groups, last_at_ms });
         }

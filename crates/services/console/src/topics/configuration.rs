@@ -81,7 +81,8 @@ pub(super) async fn show(context: Context) -> Outcome {
 }
 
 pub(super) async fn submit(context: Context) -> Outcome {
-    let (name, mut form) = (context.name("topic"), context.form());
+    let name = context.name("topic");
+    let mut form = context.form();
     let key = form.get("key").to_owned();
     let (change, done) = match form.is_checked("reset") {
         true => (ConfigChange::delete(&key), format!("{key} is no longer set on this topic.")),

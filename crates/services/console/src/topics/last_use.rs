@@ -60,7 +60,7 @@ impl Uses {
             context.missing(note + ".");
         }
 
-        let hides_clients = reports.of_brokers.values().flat_map(|it| &it.usage).any(|it| it.hides_users);
+        let hides_clients = reports.of_brokers.values().flat_map(|broker| &broker.usage).any(|it| it.hides_users);
         let usage = activity::topics::combine(&mut reports);
         Uses { now_ms: usage.now_ms, topics: usage.topics, hides_clients }
     }

@@ -39,7 +39,8 @@ struct Row {
 
 pub(super) async fn show(context: Context) -> Outcome {
     let mut listing = Listing::new(&context, "name");
-    let (shows_internal, only_unhealthy) = (context.query("internal") == "true", context.query("unhealthy") == "true");
+    let shows_internal = context.query("internal") == "true";
+    let only_unhealthy = context.query("unhealthy") == "true";
     let selection = DescribeActivityRequest {
         filter: listing.search.as_str().into(),
         only_unhealthy_topics: only_unhealthy,
@@ -57,20 +58,21 @@ pub(super) async fn show(context: Context) -> Outcome {
 /// Adds the configuration and the last use, and reads the partitions of the topics that may have a problem.
 async fn rows(context: &Context, topics: Vec<Usage>) -> Vec<Row> {
     let admin = context.admin();
-    let resources: Vec<_> = topics.iter().map(|it| ConfigResource::topic(&it.name)).collect();
-    let doubtful = topics.iter().filter(|it| it.under_replicated > 0 || !it.unreachable.is_empty());
+    let resources: Vec<_> = topics.iter().map(|topic| ConfigResource::topic(&topic.name)).collect();
+    let doubtful = topics.iter().filter(|topic| topic.under_replicated > 0 || !topic.unreachable.is_empty());
     let doubtful: Vec<String> = doubtful.map(|it| it.name.clone()).collect();
     let (mut configs, mut described, uses) = tokio::join!(
         admin.describe_configs(resources, DescribeConfigs::default()),
         admin.describe_topics(doubtful),
-        Uses::of(context, Some(topics.iter().map(|it| it.name.clone()).collect())),
+        Uses::of(context, Some(topics.iter().map(|topic| topic.name.clone()).collect())),
     );
     let rows = topics.into_iter().map(|usage| {
         let config = configs.remove(&ConfigResource::topic(&usage.name)).and_then(Result::ok).unwrap_or_default();
         let partitions = described.remove(&usage.name).into_iter().flatten().flat_map(|topic| topic.partitions);
-        let without_writes = partitions.filter(|it| {
-            let min_isr = writes::min_isr(&config, it.replicas.len());
-            it.leader.is_some() && writes::obstacle(it.leader, &it.isr, min_isr, &usage.unreachable).is_some()
+        let without_writes = partitions.filter(|partition| {
+            let min_isr = writes::min_isr(&config, partition.replicas.len());
+            partition.leader.is_some()
+                && writes::obstacle(partition.leader, &partition.isr, min_isr, &usage.unreachable).is_some()
         });
         let cleanup_policy = writes::value(&config, "cleanup.policy").map(str::to_owned);
         let last_use = uses.last_use(&usage.name);
@@ -115,8 +117,10 @@ async fn paged_by_brokers(
 ) -> Result<Vec<Usage>, Error> {
     // A page beyond the end moves to the last one, which is then requested again.
     loop {
-        let (page, rows) = (listing.page, listing.rows());
-        let (skip, limit) = (i32::try_from(rows.start).unwrap_or(i32::MAX), rows.len() as i32);
+        let page = listing.page;
+        let rows = listing.rows();
+        let skip = i32::try_from(rows.start).unwrap_or(i32::MAX);
+        let limit = rows.len() as i32;
         let (topics, total) =
             usage::gather(context, DescribeActivityRequest { skip, limit, ..selection.clone() }).await?;
         listing.set_total(total);
@@ -135,7 +139,8 @@ async fn sorted_here(
     let (mut topics, total) =
         usage::gather(context, DescribeActivityRequest { limit: MAX_SORTED, ..selection }).await?;
     if total > topics.len() {
-        let (sorted, total) = (fmt::count(topics.len()), fmt::count(total));
+        let sorted = fmt::count(topics.len());
+        let total = fmt::count(total);
         context.missing(format!("This order covers the first {sorted} of {total} topics by name. Narrow the search."));
     }
 

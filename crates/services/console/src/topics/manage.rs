@@ -48,7 +48,8 @@ pub(super) async fn show(context: Context) -> Outcome {
 }
 
 pub(super) async fn grow(context: Context) -> Outcome {
-    let (name, mut form) = (context.name("topic"), context.form());
+    let name = context.name("topic");
+    let mut form = context.form();
     form.required("partitions");
     if let Some(total) = form.number::<i32>("partitions") {
         let topics = BTreeMap::from([(name.to_owned(), NewPartitions { total, assignments: None })]);
@@ -63,7 +64,8 @@ pub(super) async fn grow(context: Context) -> Outcome {
 }
 
 pub(super) async fn empty(context: Context) -> Outcome {
-    let (page, mut form) = (load(&context).await?, context.form());
+    let page = load(&context).await?;
+    let mut form = context.form();
     let name = context.name("topic");
     if form.confirm(name) {
         let ends = (0..page.partitions as i32).map(|partition| (TopicPartition::new(name, partition), HIGH_WATERMARK));
@@ -85,7 +87,8 @@ pub(super) async fn empty(context: Context) -> Outcome {
 }
 
 pub(super) async fn delete(context: Context) -> Outcome {
-    let (name, mut form) = (context.name("topic"), context.form());
+    let name = context.name("topic");
+    let mut form = context.form();
     if form.confirm(name) {
         let Err(error) = only(context.admin().delete_topics([name]).await) else {
             until_visible(&context, name, |partitions| partitions == 0).await;

@@ -28,7 +28,9 @@ impl Members {
             if response.group_count > MAX_GROUPS_PER_BROKER {
                 context.missing(format!("The groups of some readers: broker {broker} has too many of this topic."));
             }
-            groups.extend(response.groups.iter().filter(|it| it.member_count != 0).map(|it| it.group_id.to_string()));
+            groups.extend(
+                response.groups.iter().filter(|group| group.member_count != 0).map(|group| group.group_id.to_string()),
+            );
         }
         Members::of_groups(context, groups).await
     }

@@ -94,21 +94,24 @@ pub(super) async fn show(context: Context) -> Outcome {
         Uses::with_clients(&context, vec![name.to_owned()]),
         Owners::visible(&admin),
     );
-    let (topic, config) = (topic?, super::only(config).unwrap_or_default());
+    let topic = topic?;
+    let config = super::only(config).unwrap_or_default();
     let usage = context.partial("Sizes and rates", usage).and_then(|(mut topics, _)| topics.pop());
     let log_of = |partition| usage.as_ref()?.logs.get(&partition).copied();
-    let rows = topic.partitions.into_iter().map(|it| (log_of(it.partition), it));
+    let rows = topic.partitions.into_iter().map(|partition| (log_of(partition.partition), partition));
     let mut partitions: Vec<Partition> = rows.map(|(log, it)| Partition::new(it, log)).collect();
     let unreachable = usage.as_ref().map_or(&[][..], |it| &it.unreachable);
     for it in &mut partitions {
         it.obstacle = writes::obstacle(it.leader, &it.isr, writes::min_isr(&config, it.replicas.len()), unreachable);
     }
-    let without_writes = partitions.iter().filter(|it| it.obstacle.is_some()).count();
+    let without_writes = partitions.iter().filter(|partition| partition.obstacle.is_some()).count();
     let mut listing = Listing::new(&context, "partition");
     match listing.sort.as_str() {
-        "leader" => partitions.shared_sort_by_key(|it| it.leader),
-        "state" => partitions.shared_sort_by_key(|it| (it.obstacle.is_none(), it.isr.len() == it.replicas.len())),
-        "size" => partitions.shared_sort_by_key(|it| it.bytes),
+        "leader" => partitions.shared_sort_by_key(|partition| partition.leader),
+        "state" => partitions.shared_sort_by_key(|partition| {
+            (partition.obstacle.is_none(), partition.isr.len() == partition.replicas.len())
+        }),
+        "size" => partitions.shared_sort_by_key(|partition| partition.bytes),
         _ => {}
     }
     let mut partitions = listing.page_of(partitions);
@@ -145,11 +148,13 @@ async fn add_tiers(
 ) -> Option<&'static str> {
     let admin = context.admin().within(TIERS_TIMEOUT);
     let kind = health::tiers::kind(config)?;
-    let online: Vec<i32> = partitions.iter().filter(|it| it.leader.is_some()).map(|it| it.partition).collect();
+    let online: Vec<i32> =
+        partitions.iter().filter(|partition| partition.leader.is_some()).map(|partition| partition.partition).collect();
     let found = health::tiers::read(&admin, topic, &online).await;
     for partition in partitions {
         let tiers = found.get(&partition.partition).copied().unwrap_or_default();
-        (partition.local_start_offset, partition.last_tiered_offset) = (tiers.local_start, tiers.last_tiered);
+        partition.local_start_offset = tiers.local_start;
+        partition.last_tiered_offset = tiers.last_tiered;
     }
     Some(kind)
 }

@@ -74,10 +74,14 @@ impl Usage {
         self.records_in_per_second += part.records_in_per_sec;
         self.bytes_in_per_second += part.bytes_in_per_sec;
         self.bytes_out_per_second += part.bytes_out_per_sec;
-        self.logs.extend(part.replicas.iter().filter(|it| it.is_leader).map(|it| {
+        self.logs.extend(part.replicas.iter().filter(|replica| replica.is_leader).map(|replica| {
             (
-                it.partition,
-                Log { bytes: it.size_bytes, start_offset: it.log_start_offset, end_offset: it.high_watermark },
+                replica.partition,
+                Log {
+                    bytes: replica.size_bytes,
+                    start_offset: replica.log_start_offset,
+                    end_offset: replica.high_watermark,
+                },
             )
         }));
     }
@@ -92,7 +96,9 @@ pub(crate) async fn gather(
     let admin = context.admin();
     let brokers = active_brokers(&admin).await?;
     let request = DescribeActivityRequest { include_topics: true, ..selection };
-    let (mut topics, mut total, mut failure) = (BTreeMap::new(), None, None);
+    let mut topics = BTreeMap::new();
+    let mut total = None;
+    let mut failure = None;
     let mut unreachable = Vec::new();
     for (broker, response) in admin.describe_activity(&brokers, &request).await {
         let response = match response {
@@ -120,7 +126,8 @@ pub(crate) async fn gather(
 /// Waits until the brokers have applied a change, so that the next page shows it. `is_applied` gets the topic's number
 /// of partitions, or 0 if a broker does not know the topic.
 pub(super) async fn until_visible(context: &Context, name: &str, is_applied: impl Fn(i32) -> bool) {
-    let (admin, names) = (context.admin(), Some(vec![name.into()]));
+    let admin = context.admin();
+    let names = Some(vec![name.into()]);
     let request = DescribeActivityRequest { include_topics: true, names, ..DescribeActivityRequest::default() };
     let applied = async {
         let brokers = active_brokers(&admin).await.unwrap_or_default();
@@ -137,5 +144,5 @@ pub(super) async fn until_visible(context: &Context, name: &str, is_applied: imp
 }
 
 async fn active_brokers(admin: &Admin) -> Result<Vec<NodeId>, AdminError> {
-    Ok(admin.describe_cluster(false).await?.nodes.iter().map(|it| it.node.id).collect())
+    Ok(admin.describe_cluster(false).await?.nodes.iter().map(|node| node.node.id).collect())
 }

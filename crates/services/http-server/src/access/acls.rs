@@ -160,7 +160,7 @@ impl Acls {
             let resource = ConfigResource::broker(node.node.id);
             match self.admin.describe_configs([resource], DescribeConfigs::default()).await.into_values().next() {
                 Some(Ok(entries)) => {
-                    let value = |key: &str| entries.iter().find(|it| it.name == key)?.value.as_deref();
+                    let value = |key: &str| entries.iter().find(|entry| entry.name == key)?.value.as_deref();
                     let mut settings = self.fallback.clone().overlaid(&value).map_err(AdminError::Invalid)?;
                     // A listener can override the broker's claim name. The service's key covers that case.
                     if self.own_subject_claim().is_some() {

@@ -63,7 +63,9 @@ impl LoginCheck {
             (Some(_), None) => Some(
                 "the listener does not use SASL: point `http.authentication.bootstrap.servers` at one that does".into(),
             ),
-            (Some(_), Some(enabled)) if self.mechanisms.iter().any(|it| enabled.contains(&it.name())) => None,
+            (Some(_), Some(enabled)) if self.mechanisms.iter().any(|mechanism| enabled.contains(&mechanism.name())) => {
+                None
+            }
             (Some(wanted), Some(enabled)) => Some(format!(
                 "{wanted} is not enabled on the listener: set `http.authentication.sasl.mechanism` to one of {}",
                 enabled.join(", ")

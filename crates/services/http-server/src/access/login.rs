@@ -56,7 +56,9 @@ pub async fn log_in(dialer: &RawDialer, servers: &[String]) -> Result<RawConnect
 impl Login {
     pub(crate) fn new(mut client: ClientConfig, uses_tls: bool, password_mechanism: Option<Mechanism>) -> Login {
         // `sasl.jaas.config` takes precedence over the caller's name and password, so it must not remain.
-        (client.sasl_jaas_config, client.sasl_username, client.sasl_password) = (None, None, None);
+        client.sasl_jaas_config = None;
+        client.sasl_username = None;
+        client.sasl_password = None;
         Login { client, uses_tls, password_mechanism }
     }
 

@@ -123,7 +123,7 @@ impl HttpSettings {
     /// The connections that the service needs.
     pub fn login_checks(&self) -> Vec<LoginCheck> {
         let mut checks = vec![LoginCheck::new("the login", self.cluster.clone())];
-        checks.extend(self.authentication.as_ref().and_then(|it| it.check.clone()));
+        checks.extend(self.authentication.as_ref().and_then(|authentication| authentication.check.clone()));
         checks.extend_from_slice(&self.further_clients);
         checks
     }

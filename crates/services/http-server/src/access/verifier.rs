@@ -134,7 +134,7 @@ impl Verifier {
         }
         let principal = login.await?;
         let names = principal.iter().flat_map(|principal| principal.groups().iter().chain([principal]));
-        let bytes = names.map(|it| size_of::<Principal>() + it.name().len()).sum();
+        let bytes = names.map(|name| size_of::<Principal>() + name.name().len()).sum();
         let verified = Verified { expiry, principal: principal.clone(), bytes };
         self.cache.lock().insert(fingerprint, verified, self.clock.monotonic());
         Ok(principal)

@@ -152,7 +152,8 @@ fn parse<T: DeserializeOwned>(body: &Body) -> Result<T, Failure> {
 
 async fn config(shared: State, caller: Login) -> Outcome {
     caller?;
-    let (store, mut defaults) = (&shared.config.store, BTreeMap::new());
+    let store = &shared.config.store;
+    let mut defaults = BTreeMap::new();
     if store.home.as_ref().is_some_and(|(url, _)| url.starts_with("s3:")) {
         defaults.extend(
             store.get("endpoint").into_iter().flat_map(|url| [("s3.endpoint", url), ("s3.path-style-access", "true")]),
@@ -196,7 +197,8 @@ async fn tables(shared: State, caller: Login, Path(namespace): Path<String>) -> 
     check_namespace(&shared, &namespace)?;
     let mut names = shared.lake.catalog.names().await?;
     let topics = shared.topics.borrow().clone();
-    let topic_by_table: BTreeMap<String, &String> = topics.values().map(|it| (it.table_name(), &it.name)).collect();
+    let topic_by_table: BTreeMap<String, &String> =
+        topics.values().map(|topic| (topic.table_name(), &topic.name)).collect();
     names.retain(|name| caller.may(Operation::Describe, Resource::topic(topic_by_table.get(name).unwrap_or(&name))));
     let checks: Vec<_> = names.iter().map(|name| shared.lake.catalog.exists(name)).collect();
     let checks: Vec<iceberg::Result<bool>> = stream::iter(checks).buffered(MAX_CONCURRENT_CHECKS).collect().await;
@@ -249,7 +251,8 @@ async fn commit(shared: State, caller: Login, path: TablePath, body: Body) -> Ou
 
     // Only the requirements determine a conflict. Another commit that has taken the version meanwhile is not one by
     // itself.
-    let (mut attempts, mut tried) = (0, None);
+    let mut attempts = 0;
+    let mut tried = None;
     loop {
         let table = find(&shared, &caller, Operation::Alter, &path).await?;
         require(&caller, Operation::Read, topic_of(&table))?;

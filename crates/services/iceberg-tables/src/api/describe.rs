@@ -33,7 +33,8 @@ pub(super) struct Deadlines {
 impl Deadlines {
     /// `timeout` is how long the caller waits for the response.
     pub(super) fn of(timeout: Option<Duration>) -> Deadlines {
-        let (now, timeout) = (Instant::now(), timeout.unwrap_or(MAX_TIMEOUT).min(MAX_TIMEOUT));
+        let now = Instant::now();
+        let timeout = timeout.unwrap_or(MAX_TIMEOUT).min(MAX_TIMEOUT);
         Deadlines { catalog: now + timeout / 2, cluster: now + timeout * 3 / 4 }
     }
 }
@@ -195,7 +196,8 @@ async fn count_error_rows(table: &Table) -> Option<i64> {
 async fn conditions(shared: &Shared, topic: Option<&str>) -> Vec<Active> {
     let filter = Subject { topic: topic.map(str::to_owned), ..Subject::default() };
     let mut conditions = health::conditions::read(&shared.admin, &filter).await;
-    let (owner, reporter) = (Some(Owner::Group(shared.config.group.clone())), shared.conditions.reporter());
+    let owner = Some(Owner::Group(shared.config.group.clone()));
+    let reporter = shared.conditions.reporter();
     conditions.retain(|condition| condition.owner == owner && condition.reporter != reporter);
     conditions.extend(shared.conditions.list().conditions);
     conditions
@@ -308,7 +310,8 @@ pub(super) async fn one(
     let positions = stored.progress.as_ref().map_or(&[][..], |progress| &progress.positions);
     let logs = topic.as_ref().map_or(&[][..], |topic| &topic.logs);
     let partition = |index: usize| {
-        let (offset, log) = (positions.get(index).map(|position| position.0), logs.get(index).copied().flatten());
+        let offset = positions.get(index).map(|position| position.0);
+        let log = logs.get(index).copied().flatten();
         json!({"partition": index, "offset": offset, "end": log.map(|log| log.end)})
     };
     fields["partitions"] = (0..positions.len().max(logs.len())).map(partition).collect();
@@ -328,7 +331,8 @@ pub(super) async fn one(
 }
 
 fn connection_lines(shared: &Shared, name: &str, own_url: &str) -> Value {
-    let (namespace, external) = (&shared.config.namespace, shared.config.catalog.as_ref().map(|it| &it.options));
+    let namespace = &shared.config.namespace;
+    let external = shared.config.catalog.as_ref().map(|it| &it.options);
     let url = external.map_or(own_url, |options| &options.uri);
     let warehouse = external.and_then(|options| options.warehouse.as_deref());
     let has_login =

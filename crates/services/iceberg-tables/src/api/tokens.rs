@@ -44,8 +44,9 @@ impl TokenAccess {
             let path = format!("{}/{KEY_FILE}", root.location());
             let bytes = root.get_or_create(&path, runtime::random_bytes::<32>().to_vec()).await;
             let corrupt = |_| format!("{path} is corrupt; delete it, and restart the table services");
-            let key =
-                bytes.map_err(|it| it.to_string()).and_then(|it| UnboundKey::new(&AES_256_GCM, &it).map_err(corrupt));
+            let key = bytes
+                .map_err(|error| error.to_string())
+                .and_then(|it| UnboundKey::new(&AES_256_GCM, &it).map_err(corrupt));
             key.map(LessSafeKey::new).map_err(|cause| {
                 // The caller may not be authenticated, so only the log has the location.
                 tracing::warn!(cause, "cannot load the key of the catalog's tokens");

@@ -211,7 +211,8 @@ impl Engine {
     }
 
     fn spawn(&mut self, name: &str, job: Job) {
-        let (shared, name) = (self.shared.clone(), name.to_owned());
+        let shared = self.shared.clone();
+        let name = name.to_owned();
         self.jobs.spawn(async move {
             let outcome = AssertUnwindSafe(job.run(&shared, &name)).catch_unwind().await;
             (
@@ -242,7 +243,8 @@ impl Engine {
             slot.recover();
         }
         let difference = writer.committed.difference.iter().map(|cause| differs(name, cause, &self.shared.url));
-        slot.difference.set(difference.chain(writer.committed.errors.iter().map(|it| it.condition(&writer.topic))));
+        slot.difference
+            .set(difference.chain(writer.committed.errors.iter().map(|error| error.condition(&writer.topic))));
         self.shared.writing.lock().insert(name.to_owned(), writer.topic.options.retention_ms);
         slot.phase = Phase::Reading(writer);
         self.consumer.iter_mut().for_each(|consumer| _ = consumer.resume(&slot.partitions));

@@ -72,7 +72,8 @@ async fn run(shared: Arc<Shared>, scan: LogScan) -> (Result<LogKeys>, Duration) 
 
 async fn read(shared: &Shared, mut scan: LogScan) -> Result<LogKeys> {
     let name = scan.topic.name.clone();
-    let (mut specs, mut ends) = (Vec::new(), BTreeMap::new());
+    let mut specs = Vec::new();
+    let mut ends = BTreeMap::new();
     for (index, since_ms, end) in scan.ranges() {
         let partition = TopicPartition::new(name.as_str(), index);
         specs.push((partition.clone(), since_ms.map_or(OffsetSpec::Earliest, OffsetSpec::Timestamp)));

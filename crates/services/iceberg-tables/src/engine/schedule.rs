@@ -27,8 +27,10 @@ const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration
 impl Engine {
     /// Follows the topics, the group and the consumer's positions.
     pub(super) fn follow(&mut self) {
-        let (shared, now) = (self.shared.clone(), Instant::now());
-        let (topics, members) = (shared.topics.borrow().clone(), shared.members.borrow().clone());
+        let shared = self.shared.clone();
+        let now = Instant::now();
+        let topics = shared.topics.borrow().clone();
+        let members = shared.members.borrow().clone();
         for name in topics.keys().filter(|name| members.owns(name)) {
             if !self.slots.contains_key(name) {
                 self.add(name, now);
@@ -41,7 +43,8 @@ impl Engine {
         }
         let changed = std::mem::take(&mut *shared.changed.lock());
         for name in self.slots.keys().cloned().collect::<Vec<_>>() {
-            let (topic, has_room) = (topics.get(&name), self.jobs.len() < MAX_SCHEDULED_JOBS);
+            let topic = topics.get(&name);
+            let has_room = self.jobs.len() < MAX_SCHEDULED_JOBS;
             let Some(slot) = self.slots.get_mut(&name) else { continue };
             match (&mut slot.phase, topic.filter(|_| members.owns(&name))) {
                 (Phase::Busy, _) => shared.changed.lock().extend(changed.get(&name).cloned()),

@@ -128,7 +128,9 @@ async fn rewrite(
     }
     let schema = own_schema.as_ref().unwrap_or(schema);
     let mut writer = DataWriter::new(&table.files, schema, group[0].file.partition.clone())?;
-    let (mut inputs, mut first, mut batch) = (Vec::new(), 0, Batch::of(schema));
+    let mut inputs = Vec::new();
+    let mut first = 0;
+    let mut batch = Batch::of(schema);
     for data in group {
         let mut reader = DataReader::open(&table.files, &data.file, schema).await?;
         if reader.max_padding_bytes() > MAX_PADDING_BYTES {
@@ -148,7 +150,7 @@ async fn rewrite(
             let mut position = rows.start;
             while let Some(read) = reader.next().await? {
                 let positions = position..position + read.rows as u32;
-                let is_live: Vec<bool> = positions.map(|it| deleted.binary_search(&it).is_err()).collect();
+                let is_live: Vec<bool> = positions.map(|position| deleted.binary_search(&position).is_err()).collect();
                 batch.extend(&read, |row| is_live[row]);
                 position += read.rows as u32;
                 if batch.bytes() >= GROUP_BYTES {

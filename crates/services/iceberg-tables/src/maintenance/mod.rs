@@ -46,7 +46,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 swept: Instant::now().checked_sub(earlier).unwrap_or_else(Instant::now),
                 raiser: shared.conditions.raiser(),
             });
-            let (commits, sweeps) = (state.commits.load(Relaxed), history.swept.elapsed() >= sweep_interval);
+            let commits = state.commits.load(Relaxed);
+            let sweeps = history.swept.elapsed() >= sweep_interval;
             if history.commits == Some(commits) && !sweeps {
                 continue;
             }

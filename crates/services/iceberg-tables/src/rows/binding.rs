@@ -130,7 +130,7 @@ impl Binder<'_> {
         let is_exact = is_replaced && parent.id == 0 && !self.terms.is_json;
         let converts = self.terms.is_replayed && !self.terms.is_json && !is_exact;
         let is_preferred = |it: &&usize| is_chosen(it) || (converts && first == Some(**it));
-        let preferred = columns.iter().filter(is_preferred).map(|it| (*it, Way::Converted));
+        let preferred = columns.iter().filter(is_preferred).map(|column| (*column, Way::Converted));
         let ways = if is_exact {
             &[Way::Exact, Way::Promoted][..]
         } else {
@@ -155,7 +155,7 @@ impl Binder<'_> {
         if let Some(text) = columns.iter().find(|it| is_beyond && self.fits(column(it), &wanted, Way::Same)) {
             return Some((*text, Way::Converted));
         }
-        let alternatives = wanted.alternatives.iter().filter(|_| self.terms.is_json).map(|it| &**it);
+        let alternatives = wanted.alternatives.iter().filter(|_| self.terms.is_json).map(|alternative| &**alternative);
         for shape in alternatives.chain([&wanted]) {
             let Some(field) = field_for(shape) else { continue };
             let field = Field { name: member.name.clone(), ..field };

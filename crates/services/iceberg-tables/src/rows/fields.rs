@@ -16,12 +16,20 @@ use crate::progress;
 pub(super) type Fields = BTreeMap<i32, String>;
 
 fn fields_of<'a>(columns: impl Iterator<Item = &'a Field>) -> Fields {
-    columns.filter(|it| it.name != KAFKA).map(|it| (it.id, sources::source_name(it).into_owned())).collect()
+    columns
+        .filter(|column| column.name != KAFKA)
+        .map(|column| (column.id, sources::source_name(column).into_owned()))
+        .collect()
 }
 
 /// The schema of the writer's last commit. Maintenance copies that commit's progress, possibly under a later schema.
 fn last_written_schema(table: &Table) -> Option<Schema> {
-    let own = || table.metadata.ancestors().filter_map(|it| Some((it.summary.get(progress::KEY)?, it.schema_id)));
+    let own = || {
+        table
+            .metadata
+            .ancestors()
+            .filter_map(|ancestor| Some((ancestor.summary.get(progress::KEY)?, ancestor.schema_id)))
+    };
     let (last, _) = own().next()?;
     let (_, schema_id) = own().take_while(|(text, _)| *text == last).last()?;
     let schema_id = schema_id?;

@@ -94,8 +94,13 @@ impl Rows {
     #[inline]
     pub(crate) fn note_envelope(&mut self, record: &ConsumerRecord, envelope: &Value<'_>) {
         let is_needed = match debezium::ids_header(record) {
-            Some(header) => self.translation.as_ref().is_none_or(|it| it.header.as_ref() != Some(header)),
-            None => self.may_have_links() || self.renames.lineages.iter().any(|it| record.timestamp_ms > it.time_ms),
+            Some(header) => {
+                self.translation.as_ref().is_none_or(|translation| translation.header.as_ref() != Some(header))
+            }
+            None => {
+                self.may_have_links()
+                    || self.renames.lineages.iter().any(|lineage| record.timestamp_ms > lineage.time_ms)
+            }
         };
         self.source_ms = if is_needed { debezium::source_ms(envelope) } else { None };
     }
@@ -149,7 +154,8 @@ impl Rows {
         }
         let own = if next == 0 { self.follow_renames(record, value) } else { Vec::new() };
 
-        if self.translation.as_ref().is_none_or(|it| it.header.is_some() || it.next != next) {
+        if self.translation.as_ref().is_none_or(|translation| translation.header.is_some() || translation.next != next)
+        {
             self.translation = Some(Translation { header: None, next, names: self.through(Vec::new(), next) });
         }
         let later = self.translation.as_ref().map(|it| it.names.clone()).unwrap_or_default();
@@ -157,7 +163,7 @@ impl Rows {
     }
 
     fn follow_ids(&mut self, record: &ConsumerRecord, header: &Bytes) -> PresentNames {
-        if self.translation.as_ref().is_none_or(|it| it.header.as_ref() != Some(header)) {
+        if self.translation.as_ref().is_none_or(|translation| translation.header.as_ref() != Some(header)) {
             let ids = debezium::parse_header(header).filter(is_valid);
             let (names, next) = ids.and_then(|ids| self.translate(record, &ids)).unwrap_or_default();
             self.translation = Some(Translation { header: Some(Bytes::copy_from_slice(header)), next, names });

@@ -289,7 +289,7 @@ impl Rows {
         let metadata = &table.metadata;
         let mut rows = Rows::new(schema, metadata.last_column_id, metadata.spec()?.clone())?;
         rows.partition_fields =
-            metadata.partition_specs.iter().flat_map(|it| &it.fields).map(|it| it.name.clone()).collect();
+            metadata.partition_specs.iter().flat_map(|spec| &spec.fields).map(|it| it.name.clone()).collect();
         rows.source_ids = metadata.source_ids().into_iter().collect();
         rows.last_adopted_id = last_adopted_id(table);
         rows.earlier_names = identity::earlier_names(table, &rows.schema);
@@ -558,7 +558,8 @@ impl Rows {
         }
         let mut size = bytes(&mut columns[KafkaColumn::Key as usize], record.key.as_deref(), 2, 0);
         for (index, header) in record.headers.iter().enumerate() {
-            let (key, repetition) = (String::from_utf8_lossy(&header.key), i16::from(index > 0));
+            let key = String::from_utf8_lossy(&header.key);
+            let repetition = i16::from(index > 0);
             if matches!(key, Cow::Owned(_)) {
                 error.get_or_insert_with(|| {
                     format!("the key of header {index} is not UTF-8: {}", header.key.escape_ascii())

@@ -110,7 +110,10 @@ impl Renames {
     /// The timestamp of the last event that has shown a migration or begun a lineage.
     #[inline]
     pub(super) fn last_ms(&self) -> Option<i64> {
-        self.migrations.last().map(|it| it.time_ms).max(self.lineages.last().map(|it| it.time_ms))
+        self.migrations
+            .last()
+            .map(|migration| migration.time_ms)
+            .max(self.lineages.last().map(|lineage| lineage.time_ms))
     }
 
     fn all(&self) -> impl Iterator<Item = &Rename> {
@@ -121,7 +124,9 @@ impl Renames {
     fn current(&self) -> Vec<&Rename> {
         let mut current: Vec<&Rename> = Vec::new();
         for Migration { renames, .. } in &self.migrations {
-            current.retain(|old| renames.iter().all(|it| ![it.old_name(), it.new_name()].contains(&old.new_name())));
+            current.retain(|old| {
+                renames.iter().all(|rename| ![rename.old_name(), rename.new_name()].contains(&old.new_name()))
+            });
             current.extend(renames);
         }
         current
@@ -155,7 +160,7 @@ impl Renames {
             return Vec::new();
         }
         let header = debezium::renames_header(record).and_then(|it| debezium::parse_header(it)).unwrap_or_default();
-        let later = self.migrations.iter().rev().take_while(|it| !it.precedes(record));
+        let later = self.migrations.iter().rev().take_while(|migration| !migration.precedes(record));
         let later: Vec<_> = later.map(|it| it.changes(&header)).take_while(|changes| !changes.is_empty()).collect();
 
         let mut names = PresentNames::new();
@@ -220,7 +225,8 @@ impl Rows {
             moved().find(|rename| self.is_replayed || has_columns(rename.new_name()))
         } else {
             // A connector that is behind its database can name a rename before the events have it.
-            let stays = |name: &str| debezium::has_field(value, name) && renames.iter().all(|it| it.new_name() != name);
+            let stays =
+                |name: &str| debezium::has_field(value, name) && renames.iter().all(|rename| rename.new_name() != name);
             moved().find(|rename| displaces(rename) && stays(rename.old_name()))
         };
 
@@ -244,7 +250,11 @@ impl Rows {
 
         let time_ms = record.timestamp_ms;
         let migration = Migration { time_ms, partition: record.partition.partition, offset: record.offset, renames };
-        let position = self.renames.migrations.iter().rposition(|it| it.precedes(record) || it.time_ms == time_ms);
+        let position = self
+            .renames
+            .migrations
+            .iter()
+            .rposition(|migration| migration.precedes(record) || migration.time_ms == time_ms);
         self.renames.migrations.insert(position.map_or(0, |it| it + 1), migration);
         true
     }

@@ -64,7 +64,8 @@ impl Rows {
 
     /// Call this before the buffered rows are taken.
     pub(super) fn note_filled_columns(&mut self) {
-        let (root, columns) = (self.schema.root(), &self.batch.columns);
+        let root = self.schema.root();
+        let columns = &self.batch.columns;
         let is_empty = |field: &Field| columns[field.columns.clone()].iter().all(|column| column.words().is_empty());
         self.empty_columns.retain(|id| root.children.iter().any(|field| field.id == *id && is_empty(field)));
     }

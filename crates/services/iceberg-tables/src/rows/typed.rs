@@ -55,7 +55,8 @@ impl Row<'_> {
                 let width = field.children.len();
                 for (index, item) in items.iter().enumerate() {
                     self.count_item()?;
-                    let (part, repetition) = (index % width, if index < width { repetition } else { field.depth + 1 });
+                    let part = index % width;
+                    let repetition = if index < width { repetition } else { field.depth + 1 };
                     let (_, inner) = binding.sources[part].as_ref().expect("all parts of a list or a map are bound");
                     self.typed(&field.children[part], &shape.children[part], inner, item, repetition)?;
                 }

@@ -192,7 +192,8 @@ impl Placeholder {
         match leaf.kind {
             Kind::String | Kind::Binary => {
                 let values = column.last_span().values;
-                values.len() == 1 && self.variants.iter().any(|it| it.as_bytes() == column.bytes_at(values.start))
+                values.len() == 1
+                    && self.variants.iter().any(|variant| variant.as_bytes() == column.bytes_at(values.start))
             }
             Kind::Int | Kind::Long if field.kind == Kind::List => {
                 column.words()[column.last_span().values].iter().copied().eq(self.variants[0].bytes().map(i64::from))

@@ -91,7 +91,8 @@ impl Decoder {
     }
 
     fn registered<'a>(&mut self, payload: &Payload<'a>) -> Result<Value<'a>, String> {
-        let (schema, message) = (payload.codec.schema(), payload.codec.message());
+        let schema = payload.codec.schema();
+        let message = payload.codec.message();
         let name = message.map_or("", |message| message.full_name());
         let is_key = |key: &ShapeKey| matches!(key, ShapeKey::Registered(id, it) if *id == payload.id && it == name);
         let (shape, is_connect) = match self.shapes.iter().find(|(key, ..)| is_key(key)) {
@@ -103,7 +104,7 @@ impl Decoder {
         };
         let datum = match (&schema, message) {
             (Registered::Avro(avro), _) => {
-                avro::decode(avro, payload.bytes).map_err(|it| format!("invalid Avro: {it}"))?
+                avro::decode(avro, payload.bytes).map_err(|error| format!("invalid Avro: {error}"))?
             }
             (_, Some(message)) => protobuf::decode(message, payload.bytes)?,
             _ if is_connect => connect::decode(&shape, utf8(payload.bytes)?).map_err(|error| error.to_string())?,

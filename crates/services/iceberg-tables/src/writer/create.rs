@@ -116,7 +116,8 @@ impl Writer {
         Partitioner::new(&spec, &rows.schema).map_err(|error| needs_declaration(&error.to_string()))?;
 
         // The other columns come with the first commit, so that all its records decide their types.
-        let is_needed = |leaf: &Field| leaf.id <= kafka_ids || spec.fields.iter().any(|it| it.source_id == leaf.id);
+        let is_needed =
+            |leaf: &Field| leaf.id <= kafka_ids || spec.fields.iter().any(|field| field.source_id == leaf.id);
         Ok((rows.schema.project(is_needed), spec))
     }
 

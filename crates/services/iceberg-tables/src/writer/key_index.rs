@@ -224,10 +224,13 @@ impl KeyIndex {
 
     async fn index(&mut self, file: &DataFile, files: &Files, keys: &Schema, mode: Mode) -> Result<Vec<Run>> {
         let mut reader = DataReader::open(files, file, keys).await?;
-        let (mut runs, mut entries, mut position) = (Vec::new(), Vec::new(), 0_u32);
+        let mut runs = Vec::new();
+        let mut entries = Vec::new();
+        let mut position = 0_u32;
         let mut foreign_rows = 0;
         while let Some(batch) = reader.next().await? {
-            let (partitions, keys) = (&batch.columns[0], &batch.columns[1]);
+            let partitions = &batch.columns[0];
+            let keys = &batch.columns[1];
             foreign_rows += (batch.rows - partitions.words().len()) as u64;
             for (partition, key) in partitions.spans().zip(keys.spans()) {
                 if let ([partition], Some(key)) = (&partitions.words()[partition.values], key.values.last()) {
@@ -249,7 +252,9 @@ impl KeyIndex {
         let Some(old) = self.local.file.as_ref().filter(|_| self.local.end - used > used.max(MIN_GARBAGE_BYTES)) else {
             return Ok(());
         };
-        let (new, mut runs, mut end) = (tempfile::tempfile_in(&self.local.directory)?, self.runs.clone(), 0);
+        let new = tempfile::tempfile_in(&self.local.directory)?;
+        let mut runs = self.runs.clone();
+        let mut end = 0;
         let mut buffer = vec![0; LONG_WINDOW * ENTRY_BYTES];
         for run in runs.values_mut().flatten() {
             for offset in (0..run.bytes()).step_by(buffer.len()) {

@@ -58,7 +58,7 @@ impl KeyNames {
 
     fn is_within_limits(&self) -> bool {
         let bytes =
-            |(names, first): &(Vec<String>, Vec<String>)| names.iter().chain(first).map(|it| it.len() + 1).sum();
+            |(names, first): &(Vec<String>, Vec<String>)| names.iter().chain(first).map(|name| name.len() + 1).sum();
         self.0.len() <= MAX_RENAMED_KEYS && self.0.iter().map(bytes).max() <= Some(MAX_NAME_BYTES)
     }
 }

@@ -216,7 +216,7 @@ impl Writer {
 
     /// The action that frees the most memory.
     pub(crate) fn relief(&self) -> Need {
-        if self.target.as_ref().is_some_and(|it| 4 * it.rows.bytes > self.memory()) {
+        if self.target.as_ref().is_some_and(|target| 4 * target.rows.bytes > self.memory()) {
             Need::Flush
         } else {
             Need::Commit
@@ -226,7 +226,8 @@ impl Writer {
     /// Whether a commit would change the table.
     pub(crate) fn has_changes(&self) -> bool {
         let Some(target) = &self.target else { return !self.undecided.is_empty() };
-        let (now, before) = (&self.progress, &self.committed);
+        let now = &self.progress;
+        let before = &self.committed;
         // An idle table records that it has missed no tombstone, so that a restart needs no scan.
         let is_outdated =
             |retention_ms: i64| now.caught_up_ms - before.caught_up_ms > (retention_ms / 2).max(3_600_000);
@@ -268,7 +269,7 @@ impl Writer {
         let keyless = has_filler_key.then(|| ConsumerRecord { key: None, ..record.clone() });
         let record = keyless.as_ref().unwrap_or(record);
         self.check_proven(record)?;
-        if self.target.as_ref().is_some_and(|it| it.needs_id_search) && debezium::ids_header(record).is_some() {
+        if self.target.as_ref().is_some_and(|target| target.needs_id_search) && debezium::ids_header(record).is_some() {
             return Err(Need::IdSearch);
         }
         let part = reads::part_of(record);
@@ -293,11 +294,12 @@ impl Writer {
                 is_row = target.rows.batch.rows > rows_before;
                 has_placeholder = target.upserts.unchanged.len() > placeholders_before;
                 let is_local =
-                    || self.topic.logs.len() > 1 && record.headers.iter().all(|it| it.key != BROADCAST_HEADER);
+                    || self.topic.logs.len() > 1 && record.headers.iter().all(|header| header.key != BROADCAST_HEADER);
                 let keyless_change = target.upserts.take_keyless_change();
                 let difference = target.rows.difference.take();
                 if target.upserts.take_truncate_mark() && is_local() {
-                    let (partition, offset) = (record.partition.partition, record.offset);
+                    let partition = record.partition.partition;
+                    let offset = record.offset;
                     self.differ(format!(
                         "the truncate at offset {offset} has removed only the rows of partition {partition}"
                     ));
@@ -315,7 +317,7 @@ impl Writer {
             None => {
                 let may_be_changes = self.topic.options.mode != Some(Mode::Append);
                 let size = |record: &ConsumerRecord| {
-                    let headers = record.headers.iter().flat_map(|it| it.value.iter().chain([&it.key]));
+                    let headers = record.headers.iter().flat_map(|header| header.value.iter().chain([&header.key]));
                     let parts = record.key.iter().chain(&record.value).chain(headers);
                     size_of::<ConsumerRecord>() + parts.map(|part| size_of_val(part) + part.len()).sum::<usize>()
                 };

@@ -103,7 +103,8 @@ impl Progress {
         let Some(read) = &mut self.read else { return };
         read.corrected += counts.corrected;
         let Some(read) = self.read.take_if(|read| read.has_ended()) else { return };
-        let (is_whole, replaces_rows) = (read.is_whole(), read.replaces_rows());
+        let is_whole = read.is_whole();
+        let replaces_rows = read.replaces_rows();
         let (_, rows, signal) = read.end.unwrap_or_default();
 
         // A read says nothing about another engine's rows, or about those of a lost log beyond its end.

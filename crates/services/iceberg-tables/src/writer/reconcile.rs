@@ -137,7 +137,8 @@ impl Writer {
 
     /// The value for which a placeholder stands may have been in an event that the writer has not read.
     pub(super) fn doubt_placeholder(&mut self, record: &ConsumerRecord) {
-        let (partition, offset) = (record.partition.partition, record.offset);
+        let partition = record.partition.partition;
+        let offset = record.offset;
         self.progress.newest_placeholder_ms = self.progress.newest_placeholder_ms.max(Some(record.timestamp_ms));
         if self.progress.compacted_below.get(&partition).is_some_and(|below| offset < *below) {
             self.differ(format!(
@@ -315,7 +316,9 @@ impl LogKeys {
         let ids = columns.map(|column| kafka_field(&target.rows.schema, column).id);
         let schema = target.rows.schema.project(|leaf| ids.contains(&leaf.id));
         let mut reader = DataReader::open(&target.files, file, &schema).await?;
-        let (mut stale, mut rows, mut position) = (Vec::new(), Vec::new(), 0);
+        let mut stale = Vec::new();
+        let mut rows = Vec::new();
+        let mut position = 0;
         while let Some(batch) = reader.next().await? {
             let mut spans: Vec<_> = batch.columns.iter().map(iceberg::Column::spans).collect();
             for _ in 0..batch.rows {

@@ -64,13 +64,15 @@ impl<'a> Tally<'a> {
         if !self.read.has_ended() {
             return Ok(Vec::new());
         }
-        let (read, full) = (self.read, &self.target.rows.schema);
+        let read = self.read;
+        let full = &self.target.rows.schema;
         let ids = [KafkaColumn::Partition, KafkaColumn::Offset, KafkaColumn::HeaderKey, KafkaColumn::HeaderValue]
             .map(|it| kafka_field(full, it).id);
         let schema = full.project(|leaf| ids.contains(&leaf.id));
         let id_text = read.id.to_string();
 
-        let (mut stale, mut fresh) = (Vec::new(), Vec::new());
+        let mut stale = Vec::new();
+        let mut fresh = Vec::new();
         let mut has_other_rows = false;
         let mut classify = |position: u32, batch: &Batch, spans: &[Span]| {
             let word = |column: usize| batch.columns[column].words()[spans[column].values.clone()].first().copied();
@@ -91,7 +93,7 @@ impl<'a> Tally<'a> {
 
             // Most headers are not worth parsing.
             let values = texts(3);
-            let values = values.filter(|value| value.windows(id_text.len()).any(|it| it == id_text.as_bytes()));
+            let values = values.filter(|value| value.windows(id_text.len()).any(|window| window == id_text.as_bytes()));
             match values.filter_map(Part::parse).find(|part| part.id() == Some(read.id)) {
                 None => stale.push(position),
                 Some(Part::Row(_)) if read.has_keyless_rows => fresh.push(position),

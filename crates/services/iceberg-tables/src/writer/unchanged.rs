@@ -232,7 +232,10 @@ impl Writer {
                     let deleted = live.deleted_positions(&target.files, data).await?;
                     let is_live = |entry: &Entry| deleted.binary_search(&number_of(*entry)).is_err();
                     rows.retain(|entry| is_live(entry) || planted("table-copies-deleted-value"));
-                    found.push((data.file.clone(), rows.into_iter().map(|it| (number_of(it), hash_of(it))).collect()));
+                    found.push((
+                        data.file.clone(),
+                        rows.into_iter().map(|row| (number_of(row), hash_of(row))).collect(),
+                    ));
                 }
             }
         }

@@ -50,7 +50,8 @@ impl Unproven {
 
     /// Why the table of this topic has stopped, if it has.
     pub(crate) fn obstacle(&self, topic: &str) -> Option<String> {
-        let (connector, table) = (shell_word(&self.doubt.connector), shell_word(&self.doubt.table));
+        let connector = shell_word(&self.doubt.connector);
+        let table = shell_word(&self.doubt.table);
         (!self.is_accepted).then(|| {
             format!(
                 "{UNPROVEN}, so further values could reach the wrong column; the topic cannot repair that, so copy the \
@@ -77,7 +78,7 @@ impl Writer {
         let Some(target) = self.target.as_mut().filter(|target| target.mode.has_change_events()) else { return Ok(()) };
         let header = debezium::ids_header(record);
         if target.doubt.0.as_ref() != header {
-            target.doubt = (header.map(|it| Bytes::copy_from_slice(it)), header.and_then(|it| doubt_of(it)));
+            target.doubt = (header.map(|it| Bytes::copy_from_slice(it)), header.and_then(|header| doubt_of(header)));
         }
         let doubt = target.doubt.1.as_ref();
         let own_us = doubt.map(|doubt| doubt.time_us);
@@ -102,7 +103,7 @@ impl Writer {
     /// Commits the earlier rows with the cause, so that `describe` shows it and `resume` can accept it.
     pub(super) async fn stop(&mut self) -> Result<()> {
         self.commit().await?;
-        let cause = self.progress.unproven.as_ref().and_then(|it| it.obstacle(&self.topic.name));
+        let cause = self.progress.unproven.as_ref().and_then(|unproven| unproven.obstacle(&self.topic.name));
         cause.map_or(Ok(()), |cause| Err(Error::Stopped(cause)))
     }
 }

@@ -138,7 +138,8 @@ impl Upserts {
         event: Event<'_>,
         placeholder: &Placeholder,
     ) -> std::result::Result<bool, Full> {
-        let (partition, row) = (record.partition.partition, rows.batch.rows);
+        let partition = record.partition.partition;
+        let row = rows.batch.rows;
         let time_ms = time_of(record);
         let key = record.key.as_deref().map(|key| self.hasher.hash(mode, partition, key));
         match (event, key) {
@@ -186,8 +187,8 @@ impl Writer {
     /// Uploads the buffered rows that are still the last of their keys.
     pub(super) async fn flush_upserts(&mut self, mut batch: Batch) -> Result<()> {
         let Some(target) = &mut self.target else { return Ok(()) };
-        let (mut events, truncates) =
-            (take(&mut target.upserts.buffered), take(&mut target.upserts.buffered_truncates));
+        let mut events = take(&mut target.upserts.buffered);
+        let truncates = take(&mut target.upserts.buffered_truncates);
         events.sort_unstable_by_key(|event| event.entry);
         put_in_order(&mut events);
         let partitions = batch.columns[kafka_field(&target.rows.schema, KafkaColumn::Partition).columns.start].words();
@@ -267,7 +268,8 @@ impl Target {
         read: Option<&Read>,
     ) -> Result<(Change<'a>, Findings)> {
         index.follow(live, self).await?;
-        let (mut change, flushed) = (Change::default(), &self.upserts.flushed);
+        let mut change = Change::default();
+        let flushed = &self.upserts.flushed;
         let mut findings = Findings { late_ms: self.upserts.late_ms, ..Findings::default() };
         // The keys whose committed row is newer than all their pending events.
         let mut outdated = BTreeSet::new();

@@ -184,7 +184,7 @@ impl Inventory {
     }
 
     fn replace(&mut self, kind: Kind, resources: Vec<Resource>, now: Instant) {
-        let names: BTreeSet<&str> = resources.iter().map(|it| it.name.as_str()).collect();
+        let names: BTreeSet<&str> = resources.iter().map(|resource| resource.name.as_str()).collect();
         let is_gone = |key: &&Key| key.0 == kind && !names.contains(key.1.as_str());
         let gone: Vec<Key> = self.entries.keys().filter(is_gone).cloned().collect();
         for key in gone {
@@ -196,7 +196,7 @@ impl Inventory {
             }
         }
 
-        if kind != Kind::Topic && !resources.iter().any(|it| it.was_applied) {
+        if kind != Kind::Topic && !resources.iter().any(|resource| resource.was_applied) {
             self.emptied.insert(kind);
         }
         for resource in resources {
@@ -397,7 +397,9 @@ impl Inventory {
     pub(crate) fn finish(&mut self, resource: &Resource, next: Next, now: Instant) {
         // The task may have written the claim after the record of its resource's deletion.
         let object = (resource.kind, resource.object.clone());
-        if let Some(removal) = self.removals.get(&object).filter(|it| it.version.is_some() && !it.is_release) {
+        if let Some(removal) =
+            self.removals.get(&object).filter(|removal| removal.version.is_some() && !removal.is_release)
+        {
             self.unrecorded.insert(object, Removal { since: now, ..removal.clone() });
         }
 

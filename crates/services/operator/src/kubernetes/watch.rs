@@ -72,7 +72,7 @@ impl<'a> Collection<'a> {
     /// renamed one with a misspelt label.
     pub(crate) async fn waiting(&self) -> Result<Vec<String>, Error> {
         let (resources, _) = self.list("").await?;
-        Ok(resources.into_iter().filter(|it| !it.was_applied).map(|it| it.object).collect())
+        Ok(resources.into_iter().filter(|resource| !resource.was_applied).map(|resource| resource.object).collect())
     }
 
     /// Whether the CustomResourceDefinition exists and is not being deleted. Discovery needs no permission, and omits
@@ -81,7 +81,10 @@ impl<'a> Collection<'a> {
         let server = self.api.server.url.trim_end_matches('/');
         let discovery = self.api.get(&format!("{server}/apis/kafka.strimzi.io/{}", self.version.get())).await?;
         let resources = discovery["resources"].as_array().ok_or_else(not_a_list)?;
-        let verbs = resources.iter().find(|it| it["name"] == plural(self.kind)).and_then(|it| it["verbs"].as_array());
+        let verbs = resources
+            .iter()
+            .find(|resource| resource["name"] == plural(self.kind))
+            .and_then(|resource| resource["verbs"].as_array());
         Ok(verbs.is_some_and(|verbs| verbs.iter().any(|verb| verb == "create")))
     }
 

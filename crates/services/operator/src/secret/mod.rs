@@ -50,7 +50,8 @@ pub(crate) struct UserSecret<'a> {
 
 impl<'a> UserSecret<'a> {
     pub(crate) fn new(name: &'a str, secret_name: &str, existing: Option<Value>) -> UserSecret<'a> {
-        let is_foreign = existing.as_ref().is_some_and(|it| it["metadata"]["labels"][KIND_LABEL] != "KafkaUser");
+        let is_foreign =
+            existing.as_ref().is_some_and(|existing| existing["metadata"]["labels"][KIND_LABEL] != "KafkaUser");
         let new =
             || json!({ "apiVersion": "v1", "kind": "Secret", "type": "Opaque", "metadata": { "name": secret_name } });
         UserSecret { name, secret: existing.unwrap_or_else(new), is_foreign }
@@ -141,7 +142,7 @@ impl<'a> UserSecret<'a> {
     pub(crate) fn remove_credentials(&mut self, resource: &Value) {
         let metadata = &self.secret["metadata"];
         let mut owners = metadata["ownerReferences"].as_array().into_iter().flatten();
-        let is_owned = owners.any(|it| it["uid"] == resource["metadata"]["uid"]);
+        let is_owned = owners.any(|owner| owner["uid"] == resource["metadata"]["uid"]);
         if !self.is_foreign && (is_owned || metadata["name"] == resource["status"]["secret"]) {
             self.replace_credentials(&[], &[]);
         }
@@ -190,8 +191,8 @@ impl<'a> UserSecret<'a> {
         // Kubernetes deletes the Secret with its owner, so the operator needs no permission to delete.
         let uid = &resource["metadata"]["uid"];
         let mut owners = metadata["ownerReferences"].as_array().cloned().unwrap_or_default();
-        if !owners.iter().any(|it| it["uid"] == *uid) {
-            owners.retain(|it| it["kind"] != "KafkaUser");
+        if !owners.iter().any(|owner| owner["uid"] == *uid) {
+            owners.retain(|owner| owner["kind"] != "KafkaUser");
             owners.push(
                 json!({ "apiVersion": resource["apiVersion"], "kind": "KafkaUser", "name": self.name, "uid": uid }),
             );

@@ -126,15 +126,15 @@ impl Worker<'_> {
         let outcome = &mut item.outcome;
         let notes = step.map_or(&document.notes, |it| &it.notes);
         // Some notes describe only this change. The next task shows which notes still apply.
-        if step.is_some_and(|it| it.differs() && it.notes != document.notes) {
+        if step.is_some_and(|step| step.differs() && step.notes != document.notes) {
             item.next = Next::Retry;
         }
         outcome.warnings.extend(notes.iter().cloned());
-        outcome.left_alone = step.and_then(|it| it.left_alone.clone());
+        outcome.left_alone = step.and_then(|step| step.left_alone.clone());
         match &document.spec {
             Spec::Topic(_) => {
                 outcome.set("topicName", document.id.name.as_str());
-                outcome.set("topicId", step.and_then(|it| it.topic_id).map(|id| id.to_string()));
+                outcome.set("topicId", step.and_then(|step| step.topic_id).map(|id| id.to_string()));
             }
             Spec::User(_) => outcome.set("username", document.id.name.strip_prefix("User:")),
             Spec::Connector(connector) => {

@@ -30,9 +30,12 @@ impl Worker<'_> {
         let entries =
             entries.map_err(|error| Problem { message: (self.cluster.explain)(&error), ..Problem::default() })?;
 
-        let min_isr =
-            entries.iter().find(|it| it.name == MIN_ISR).and_then(|it| it.value.as_ref()?.parse::<i16>().ok());
-        let overrides = entries.into_iter().filter(|it| it.source == ConfigSource::DynamicTopic && !it.is_read_only);
+        let min_isr = entries
+            .iter()
+            .find(|entry| entry.name == MIN_ISR)
+            .and_then(|entry| entry.value.as_ref()?.parse::<i16>().ok());
+        let overrides =
+            entries.into_iter().filter(|entry| entry.source == ConfigSource::DynamicTopic && !entry.is_read_only);
         let current = overrides.filter_map(|it| Some((it.name, it.value?))).collect();
         let mut desired = std::mem::replace(&mut topic.config, current);
         topic.partitions = None;

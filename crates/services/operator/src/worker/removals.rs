@@ -24,7 +24,9 @@ impl Worker<'_> {
         }
 
         let mut objects = Vec::new();
-        for removal in deletions.iter().filter(|it| it.kind != Kind::Topic || self.term.settings.delete_topics) {
+        for removal in
+            deletions.iter().filter(|deletion| deletion.kind != Kind::Topic || self.term.settings.delete_topics)
+        {
             let Some(version) = removal.version else { continue };
             // A resource that has only lost its label still exists.
             if matches!(self.term.collection(removal.kind).is_selected(&removal.resource).await, Ok(Some(_))) {
@@ -130,7 +132,7 @@ impl Worker<'_> {
         for (id, _) in plan.steps.iter().filter(|(_, it)| matches!(it.ownership, Ownership::Claim(_))) {
             warn!("{id} is kept without a resource; `vltava owners list --orphaned` lists such topics");
         }
-        self.term.metrics.set_orphaned(plan.steps.values().filter(|it| it.ownership != Ownership::Release).count());
+        self.term.metrics.set_orphaned(plan.steps.values().filter(|step| step.ownership != Ownership::Release).count());
     }
 
     pub(super) async fn remove(&mut self, due: Vec<Removal>) {

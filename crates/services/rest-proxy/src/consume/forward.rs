@@ -113,7 +113,9 @@ async fn send(call: &Call, key: &Key, peer: Peer) -> Result<Option<Response>> {
             response.headers_mut().insert(name, value.clone());
         }
     }
-    if let Some(cursor) = received.headers().get(NEEDS_REPORT).and_then(|it| it.to_str().ok()?.parse::<u64>().ok()) {
+    if let Some(cursor) =
+        received.headers().get(NEEDS_REPORT).and_then(|header| header.to_str().ok()?.parse::<u64>().ok())
+    {
         let delivery = Delivery::default();
         response.extensions_mut().insert(delivery.tracker());
         let path = format!("{}?read={cursor}", internal_path(key));

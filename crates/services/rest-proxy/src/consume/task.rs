@@ -469,7 +469,7 @@ impl Task {
             Action::Seek(targets) => self.seek_to(targets).await.map(|()| None)?,
             Action::SeekAll(partitions, spec) => {
                 let partitions = if partitions.is_empty() { self.consumer.assignment() } else { partitions };
-                self.seek_to(partitions.into_iter().map(|it| (it, Target::Lookup(spec))).collect())
+                self.seek_to(partitions.into_iter().map(|partition| (partition, Target::Lookup(spec))).collect())
                     .await
                     .map(|()| None)?
             }
@@ -537,7 +537,7 @@ impl Task {
             }
             (_, Mode::Topics(topics)) => self.consumer.subscribe(topics.clone())?,
             (_, Mode::Pattern(pattern)) => {
-                self.consumer.subscribe_pattern(pattern).map_err(|it| Code::Invalid.with(it))?
+                self.consumer.subscribe_pattern(pattern).map_err(|error| Code::Invalid.with(error))?
             }
             (_, Mode::Partitions(partitions)) => {
                 self.consumer.assign(partitions.clone())?;

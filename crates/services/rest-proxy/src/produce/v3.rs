@@ -109,7 +109,7 @@ impl Data<'_> {
         buffer: &mut Vec<u8>,
     ) -> Result<(Part, Option<Range<usize>>)> {
         let invalid = |text: &str| Code::BadRequest.with(text);
-        let format = self.format.as_deref().map(Format::parse).transpose().map_err(|it| invalid(&it.message))?;
+        let format = self.format.as_deref().map(Format::parse).transpose().map_err(|error| invalid(&error.message))?;
         let names_subject = self.subject.is_some() || self.subject_name_strategy.is_some();
         let source = match (format, self.schema, self.schema_id, self.schema_version) {
             _ if self.subject.is_some() && self.subject_name_strategy.is_some() => {

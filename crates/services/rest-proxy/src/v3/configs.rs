@@ -108,8 +108,10 @@ impl Cluster {
     fn config_json(&self, resource: &ConfigResource, entry: &ConfigEntry) -> Value {
         let (kind, parent, owner) = describe(resource);
         let plural = collection(resource);
-        let synonyms =
-            entry.synonyms.iter().map(|it| json!({"name": it.name, "value": it.value, "source": it.source.name()}));
+        let synonyms = entry
+            .synonyms
+            .iter()
+            .map(|synonym| json!({"name": synonym.name, "value": synonym.value, "source": synonym.source.name()}));
         let members = json!({
             "name": entry.name,
             "value": entry.value,
@@ -129,7 +131,7 @@ impl Cluster {
 
     /// Leaves out a topic that the caller may not describe, or that was just deleted.
     async fn list_all(&self, kind: &str, path: &str, mut resources: Vec<ConfigResource>) -> Result<Response> {
-        resources.retain(|it| self.call.who.may(Operation::DescribeConfigs, acl_resource(it)));
+        resources.retain(|resource| self.call.who.may(Operation::DescribeConfigs, acl_resource(resource)));
         let mut charge = self.call.shared.budget.reader_charge();
         let mut text = super::list(kind, &format!("{}{path}", self.url), []).to_string().into_bytes();
         let mut data = Vec::new();
@@ -200,7 +202,7 @@ pub(crate) async fn list_of_all_topics(cluster: Cluster) -> Result<Response> {
 
 pub(crate) async fn list_of_all_brokers(cluster: Cluster) -> Result<Response> {
     cluster.call.who.require(Operation::DescribeConfigs, http_server::Resource::CLUSTER)?;
-    let resources = cluster.description.nodes.iter().map(|it| ConfigResource::broker(it.node.id)).collect();
+    let resources = cluster.description.nodes.iter().map(|node| ConfigResource::broker(node.node.id)).collect();
     cluster.list_all("KafkaBrokerConfig", "/brokers/-/configs", resources).await
 }
 

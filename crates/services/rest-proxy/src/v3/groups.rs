@@ -66,7 +66,11 @@ impl Cluster {
     }
 
     fn member<'a>(&self, group: &'a GroupDescription) -> Result<&'a GroupMember> {
-        group.members.iter().find(|it| it.member_id == self.call.parameter(2)).ok_or_else(|| missing("consumer"))
+        group
+            .members
+            .iter()
+            .find(|member| member.member_id == self.call.parameter(2))
+            .ok_or_else(|| missing("consumer"))
     }
 
     /// The topic and the partition that end the path.
@@ -93,7 +97,8 @@ impl Cluster {
 
     fn group_json(&self, group: &GroupDescription) -> Value {
         let address = address(group);
-        let is_mixed = group.kind == GroupKind::Consumer && group.members.iter().any(|it| it.upgraded != Some(true));
+        let is_mixed =
+            group.kind == GroupKind::Consumer && group.members.iter().any(|member| member.upgraded != Some(true));
         let members = json!({
             "consumer_group_id": group.group_id,
             "is_simple": group.kind != GroupKind::Consumer && group.protocol_type.is_empty(),
@@ -139,7 +144,7 @@ impl Cluster {
             "topic_name": &*lag.partition.topic,
             "partition_id": lag.partition.partition,
             "consumer_id": lag.member.map_or("", |it| &it.member_id),
-            "instance_id": lag.member.and_then(|it| it.instance_id.as_ref()),
+            "instance_id": lag.member.and_then(|member| member.instance_id.as_ref()),
             "client_id": lag.member.map_or("", |it| &it.client_id),
             "current_offset": lag.committed,
             "log_end_offset": lag.end,
@@ -155,9 +160,9 @@ pub(crate) async fn list(cluster: Cluster) -> Result<Response> {
         return Err(error.into());
     }
     let mut listings = listed.found;
-    listings.retain(|it| is_consumer_group(it.kind, &it.protocol_type));
-    listings.retain(|it| cluster.call.who.may(Operation::Describe, Resource::group(&it.group_id)));
-    let ids = Vec::from_iter(listings.into_iter().map(|it| it.group_id));
+    listings.retain(|listing| is_consumer_group(listing.kind, &listing.protocol_type));
+    listings.retain(|listing| cluster.call.who.may(Operation::Describe, Resource::group(&listing.group_id)));
+    let ids = Vec::from_iter(listings.into_iter().map(|listing| listing.group_id));
     let mut groups = Vec::new();
     for described in cluster.admin.describe_groups(ids).await.into_values() {
         match described.map_err(Error::from) {
@@ -235,7 +240,7 @@ pub(crate) async fn lag_summary(cluster: Cluster) -> Result<Response> {
         "max_lag_consumer_id": consumer_id,
         "max_lag_consumer": cluster.related(member_address(&group, consumer_id).path.trim_end_matches('/')),
         "max_lag_client_id": largest.member.map_or("", |it| &it.client_id),
-        "max_lag_instance_id": largest.member.and_then(|it| it.instance_id.as_ref()),
+        "max_lag_instance_id": largest.member.and_then(|member| member.instance_id.as_ref()),
         "max_lag_topic_name": &*partition.topic,
         "max_lag_partition_id": partition.partition,
         "max_lag_partition": cluster.related(&Address::topic(&partition.topic).partition(partition.partition).path),

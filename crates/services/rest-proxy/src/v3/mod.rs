@@ -87,7 +87,7 @@ impl Cluster {
     /// The broker whose id is a parameter of the path.
     fn broker(&self, index: usize) -> Result<&Node> {
         let id = self.call.id(index)?;
-        let found = self.description.nodes.iter().map(|it| &it.node).find(|node| node.id == id);
+        let found = self.description.nodes.iter().map(|node| &node.node).find(|node| node.id == id);
         found.ok_or_else(|| Code::NotFound.with(format_args!("the cluster has no broker {id}")))
     }
 
@@ -134,7 +134,11 @@ pub(crate) async fn cluster(cluster: Cluster) -> Result<Response> {
 }
 
 pub(crate) async fn brokers(cluster: Cluster) -> Result<Response> {
-    cluster.list("KafkaBroker", "/brokers", cluster.description.nodes.iter().map(|it| cluster.broker_json(&it.node)))
+    cluster.list(
+        "KafkaBroker",
+        "/brokers",
+        cluster.description.nodes.iter().map(|node| cluster.broker_json(&node.node)),
+    )
 }
 
 pub(crate) async fn broker(cluster: Cluster) -> Result<Response> {

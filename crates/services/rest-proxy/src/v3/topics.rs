@@ -55,7 +55,7 @@ impl Cluster {
             "partitions": self.related(&address.below("partitions")),
             "configs": self.related(&address.below("configs")),
             "partition_reassignments": self.related(&address.below("partitions/-/reassignment")),
-            "authorized_operations": Vec::from_iter(operations.map(|it| it.name())),
+            "authorized_operations": Vec::from_iter(operations.map(|operation| operation.name())),
         });
         self.resource("KafkaTopic", &address, members)
     }
@@ -73,7 +73,11 @@ impl Cluster {
 
 pub(crate) async fn list(cluster: Cluster) -> Result<Response> {
     let topics = describe_topics(&cluster.call, &cluster.admin).await?;
-    cluster.list("KafkaTopic", "/topics", topics.iter().map(|it| cluster.described_json(it, it.partitions.len())))
+    cluster.list(
+        "KafkaTopic",
+        "/topics",
+        topics.iter().map(|topic| cluster.described_json(topic, topic.partitions.len())),
+    )
 }
 
 pub(crate) async fn get(cluster: Cluster) -> Result<Response> {

@@ -29,7 +29,8 @@ const MEDIA_TYPES: [&str; 3] =
     ["application/vnd.schemaregistry.v1+json", "application/vnd.schemaregistry+json", "application/json"];
 
 pub(crate) fn router(store: Arc<Store>) -> Router {
-    let (registry, conditions) = (observe::Registry::default(), store.monitor.conditions.clone());
+    let registry = observe::Registry::default();
+    let conditions = store.monitor.conditions.clone();
     registry.collect_with(move |page| conditions.print(page));
     let metrics = axum::routing::get(move |caller: Caller| std::future::ready(metrics(&registry, &caller)));
     Router::new().route("/metrics", metrics).fallback(move |request: Request| respond(store.clone(), request))

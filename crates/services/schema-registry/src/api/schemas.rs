@@ -93,7 +93,8 @@ pub(super) fn ids_of_guid(call: &Call, state: &State) -> Result<Vec<u8>> {
 }
 
 pub(super) fn list(call: &Call, state: &State) -> Result<Vec<u8>> {
-    let (with_deleted, latest_only) = (call.wants_deleted(), call.query.flag("latestOnly"));
+    let with_deleted = call.wants_deleted();
+    let latest_only = call.query.flag("latestOnly");
     let versions = call.subjects(state).into_iter().flat_map(|subject| {
         let older = if latest_only { state.versions(subject, with_deleted).count().saturating_sub(1) } else { 0 };
         state.versions(subject, with_deleted).skip(older)

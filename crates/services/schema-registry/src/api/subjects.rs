@@ -14,7 +14,8 @@ use crate::state::{Selector, State, Version};
 use crate::{parse, permissions};
 
 pub(super) fn list(call: &Call, state: &State) -> Result<Vec<u8>> {
-    let (with_deleted, deleted_only) = (call.wants_deleted(), call.query.flag("deletedOnly"));
+    let with_deleted = call.wants_deleted();
+    let deleted_only = call.query.flag("deletedOnly");
     call.list(call.subjects(state).into_iter().filter(|subject| match state.versions(subject, false).next() {
         Some(_) => !deleted_only,
         None => with_deleted || deleted_only,
@@ -22,7 +23,8 @@ pub(super) fn list(call: &Call, state: &State) -> Result<Vec<u8>> {
 }
 
 pub(super) fn versions(call: &Call, state: &State) -> Result<Vec<u8>> {
-    let (subject, deleted_only) = (call.subject(state), call.query.flag("deletedOnly"));
+    let subject = call.subject(state);
+    let deleted_only = call.query.flag("deletedOnly");
     let mut versions = state.versions(&subject, call.wants_deleted() || deleted_only).peekable();
     versions.peek().ok_or_else(|| subject_not_found(&subject))?;
     call.list(versions.filter(|version| version.is_deleted || !deleted_only).map(|version| version.number))
@@ -138,6 +140,7 @@ pub(super) fn delete(call: &Call, state: &State) -> Result<Command> {
 }
 
 pub(super) fn delete_version(call: &Call, state: &State) -> Result<Command> {
-    let (subject, permanent) = (call.subject(state), call.query.flag("permanent"));
+    let subject = call.subject(state);
+    let permanent = call.query.flag("permanent");
     Ok(Command::DeleteVersion { subject, version: call.version()?, permanent })
 }

@@ -22,7 +22,8 @@ pub(super) fn register(
     subject::validate(subject)?;
     let config = state.config(subject).or_level(defaults.level);
     let normalize = normalize || config.normalize == Some(true);
-    let (id, number) = (request.id.filter(|id| *id > 0), request.version.filter(|number| *number > 0));
+    let id = request.id.filter(|id| *id > 0);
+    let number = request.version.filter(|number| *number > 0);
     let imports = state.mode(subject).imports();
     let wanted = match request.version {
         Some(-1) => state.versions(subject, false).last().map(|latest| latest.number),
@@ -108,10 +109,15 @@ fn assigned_numbers(
     let has_definition = |id: &i32| state.uses(context, *id).next().is_some_and(|it| *it.definition == *definition);
     let known = state.ids(context, definition.guid()).filter(has_definition).last();
     if let Some(id) = id {
-        return Err(match state.versions(subject, false).find(|it| *it.definition == *definition && it.id != id) {
-            Some(it) => Code::IdDoesNotMatch.with(format!("The schema is registered with the id {}, not {id}.", it.id)),
-            None => Code::NotPermitted.with(format!("Subject {subject} is not in import mode")),
-        });
+        return Err(
+            match state.versions(subject, false).find(|version| *version.definition == *definition && version.id != id)
+            {
+                Some(it) => {
+                    Code::IdDoesNotMatch.with(format!("The schema is registered with the id {}, not {id}.", it.id))
+                }
+                None => Code::NotPermitted.with(format!("Subject {subject} is not in import mode")),
+            },
+        );
     }
     let next = next_version(state, subject)?;
     if number.is_some_and(|number| number != next) {
@@ -146,7 +152,8 @@ fn imported_numbers(
 
 fn new_version(state: &State, subject: &str, id: i32, number: i32, definition: Definition) -> Decision {
     let response = response(id, number, &definition);
-    let (context, mut records) = (context_of(subject), Vec::new());
+    let context = context_of(subject);
+    let mut records = Vec::new();
     if context != DEFAULT_CONTEXT && !state.is_declared(context) {
         records.push(Record::new(Key::Context(context.to_owned()), Change::Context));
     }
@@ -161,6 +168,8 @@ fn new_version(state: &State, subject: &str, id: i32, number: i32, definition: D
 
 fn response(id: i32, number: i32, definition: &Definition) -> Value {
     let mut response = json!(definition);
-    (response["id"], response["version"], response["guid"]) = (json!(id), json!(number), json!(definition.guid()));
+    response["id"] = json!(id);
+    response["version"] = json!(number);
+    response["guid"] = json!(definition.guid());
     response
 }

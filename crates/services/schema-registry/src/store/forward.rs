@@ -54,7 +54,8 @@ impl Store {
         }
         // Only the registry's own five-digit codes are verdicts. The writer may also reject a caller that this registry
         // has authorized, for example because it sees another address.
-        let (code, message) = (body["error_code"].as_u64().unwrap_or(0), body["message"].as_str().unwrap_or_default());
+        let code = body["error_code"].as_u64().unwrap_or(0);
+        let message = body["message"].as_str().unwrap_or_default();
         match code {
             40400..50000 => Ok(Err(HttpError::new(code as u32, message))),
             _ => Err(failed(&format!("HTTP {} {message}", response.status()))),

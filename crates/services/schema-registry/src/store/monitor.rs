@@ -48,7 +48,8 @@ impl Monitor {
     pub(super) fn start(url: &str, config: &RegistryConfig) -> Monitor {
         let conditions = Conditions::new(&format!("Schema Registry {url}"), Clock::system(), Random::system());
         let (last_write, writes) = watch::channel(None);
-        let (admin, owner) = (Admin::new(AdminConfig::new(config.client.clone())), Owner::Topic(config.topic.clone()));
+        let admin = Admin::new(AdminConfig::new(config.client.clone()));
+        let owner = Owner::Topic(config.topic.clone());
         let shared = conditions.clone();
         let task = tokio::spawn(async move {
             // The reader reports settings with which no client can be made.

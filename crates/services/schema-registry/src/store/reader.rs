@@ -71,9 +71,10 @@ pub(crate) struct Reader {
 
 impl Reader {
     pub(super) fn start(config: Arc<RegistryConfig>, raiser: Raiser) -> Reader {
-        let ((published, snapshots), (requests, queue)) =
-            (watch::channel(Snapshot::default()), mpsc::channel(MAX_WAITING));
-        let (load_timeout, partition) = (config.load_timeout, TopicPartition::new(config.topic.as_str(), 0));
+        let (published, snapshots) = watch::channel(Snapshot::default());
+        let (requests, queue) = mpsc::channel(MAX_WAITING);
+        let load_timeout = config.load_timeout;
+        let partition = TopicPartition::new(config.topic.as_str(), 0);
         let task = Task {
             config,
             partition,
@@ -157,7 +158,8 @@ struct Task {
 
 impl Task {
     async fn run(mut self, mut queue: mpsc::Receiver<CatchUp>) {
-        let (mut waiting, mut check_at) = (Vec::new(), Instant::now());
+        let mut waiting = Vec::new();
+        let mut check_at = Instant::now();
         loop {
             let follows = self.current.has_topic && self.current.is_loaded;
             let had_topic = self.published.borrow().has_topic;
@@ -241,14 +243,16 @@ impl Task {
                 end = end.max(listed.map_err(store_failed)?.offset.unwrap_or(0));
             }
         }
-        let (mut reached, mut deadline) = (-1, Instant::now());
+        let mut reached = -1;
+        let mut deadline = Instant::now();
         loop {
             let partition = self.partition.clone();
             let position = self.consumer()?.position(&partition).await.map_err(store_failed)?;
             if position >= end {
                 break;
             } else if position > reached {
-                (reached, deadline) = (position, Instant::now() + REQUEST_TIMEOUT);
+                reached = position;
+                deadline = Instant::now() + REQUEST_TIMEOUT;
             } else if Instant::now() > deadline {
                 return Err(Code::TimedOut.with(format!("Timed out at offset {position} of {end} in {partition}.")));
             }
@@ -280,7 +284,8 @@ impl Task {
 
     /// Starts to read from the beginning. False if the topic does not exist.
     async fn open(&mut self) -> Result<bool> {
-        let (config, partitions) = (self.config.clone(), [self.partition.clone()]);
+        let config = self.config.clone();
+        let partitions = [self.partition.clone()];
         let consumer = self.consumer()?;
         let admin = consumer.admin().within(REQUEST_TIMEOUT);
         if !topic::exists(&admin, &config).await? {
@@ -291,7 +296,8 @@ impl Task {
             .assign(partitions.clone())
             .and_then(|()| consumer.seek_to_beginning(&partitions))
             .map_err(store_failed)?;
-        (self.current.has_topic, self.topic_id) = (true, topic_id);
+        self.current.has_topic = true;
+        self.topic_id = topic_id;
         Ok(true)
     }
 
@@ -341,7 +347,9 @@ impl Task {
         if !self.is_failing {
             tracing::warn!(topic = self.config.topic, %error, "cannot read the Schema Registry's topic; it will be reloaded");
         }
-        (self.consumer, self.decoding, self.current) = (None, VecDeque::new(), Snapshot::default());
+        self.consumer = None;
+        self.decoding = VecDeque::new();
+        self.current = Snapshot::default();
         store_failed(error)
     }
 
@@ -350,7 +358,7 @@ impl Task {
             self.current.writer = header.value.as_ref().and_then(|value| serde_json::from_slice(value).ok());
             let cluster = record.headers.iter().find(|header| header.key == CLUSTER_HEADER);
             self.current.writer_cluster =
-                cluster.and_then(|it| Some(String::from_utf8_lossy(it.value.as_ref()?).into()));
+                cluster.and_then(|cluster| Some(String::from_utf8_lossy(cluster.value.as_ref()?).into()));
         }
         if let Err(error) = Arc::make_mut(&mut self.current.state).load(decoded, record.timestamp_ms) {
             tracing::warn!(topic = self.config.topic, offset = record.offset, error, "skipped an invalid record");

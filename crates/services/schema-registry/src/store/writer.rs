@@ -170,7 +170,9 @@ impl Store {
     }
 
     async fn decide(&self, state: &Arc<State>, command: &Arc<Command>) -> Result<Decision> {
-        let (state, defaults, command) = (state.clone(), self.config.defaults, command.clone());
+        let state = state.clone();
+        let defaults = self.config.defaults;
+        let command = command.clone();
         self.compute(move || decide::decide(&state, defaults, &command)).await
     }
 
@@ -230,7 +232,8 @@ impl Store {
             .max_block(2 * REQUEST_TIMEOUT);
         let producer = Producer::new(config).map_err(store_failed)?;
         producer.init_transactions().await?;
-        let (announcement, instance) = ([Record::new(Key::Noop, Change::Tombstone)], to_json(&self.instance));
+        let announcement = [Record::new(Key::Noop, Change::Tombstone)];
+        let instance = to_json(&self.instance);
         let cluster = self.own_cluster().await?.as_bytes();
         let headers = [(WRITER_HEADER, Some(&instance[..])), (CLUSTER_HEADER, Some(cluster))];
         let snapshot = self.commit(&producer, &announcement, &headers, None).await?;

@@ -72,7 +72,8 @@ macro_rules! number_codecs {
 
             fn decode(&self, _: &Field, bytes: &[u8]) -> Result<$number, CodecError> {
                 bytes.try_into().map($number::from_be_bytes).map_err(|_| {
-                    let (name, size) = (stringify!($number), size_of::<$number>());
+let name = stringify!($number);
+let size = size_of::<$number>();
                     CodecError::invalid(format!("an {name} has {size} bytes, not {}", bytes.len()))
                 })
             }

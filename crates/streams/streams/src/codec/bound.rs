@@ -116,7 +116,8 @@ impl<T: 'static> Serde<T> {
     #[cold]
     fn check_key(&self, bytes: &[u8], remaining: &AtomicIsize) -> Result<(), CodecError> {
         let copy = || {
-            let (key, mut out) = (self.codec.decode(&self.field, bytes).ok()?, Vec::new());
+            let key = self.codec.decode(&self.field, bytes).ok()?;
+            let mut out = Vec::new();
             self.codec.encode(&self.field, &key, &mut out).ok().map(|()| out)
         };
         if copy().zip(copy()).is_none_or(|(first, second)| first == second) {

@@ -65,7 +65,8 @@ pub(super) fn check<T: Serialize + DeserializeOwned>(json: &[u8], value: &T) -> 
 
 /// Reads `text` with `replacement` for each of `numbers`. The result shows which types receive them.
 fn probe<T: DeserializeOwned>(text: &str, numbers: &[Number], replacement: &str) -> Option<T> {
-    let (mut changed, mut copied) = (String::new(), 0);
+    let mut changed = String::new();
+    let mut copied = 0;
     for (at, _) in numbers {
         changed.extend([&text[copied..at.start], replacement]);
         copied = at.end;
@@ -92,7 +93,9 @@ fn has_long_digit_run(json: &[u8]) -> bool {
 
 /// Returns the numbers that fit neither a 64-bit integer nor an `f64`, and those that become zero in an `f32`.
 fn long_and_tiny_numbers(text: &str) -> (Vec<Number>, Vec<Number>) {
-    let (mut at, mut long, mut tiny) = (0, Vec::new(), Vec::new());
+    let mut at = 0;
+    let mut long = Vec::new();
+    let mut tiny = Vec::new();
     while let Some(gap) = text[at..].bytes().position(|byte| matches!(byte, b'"' | b'-' | b'0'..=b'9')) {
         at += gap;
         let Ok(token) = Scanner::new(&text[at..], Syntax::Lenient, 0).skip() else { break };

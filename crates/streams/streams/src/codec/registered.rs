@@ -61,7 +61,8 @@ impl Registered {
         let can_write = self.schema.is_some() || matches!(options.selection, Selection::Latest | Selection::Id(_));
         let encoders = [false, true].map(|is_key| {
             let mut options = options.clone();
-            (options.is_key, options.guid_in_header) = (is_key, false);
+            options.is_key = is_key;
+            options.guid_in_header = false;
             Encoder::new(self.client.clone(), options)
         });
         Registered { can_write, encoders, ..self }
@@ -80,7 +81,8 @@ impl Registered {
 
     /// Appends the encoding of JSON text. It fails if the schema cannot hold the value unchanged.
     pub fn encode_json(&self, field: &Field, json: &str, out: &mut Vec<u8>) -> Result<(), CodecError> {
-        let (writer, start) = (self.writer(field)?, out.len());
+        let writer = self.writer(field)?;
+        let start = out.len();
         let (encoded, mut losses) = data::Losses::of(|| writer.encode_json(json, out));
         encoded.map_err(CodecError::invalid)?;
         let Some(loss) = losses.next() else { return Ok(()) };
@@ -103,9 +105,12 @@ impl Registered {
 
     fn fetch_writer(&self, field: &Field) -> impl Future<Output = Result<Writer, Error>> + Send + use<> {
         let encoder = self.encoders[usize::from(field.is_key)].clone();
-        let (topic, schema) = (field.topic.clone(), self.schema.clone());
+        let topic = field.topic.clone();
+        let schema = self.schema.clone();
         retried(move || {
-            let (encoder, topic, schema) = (encoder.clone(), topic.clone(), schema.clone());
+            let encoder = encoder.clone();
+            let topic = topic.clone();
+            let schema = schema.clone();
             async move { encoder.fetch(&topic, schema.as_ref()).await }
         })
     }
@@ -155,8 +160,8 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Registered {
     }
 
     fn prepare(&self, field: &Field) -> Option<Fetch> {
-        let (fetch, topic) =
-            ((field.is_written && self.can_write).then(|| self.fetch_writer(field))?, field.topic.clone());
+        let fetch = (field.is_written && self.can_write).then(|| self.fetch_writer(field))?;
+        let topic = field.topic.clone();
         Some(Box::pin(async move {
             let fetched = requests()?.spawn(fetch).await?;
             fetched.map(drop).map_err(|error| format!("cannot get the schema to write {topic} with: {error}").into())

@@ -23,7 +23,9 @@ pub(super) fn encode<T: Serialize>(
     write: impl Fn(&Observed<'_, &T>, &mut Vec<u8>) -> Result<(), CodecError>,
     read: impl FnOnce(&[u8]) -> Result<T, CodecError>,
 ) -> Result<(), CodecError> {
-    let (start, original, copy) = (out.len(), Summary::default(), Summary::default());
+    let start = out.len();
+    let original = Summary::default();
+    let copy = Summary::default();
     write(&original.root().observe(value), out)?;
     if !always_reads && original.risk.get().is_none() {
         return Ok(());
@@ -198,7 +200,8 @@ fn has_fixed_hasher(type_name: &str) -> bool {
 
 /// Sorts entries by the JSON text of their keys.
 fn sorted<K: Serialize, V>(entries: impl Iterator<Item = (K, V)>) -> impl Iterator<Item = (K, V)> {
-    let (mut texts, unused) = (Vec::new(), Summary::default());
+    let mut texts = Vec::new();
+    let unused = Summary::default();
     let with_text = |(key, value): (K, V)| {
         let start = texts.len();
         // The format's own serializer reports a key that it cannot write.
@@ -288,7 +291,8 @@ impl<'a, S: Serializer> Serializer for Observed<'a, S> {
     }
 
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result<S::Ok, S::Error> {
-        let (at, items) = (self.at.enter(21, 0), items.into_iter());
+        let at = self.at.enter(21, 0);
+        let items = items.into_iter();
         if is_hashed::<I>() {
             self.inner.collect_seq(sorted(items.map(|item| (item, ()))).map(|(item, ())| at.observe(item)))
         } else {
@@ -300,7 +304,8 @@ impl<'a, S: Serializer> Serializer for Observed<'a, S> {
         self,
         entries: I,
     ) -> Result<S::Ok, S::Error> {
-        let (at, entries) = (self.at.enter(22, 0), entries.into_iter());
+        let at = self.at.enter(22, 0);
+        let entries = entries.into_iter();
         let observe = |(key, value)| (Position { parent: Parent::MapKey, ..at }.observe(key), at.observe(value));
         if is_hashed::<I>() {
             self.inner.collect_map(sorted(entries).map(observe))

@@ -150,7 +150,8 @@ impl<K: Data, V: Data, A: Data> Input<K, A> for StreamInput<K, V, A> {
             stream.topology.add_parent(*late_node, node);
             port.clone()
         });
-        let (add, codec) = (self.add.clone(), aggregator.drops_null_values().then(|| self.stream.value.clone()));
+        let add = self.add.clone();
+        let codec = aggregator.drops_null_values().then(|| self.stream.value.clone());
         stream.connect(move |cx, key, value| {
             cx.with_buffer(|cx, buffer| {
                 if codec.as_ref().is_some_and(|codec| codec.is_null(value)) {
@@ -161,7 +162,8 @@ impl<K: Data, V: Data, A: Data> Input<K, A> for StreamInput<K, V, A> {
                     Ok(None) => return cx.drop_record(),
                     Err(error) => return cx.fail_encoding(error),
                 }
-                let (failure, was_added) = (OnceCell::new(), Cell::new(false));
+                let failure = OnceCell::new();
+                let was_added = Cell::new(false);
                 let fold = |row: &mut Option<Arc<A>>| {
                     if failure.get().is_some() {
                         return false;

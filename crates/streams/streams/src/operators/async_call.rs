@@ -78,7 +78,8 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         concurrency: usize,
         call: impl Fn(&K, &V) -> F + Send + Sync + 'static,
     ) -> Stream<K, R, P> {
-        let (topology, output) = (&self.topology, self.child("map-values-async"));
+        let topology = &self.topology;
+        let output = self.child("map-values-async");
         if concurrency == 0 {
             topology.reject("`map_values_async` needs a concurrency of at least 1".to_owned());
         }

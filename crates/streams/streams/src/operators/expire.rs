@@ -28,7 +28,8 @@ pub(super) fn register<K: Data, V: Data>(
         let writer = writer.clone();
         topology.hook(node, event, move |cx| delete_expiring(cx, &writer, cx.stream_time - time_to_live));
     }
-    let (next_sweep, writer) = (topology.clock(node, format!("{}.next-sweep", options.name)), writer.clone());
+    let next_sweep = topology.clock(node, format!("{}.next-sweep", options.name));
+    let writer = writer.clone();
     let interval = (time_to_live / MAX_SWEEPS).max(1);
     // One record can advance the time by any amount, so the sweep comes before that record reads a row.
     topology.hook(node, Hook::BeforeRecord, move |cx| {

@@ -100,7 +100,8 @@ impl<K: Data, V: Data, K2: Data, R: Data, O: Data> LeftSide<K, V, K2, R, O> {
         if !change.is_latest {
             return cx.drop_late_record();
         }
-        let (new, old) = (self.foreign_key_of(cx, key, change.new)?, self.foreign_key_of(cx, key, change.old)?);
+        let new = self.foreign_key_of(cx, key, change.new)?;
+        let old = self.foreign_key_of(cx, key, change.old)?;
         let primary_key = self.left.key.to_vec(Some(key))?.unwrap_or_default();
         let hash = self.row_hash(change.new)?;
         self.set_pending(cx, &primary_key, hash.map(|hash| (hash, false)));
@@ -241,7 +242,8 @@ impl<K2: Data, R: Data> RightSide<K2, R> {
             return cx.drop_late_record();
         }
         let Some(key) = self.codecs.key.to_vec(Some(key))? else { return cx.drop_record() };
-        let (prefix, value) = (subscription_key(&key, &[]), self.codecs.value.to_vec(change.new)?);
+        let prefix = subscription_key(&key, &[]);
+        let value = self.codecs.value.to_vec(change.new)?;
         let mut cursor = ByteStore::with_prefix(&prefix);
         while let Some(page) = cx.store(self.store)?.next_entries(&mut cursor)? {
             for entry in page {
@@ -348,9 +350,11 @@ impl<K: Data, V: Data> Table<K, V> {
         let response_source = topology.add_node("source", &[]);
         let table =
             self.derive(topology.add_join("foreign-key-join", &[response_source, self.node]), Arc::new(NoStore), None);
-        let (view, left, next) =
-            (self.view.clone(), Codecs { key: self.key.clone(), value: left_value.unstored() }, table.port.clone());
-        let (right, pending) = (Codecs { value: right.value.unstored(), ..right }, topology.slot());
+        let view = self.view.clone();
+        let left = Codecs { key: self.key.clone(), value: left_value.unstored() };
+        let next = table.port.clone();
+        let right = Codecs { value: right.value.unstored(), ..right };
+        let pending = topology.slot();
         let side =
             Arc::new(LeftSide { view, left, right, subscriptions, pending, is_left_join, foreign_key, join, next });
         let shared = side.clone();

@@ -37,7 +37,8 @@ impl<'a> Subscription<'a> {
     pub fn decode(bytes: &'a [u8]) -> Option<Subscription<'a>> {
         use Instruction::{AlwaysRespond, RespondIfPresent, Unsubscribe, UnsubscribeAndRespondNull};
         let mut reader = Reader(bytes);
-        let (version, instruction) = (reader.u8()?, usize::from(reader.u8()?));
+        let version = reader.u8()?;
+        let instruction = usize::from(reader.u8()?);
         let instruction =
             *[Unsubscribe, UnsubscribeAndRespondNull, AlwaysRespond, RespondIfPresent].get(instruction)?;
         let hash = read_hash(&mut reader, version, SUBSCRIPTION_VERSION)?;
@@ -105,7 +106,8 @@ pub(super) fn hash(bytes: &[u8]) -> Hash {
     const C2: u64 = 0x4cf5_ad43_2745_937f;
     let mix = |block: [u8; 16]| {
         let block = u128::from_le_bytes(block);
-        let (low, high) = (block as u64, (block >> 64) as u64);
+        let low = block as u64;
+        let high = (block >> 64) as u64;
         (low.wrapping_mul(C1).rotate_left(31).wrapping_mul(C2), high.wrapping_mul(C2).rotate_left(33).wrapping_mul(C1))
     };
     let finish = |mut h: u64| {
@@ -113,15 +115,19 @@ pub(super) fn hash(bytes: &[u8]) -> Hash {
         h = (h ^ h >> 33).wrapping_mul(0xc4ce_b9fe_1a85_ec53);
         h ^ h >> 33
     };
-    let ((blocks, tail), mut h1, mut h2) = (bytes.as_chunks(), SEED, SEED);
+    let (blocks, tail) = bytes.as_chunks();
+    let mut h1 = SEED;
+    let mut h2 = SEED;
     for (k1, k2) in blocks.iter().copied().map(mix) {
         h1 = (h1 ^ k1).rotate_left(27).wrapping_add(h2).wrapping_mul(5).wrapping_add(0x52dc_e729);
         h2 = (h2 ^ k2).rotate_left(31).wrapping_add(h1).wrapping_mul(5).wrapping_add(0x3849_5ab5);
     }
     let mut last = [0; 16];
     last[..tail.len()].copy_from_slice(tail);
-    let ((k1, k2), length) = (mix(last), bytes.len() as u64);
-    (h1, h2) = (h1 ^ k1 ^ length, h2 ^ k2 ^ length);
+    let (k1, k2) = mix(last);
+    let length = bytes.len() as u64;
+    h1 = h1 ^ k1 ^ length;
+    h2 = h2 ^ k2 ^ length;
     h1 = h1.wrapping_add(h2);
     (h1, h2) = (finish(h1), finish(h2.wrapping_add(h1)));
     h1 = h1.wrapping_add(h2);

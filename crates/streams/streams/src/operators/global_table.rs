@@ -76,7 +76,8 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         select: impl Fn(&K, &V) -> G + Send + Sync + 'static,
         join: impl Fn(&V, Option<&R>) -> Option<O> + Send + Sync + 'static,
     ) -> Stream<K, O, P> {
-        let (view, is_null) = (table.view.clone(), self.null_test());
+        let view = table.view.clone();
+        let is_null = self.null_test();
         self.pipe(self.child("global-join"), move |cx, key, value, next| {
             if is_null(value) {
                 return cx.drop_record();

@@ -347,7 +347,8 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         stores: &[&dyn StateStore],
         create: impl Fn() -> T + Send + Sync + 'static,
     ) -> Stream<T::Key, T::Value, Rekeyed> {
-        let (topology, output) = (&self.topology, self.child("process"));
+        let topology = &self.topology;
+        let output = self.child("process");
         let (node, stores): (_, Vec<_>) = (output.node, stores.iter().map(|store| store.handle().0).collect());
         stores.iter().for_each(|store| topology.connect_store(node, *store));
         let operator = Arc::new(Operator {

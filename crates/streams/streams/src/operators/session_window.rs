@@ -24,7 +24,9 @@ impl<K: Data, A: Data> Aggregator<K, A> for SessionAggregator<K, A> {
     }
 
     fn add(&self, cx: &mut Context, key: &K, key_bytes: &mut Vec<u8>, fold: Fold<'_, A>) -> Flow<bool> {
-        let (timestamp, close_time, writer) = (cx.timestamp(), self.state.advance(cx), &self.state.writer);
+        let timestamp = cx.timestamp();
+        let close_time = self.state.advance(cx);
+        let writer = &self.state.writer;
         let mut sessions = cx.store(self.state.store)?.fetch(key_bytes, timestamp - self.gap, i64::MAX)?;
         sessions.retain(|session| session.discriminator <= timestamp + self.gap);
         let start = sessions.iter().map(|session| session.discriminator).fold(timestamp, i64::min);
@@ -34,14 +36,17 @@ impl<K: Data, A: Data> Aggregator<K, A> for SessionAggregator<K, A> {
         }
         let values = sessions.iter().map(|session| writer.rows.value.decode_row(key_bytes, &session.value));
         let values = values.collect::<Result<Vec<_>, _>>()?;
-        let (mut window, key_length) = (Windowed { key: key.clone(), start, end }, key_bytes.len());
+        let mut window = Windowed { key: key.clone(), start, end };
+        let key_length = key_bytes.len();
         let mut write = |cx: &mut Context, (start, end), new: Option<&A>, old: Option<&A>| {
-            (window.start, window.end) = (start, end);
+            window.start = start;
+            window.end = end;
             key_bytes.truncate(key_length);
             put_session_suffix(key_bytes, start, end);
             cx.at(end, |cx| writer.write(cx, key_bytes, Some(&window), new, old))
         };
-        let (mut aggregate, mut replaced) = ((self.initial)(), None);
+        let mut aggregate = (self.initial)();
+        let mut replaced = None;
         let merge = |value: &A| self.merge.as_ref().map_or(Ok(()), |merge| merge(&mut aggregate, key, value));
         let merged = values.iter().try_for_each(merge);
         if merged.is_err() || !fold(&mut aggregate) {

@@ -26,7 +26,8 @@ impl<K: Data, V: Data> Sink<K, V> {
     pub fn write(&self, cx: &mut Context, key: &K, value: Option<&V>, route: Option<Route>) -> Flow {
         let Codecs { key: key_serde, value: value_serde } = &self.codecs;
         let written = cx.with_buffers(|cx, key_buffer, value_buffer| {
-            let (key, value) = (key_serde.encode(key, key_buffer)?, value_serde.encode_option(value, value_buffer)?);
+            let key = key_serde.encode(key, key_buffer)?;
+            let value = value_serde.encode_option(value, value_buffer)?;
             let route = route.unwrap_or_else(|| Route::of_key(key.map(|key| key_serde.codec.partition_key(key))));
             cx.send(self.topic, route, key, value)
         });
@@ -61,7 +62,8 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         choose: impl Fn(&K, &V) -> String + Send + Sync + 'static,
     ) {
         self.topology.add_node("dynamic-sink", &[self.node]);
-        let (key_codec, value_codec) = (SharedCodec::new(key), SharedCodec::new(value));
+        let key_codec = SharedCodec::new(key);
+        let value_codec = SharedCodec::new(value);
         self.connect(move |cx, key, value| {
             let topic = cx.intern_topic(&choose(key, value))?;
             let field = |is_key| Field { topic: cx.topic_name(topic).clone(), is_key, is_written: true, store: None };

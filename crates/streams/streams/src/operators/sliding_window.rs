@@ -25,7 +25,9 @@ impl<K: Data, A: Data> Aggregator<K, A> for SlidingAggregator<K, A> {
     }
 
     fn add(&self, cx: &mut Context, _: &K, key: &mut Vec<u8>, fold: Fold<'_, A>) -> Flow<bool> {
-        let (time, close_time, difference) = (cx.timestamp(), self.state.advance(cx), self.difference);
+        let time = cx.timestamp();
+        let close_time = self.state.advance(cx);
+        let difference = self.difference;
         if time + difference < close_time {
             return Ok(false);
         }
@@ -78,7 +80,8 @@ impl<'a, K: Data, A: Data> Step<'a, K, A> {
     }
 
     fn add(&mut self) -> Flow {
-        let (time, left_start) = (self.time, self.time - self.difference);
+        let time = self.time;
+        let left_start = self.time - self.difference;
         let containing = self.windows.iter().rev().filter(|window| (left_start..=time).contains(&window.time));
         for window in containing.clone() {
             self.add_to(window.time, Some(window))?;
@@ -99,7 +102,9 @@ impl<'a, K: Data, A: Data> Step<'a, K, A> {
 
     /// Adds a record whose left window would start before 0. All such records share the window that starts at 0.
     fn add_early(&mut self) -> Flow {
-        let (time, first, mut latest) = (self.time, self.find(0), self.find(0));
+        let time = self.time;
+        let first = self.find(0);
+        let mut latest = self.find(0);
         for window in self.windows.iter().filter(|window| (1..=time).contains(&window.time)) {
             self.add_to(window.time, Some(window))?;
             latest = Some(window);

@@ -110,7 +110,8 @@ impl Topology {
         key: SharedCodec<K>,
         value: SharedCodec<V>,
     ) -> Stream<K, V> {
-        let (mut stream, extractor) = (Stream::of(self, self.add_node("source", &[])), Extractor::default());
+        let mut stream = Stream::of(self, self.add_node("source", &[]));
+        let extractor = Extractor::default();
         if topics.0.is_empty() {
             self.reject("a stream has an empty list of topics; name at least one".to_owned());
         }
@@ -118,7 +119,8 @@ impl Topology {
             let codecs = self.read_codecs(name, key.clone(), value.clone());
             self.read_into(&stream, self.external_topic(name), codecs, extractor.clone());
         }
-        (stream.value_codec, stream.extractor) = (Some(value), Some(extractor));
+        stream.value_codec = Some(value);
+        stream.extractor = Some(extractor);
         stream
     }
 

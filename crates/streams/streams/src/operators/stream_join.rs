@@ -70,7 +70,9 @@ impl<K: Data, L: Data, R: Data> StreamJoin<K, L, R> {
         left: impl Codec<L>,
         right: impl Codec<R>,
     ) -> Self {
-        let (key, left, right) = (SharedCodec::new(key), SharedCodec::new(left), SharedCodec::new(right));
+        let key = SharedCodec::new(key);
+        let left = SharedCodec::new(left);
+        let right = SharedCodec::new(right);
         StreamJoin { name: name.to_owned(), windows, key, left, right, store_names: None }
     }
 
@@ -159,7 +161,8 @@ impl<K: Data, L: Data, R: Data, O: Data> Join<K, L, R, O> {
         value: Option<&[u8]>,
         emit: Emit<'_>,
     ) -> Flow {
-        let (timestamp, stream_time) = (cx.timestamp(), cx.advance(self.stream_time));
+        let timestamp = cx.timestamp();
+        let stream_time = cx.advance(self.stream_time);
         self.release_unmatched(cx, stream_time)?;
         let is_outer = self.is_outer[side as usize];
         let (key, value) = match (key, value) {
@@ -270,7 +273,8 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         is_outer: [bool; 2],
         join: Joiner<V, R, O>,
     ) -> Stream<K, O> {
-        let (topology, StreamJoin { name, windows, key, left, right, store_names }) = (&self.topology, options);
+        let topology = &self.topology;
+        let StreamJoin { name, windows, key, left, right, store_names } = options;
         let this = self.partitioned(&format!("{name}-left"), key.clone(), left.clone());
         let other = other.partitioned(&format!("{name}-right"), key.clone(), right.clone());
         if topology.owns(&other.topology) {
@@ -280,7 +284,8 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         let node = topology.add_join("stream-join", &[this.node, other.node]);
         let [left_name, right_name, unmatched_name] =
             store_names.unwrap_or_else(|| default_store_names(&name, is_outer));
-        let (names, retention) = ([&right_name, &left_name], windows.before + windows.after + windows.grace);
+        let names = [&right_name, &left_name];
+        let retention = windows.before + windows.after + windows.grace;
         for store in names {
             topology.define(store, "windows", &format!("{} ms before, {} ms after", windows.before, windows.after));
         }

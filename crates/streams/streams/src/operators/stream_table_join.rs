@@ -29,7 +29,8 @@ pub struct JoinGrace<K, V> {
 impl<K: Data, V: Data> JoinGrace<K, V> {
     /// The grace period must be shorter than the table's history. The codecs are those of the stream.
     pub fn new(name: &str, grace: Duration, key: impl Codec<K>, value: impl Codec<V>) -> Self {
-        let (key, value) = (SharedCodec::new(key), SharedCodec::new(value));
+        let key = SharedCodec::new(key);
+        let value = SharedCodec::new(value);
         JoinGrace { name: format!("{name}-Buffer"), grace: millis(grace), key, value }
     }
 }
@@ -130,7 +131,8 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
             topology.keep_null_keys(self.node);
         }
         let output = Stream::of(topology, topology.add_join("stream-table-join", &[self.node, table.node]));
-        let (view, is_null) = (table.view.clone(), self.null_test());
+        let view = table.view.clone();
+        let is_null = self.null_test();
         self.pipe(output, move |cx, key, value, next| {
             if is_null(value) || (key.non_null().is_none() && !is_left) {
                 return cx.drop_record();
@@ -142,7 +144,8 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
     }
 
     fn delay(&self, options: JoinGrace<K, V>, history: Option<i64>, keeps_null_keys: bool) -> Stream<K, V, P> {
-        let (topology, JoinGrace { name, grace, key, value }) = (&self.topology, options);
+        let topology = &self.topology;
+        let JoinGrace { name, grace, key, value } = options;
         if history.is_none_or(|history| history <= grace) {
             topology.reject(format!(
                 "the join with buffer {name} needs a versioned table with a history longer than its grace"
@@ -195,7 +198,8 @@ impl<K: Data, V: Data> GraceBuffer<K, V> {
         let due = cx.advance(self.stream_time) - self.grace;
         match key_bytes.filter(|_| cx.timestamp() >= due) {
             Some(key_bytes) => {
-                let (timestamp, sequence) = (cx.timestamp(), cx.next_sequence(self.sequence));
+                let timestamp = cx.timestamp();
+                let sequence = cx.next_sequence(self.sequence);
                 let new = value_bytes.as_deref();
                 let waiting =
                     WaitingRecord { record: cx.record.clone(), prior: None, old: None, new, buffer_time: 0 }.encode(cx);

@@ -97,8 +97,11 @@ impl<K: Data, V: Data> Buffer<K, V> {
     fn add(&self, cx: &mut Context, key: &K, change: Change<'_, V>) -> Flow {
         let Some(key_bytes) = self.codecs.key.to_vec(Some(key))? else { return cx.drop_record() };
         let encode = |value| self.codecs.value.to_vec(value).map_err(|error| error.of_key(&key_bytes));
-        let (new, old) = (encode(change.new)?, encode(change.old)?);
-        let (new, old, stored) = (new.as_deref(), old.as_deref(), self.read(cx, &key_bytes)?);
+        let new = encode(change.new)?;
+        let old = encode(change.old)?;
+        let new = new.as_deref();
+        let old = old.as_deref();
+        let stored = self.read(cx, &key_bytes)?;
         let (prior, buffer_time) = match &stored {
             Some(stored) => self.decode(cx, stored).map(|waiting| (waiting.prior, waiting.buffer_time))?,
             None => (old, self.window_end.map_or(cx.timestamp(), |end| end(key))),
@@ -136,7 +139,9 @@ impl<K: Data, V: Data> Buffer<K, V> {
             return Ok(());
         }
         let decode = |bytes| self.codecs.value.decode_option(key, bytes);
-        let (new, old, key) = (decode(waiting.new)?, decode(waiting.prior)?, self.codecs.key.decode(key)?);
+        let new = decode(waiting.new)?;
+        let old = decode(waiting.prior)?;
+        let key = self.codecs.key.decode(key)?;
         cx.with_record(&mut waiting.record, |cx| next.send(cx, &key, Change::latest(new.as_ref(), old.as_ref())))
     }
 }
@@ -181,7 +186,8 @@ impl<K: Data, V: Data> Table<K, V> {
             window_end,
         });
         let table = self.derive(node, buffer.clone(), Some(value));
-        let (next, started) = (table.port.clone(), buffer.clone());
+        let next = table.port.clone();
+        let started = buffer.clone();
         topology.hook(node, Hook::Start, move |cx| started.rebuild_index(cx));
         self.connect(move |cx, key, change| buffer.add(cx, key, change).and_then(|()| buffer.release(cx, &next)));
         table

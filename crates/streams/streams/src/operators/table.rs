@@ -108,7 +108,8 @@ impl<K: Data, V: Data> Table<K, V> {
         view: Arc<dyn View<K, V2>>,
         value: Option<Serde<V2>>,
     ) -> Table<K, V2> {
-        let (topology, key) = (self.topology.clone(), self.key.clone());
+        let topology = self.topology.clone();
+        let key = self.key.clone();
         Table { topology, node, port: Port::new(), view, key, value, close_delay: self.close_delay }
     }
 

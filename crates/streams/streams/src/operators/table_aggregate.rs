@@ -25,7 +25,8 @@ impl<V: Data> Codec<Delta<V>> for DeltaCodec<V> {
         delta.new.iter().try_for_each(|new| self.0.encode(field, new, out))?;
         let both = delta.new.is_some() && delta.old.is_some();
         if both {
-            let (end, mut zigzag) = (out.len(), (out.len() - start) << 1);
+            let end = out.len();
+            let mut zigzag = (out.len() - start) << 1;
             while zigzag >= 0x80 {
                 out.push(zigzag as u8 | 0x80);
                 zigzag >>= 7;
@@ -97,7 +98,8 @@ impl<K: Data, V: Data> Table<K, V> {
         self.require(Need::OldValues, "`group_by`");
         let deltas = Stream::of(&self.topology, self.topology.add_node("table-group-by", &[self.node]));
         let grouped = GroupedTable { deltas, key: SharedCodec::new(key), value: SharedCodec::new(value) };
-        let (next, key_serde) = (grouped.deltas.port.clone(), grouped.key.bound(self.key.field.clone()).unstored());
+        let next = grouped.deltas.port.clone();
+        let key_serde = grouped.key.bound(self.key.field.clone()).unstored();
         let value_codec = grouped.value.clone();
         self.connect(move |cx, key, change| {
             if !change.is_latest {
@@ -107,7 +109,8 @@ impl<K: Data, V: Data> Table<K, V> {
                 let selected = cx.or_stop(row.map(|row| select(key, row)).transpose());
                 selected.map(|selected| selected.filter(|(_, value)| !value_codec.is_null(value)).unzip())
             };
-            let ((new_group, new), (old_group, mut old)) = (select(change.new)?, select(change.old)?);
+            let (new_group, new) = select(change.new)?;
+            let (old_group, mut old) = select(change.old)?;
             let [new_key, old_key] = [&new_group, &old_group].map(|group| group.as_ref().and_then(G::non_null));
             if let Some(old_key) = old_key
                 && key_serde.to_vec(Some(old_key))? != key_serde.to_vec(new_key)?

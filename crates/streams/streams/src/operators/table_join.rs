@@ -35,7 +35,8 @@ struct Join<K, L, R, O> {
 
 impl<K, L, R, O> View<K, O> for Join<K, L, R, O> {
     fn get(&self, cx: &mut Context, key: &K, _: i64) -> Flow<Option<Row<O>>> {
-        let (left, right) = (self.left.get(cx, key, i64::MAX)?, self.right.get(cx, key, i64::MAX)?);
+        let left = self.left.get(cx, key, i64::MAX)?;
+        let right = self.right.get(cx, key, i64::MAX)?;
         let timestamp = left.as_ref().map(|row| row.timestamp).max(right.as_ref().map(|row| row.timestamp));
         let value = (self.join)(left.as_ref().map(|row| &*row.value), right.as_ref().map(|row| &*row.value));
         Ok(cx.or_stop(value)?.zip(timestamp).map(|(value, timestamp)| Row { value: Arc::new(value), timestamp }))
@@ -132,13 +133,15 @@ impl<K: Data, V: Data> Table<K, V> {
         self.topology.owns(&other.topology);
         self.require(if is_outer[0] { Need::OldValues } else { Need::Lookups }, "a join of tables");
         other.require(if is_outer[1] { Need::OldValues } else { Need::Lookups }, "a join of tables");
-        let (left, right) = (self.view.clone(), other.view.clone());
+        let left = self.view.clone();
+        let right = other.view.clone();
         let joined = Arc::new(Join { left: left.clone(), right: right.clone(), join, sends_old_values: false.into() });
         // A look-up must not see a cached row whose change is yet to come: the join would miss a tombstone.
         joined.require(Need::EveryUpdate);
         let table = self.derive(self.topology.add_join("table-join", &[self.node, other.node]), joined.clone(), None);
 
-        let (side, shared) = (Side { other: right, is_outer: is_outer[0], next: table.port.clone() }, joined.clone());
+        let side = Side { other: right, is_outer: is_outer[0], next: table.port.clone() };
+        let shared = joined.clone();
         self.connect(move |cx, key, change| {
             side.on_change(cx, key, change, shared.sends_old_values.load(Relaxed), &shared.join)
         });

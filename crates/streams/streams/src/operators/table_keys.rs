@@ -38,7 +38,8 @@ impl<K: Data, V: Data> Table<K, V> {
         unwrap: fn(&K2) -> Option<&K>,
     ) -> Table<K2, V> {
         let Table { topology, node, view, key, value, close_delay, .. } = self.clone();
-        let (view, key) = (Arc::new(Wrapped { parent: view, unwrap }), SharedCodec::new(codec).bound(key.field));
+        let view = Arc::new(Wrapped { parent: view, unwrap });
+        let key = SharedCodec::new(codec).bound(key.field);
         let table = Table::<K2, V> { topology, node, port: Port::new(), view, key, value, close_delay };
         let next = table.port.clone();
         self.connect(move |cx, key, change| next.send(cx, &wrap(key), change));

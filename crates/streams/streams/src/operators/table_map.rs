@@ -56,7 +56,8 @@ impl<K: Data, V: Data> Table<K, V> {
         let next = table.port.clone();
         self.connect(move |cx, key, change| {
             let map = |row: Option<&V>| cx.or_stop(row.map_or(Ok(None), |row| (mapped.map)(key, row)));
-            let (new, old) = (map(change.new)?, map(change.old)?);
+            let new = map(change.new)?;
+            let old = map(change.old)?;
             next.send(cx, key, Change { new: new.as_ref(), old: old.as_ref(), is_latest: change.is_latest })
         });
         table

@@ -32,7 +32,8 @@ impl<K: Data, V: Data> Table<K, V> {
         let stores: Vec<_> = stores.iter().map(|store| store.handle().0).collect();
         stores.iter().for_each(|store| self.topology.connect_store(node, *store));
         let table = self.derive(node, Arc::new(NoStore), None);
-        let (next, unused) = (table.port.clone(), Port::new());
+        let next = table.port.clone();
+        let unused = Port::new();
         self.connect(move |cx, key, change| {
             cx.with_buffer(|cx, headers| {
                 headers.clone_from(&cx.record.headers);

@@ -23,7 +23,9 @@ impl<K: Data, A: Data> Aggregator<K, A> for TimeAggregator<K, A> {
     }
 
     fn add(&self, cx: &mut Context, _: &K, key: &mut Vec<u8>, fold: Fold<'_, A>) -> Flow<bool> {
-        let (timestamp, close_time, key_length) = (cx.timestamp(), self.state.advance(cx), key.len());
+        let timestamp = cx.timestamp();
+        let close_time = self.state.advance(cx);
+        let key_length = key.len();
         // The first window that ends after both the record and the close time.
         let mut start = (timestamp.max(close_time) - self.size + self.advance).max(0) / self.advance * self.advance;
         let is_in_time = start <= timestamp;

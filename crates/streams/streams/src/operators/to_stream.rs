@@ -8,7 +8,8 @@ impl<K: Data, V: Data> Table<K, V> {
     pub fn to_stream(&self) -> Stream<K, Option<V>> {
         let mut stream = Stream::of(&self.topology, self.topology.add_node("to-stream", &[self.node]));
         stream.value_codec = self.value.as_ref().map(|value| SharedCodec::new(Opt(value.codec.clone())));
-        let (next, scratch) = (stream.port.clone(), self.topology.slot::<Option<V>>());
+        let next = stream.port.clone();
+        let scratch = self.topology.slot::<Option<V>>();
         self.connect(move |cx, key, change| {
             let Some(new) = change.new else { return next.send(cx, key, &None) };
             cx.with_state(scratch, |cx, value| {

@@ -26,7 +26,8 @@ pub(super) fn stored_table<K: Data, V: Data>(
     let port = Port::new();
     let writer = RowWriter::new(topology, node, options, rows.clone(), Some(port.clone()));
     expire::register(topology, node, options, &writer);
-    let (topology, value) = (topology.clone(), Some(codecs.value));
+    let topology = topology.clone();
+    let value = Some(codecs.value);
     (Table { topology, node, port, view: rows, key: codecs.key, value, close_delay: None }, writer)
 }
 
@@ -85,7 +86,8 @@ impl<K: Data, V: Data> Source for TableSource<K, V> {
     }
 
     fn row_time(&self, record: &RecordRef<'_>) -> Option<i64> {
-        let (mut key, mut value) = (None, None);
+        let mut key = None;
+        let mut value = None;
         record.key.and(record.value)?;
         self.codecs.key.decode_into(record.key, &mut key).ok()?;
         self.codecs.value.decode_into(record.value, &mut value).ok()?;
@@ -103,7 +105,9 @@ impl Topology {
         key: impl Codec<K>,
         value: impl Codec<V>,
     ) -> Table<K, V> {
-        let (options, key, value) = (store.into(), SharedCodec::new(key), SharedCodec::new(value));
+        let options = store.into();
+        let key = SharedCodec::new(key);
+        let value = SharedCodec::new(value);
         let stored = self.store_codecs(&options.name, key.clone(), value.clone());
         self.read_table("table", topic, &options, self.read_codecs(topic, key, value), stored, None)
     }
@@ -121,7 +125,9 @@ impl Topology {
         value: impl Codec<V>,
         extract: impl Fn(&K, &V) -> Result<i64, BoxError> + Send + Sync + 'static,
     ) -> Table<K, V> {
-        let (options, key, value) = (store.into(), SharedCodec::new(key), SharedCodec::new(value));
+        let options = store.into();
+        let key = SharedCodec::new(key);
+        let value = SharedCodec::new(value);
         let stored = self.store_codecs(&options.name, key.clone(), value.clone());
         self.read_table("table", topic, &options, self.read_codecs(topic, key, value), stored, Some(Box::new(extract)))
     }
@@ -159,7 +165,9 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         K: Nullable<K2>,
         V: Nullable<V2>,
     {
-        let (options, key, value) = (store.into(), SharedCodec::new(key), SharedCodec::new(value));
+        let options = store.into();
+        let key = SharedCodec::new(key);
+        let value = SharedCodec::new(value);
         let keyed = self.unwrap_keys::<K2>();
         if P::IS_REKEYED {
             let codec = value.clone();
@@ -203,7 +211,8 @@ impl<K: Data, V: Data> Stream<K, V> {
 impl<K: Data, V: Data> Table<K, V> {
     /// Keeps the rows of a computed table in a store, so that they can be queried and are not computed again.
     pub fn materialize(&self, store: impl Into<Materialized>, value: impl Codec<V>) -> Table<K, V> {
-        let (topology, options) = (&self.topology, store.into());
+        let topology = &self.topology;
+        let options = store.into();
         let codecs = topology.store_codecs(&options.name, self.key.codec.clone(), SharedCodec::new(value));
         let (table, writer) = stored_table(topology, topology.add_node("materialize", &[self.node]), &options, codecs);
         self.connect(move |cx, key, change| writer.put(cx, key, change.new));

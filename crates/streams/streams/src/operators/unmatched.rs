@@ -45,7 +45,8 @@ fn decode_list(bytes: &[u8]) -> Option<Vec<&[u8]>> {
 impl Unmatched {
     /// Holds the current record.
     pub fn add(&self, cx: &mut Context, side: Side, key: &[u8], value: &[u8]) -> Flow {
-        let (key, store) = (store_key(cx.timestamp(), side, key), cx.store(self.store)?);
+        let key = store_key(cx.timestamp(), side, key);
+        let store = cx.store(self.store)?;
         let stored = store.get(&key)?.map(|(_, list)| list.to_vec());
         let mut values = stored.as_deref().map_or(Some(Vec::new()), decode_list).ok_or_else(|| store.info.corrupt())?;
         values.push(value);

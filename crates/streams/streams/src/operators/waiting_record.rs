@@ -18,7 +18,8 @@ pub(super) struct WaitingRecord<'a> {
 
 impl<'a> WaitingRecord<'a> {
     pub fn encode(&self, cx: &Context) -> Vec<u8> {
-        let (mut out, record) = (Vec::with_capacity(128), &self.record);
+        let mut out = Vec::with_capacity(128);
+        let record = &self.record;
         put_i64(&mut out, record.timestamp);
         put_i64(&mut out, record.offset);
         put_sized(&mut out, Some(record.topic.map_or("", |topic| cx.topic_name(topic)).as_bytes()));
@@ -39,13 +40,18 @@ impl<'a> WaitingRecord<'a> {
     /// Returns `None` if the bytes are corrupt. The old value is not read.
     pub fn decode(cx: &Context, bytes: &'a [u8]) -> Option<WaitingRecord<'a>> {
         let mut reader = Reader(bytes);
-        let (timestamp, offset) = (reader.i64()?, reader.i64()?);
+        let timestamp = reader.i64()?;
+        let offset = reader.i64()?;
         let topic = cx.find_topic(str::from_utf8(reader.sized()??).ok()?);
-        let (_partition, header_count, mut headers) = (reader.i32()?, reader.i32()?, Vec::new());
+        let _partition = reader.i32()?;
+        let header_count = reader.i32()?;
+        let mut headers = Vec::new();
         for _ in 0..header_count {
             Headers::append(&mut headers, reader.sized()??, reader.sized()?);
         }
-        let (prior, _old, new) = (reader.sized()?, reader.sized()?, reader.sized()?);
+        let prior = reader.sized()?;
+        let _old = reader.sized()?;
+        let new = reader.sized()?;
         let record = RecordContext { topic, offset, timestamp, headers };
         Some(WaitingRecord { record, prior, old: None, new, buffer_time: reader.i64()? })
     }

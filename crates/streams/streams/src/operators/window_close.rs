@@ -47,7 +47,8 @@ impl<K: Data, A: Data> WindowState<K, A> {
         port: TablePort<Windowed<K>, A>,
     ) -> Arc<Self> {
         let stream_time = topology.clock(node, format!("{}.stream-time", store.name));
-        let (emitted, idle) = (topology.clock(node, store.name.clone()), topology.slot());
+        let emitted = topology.clock(node, store.name.clone());
+        let idle = topology.slot();
         let (store, layout) = (store.id, store.layout);
         let state = Arc::new(WindowState { writer, store, layout, spec, key, port, stream_time, emitted, idle });
         if let Some(timeout) = spec.idle_timeout {
@@ -72,7 +73,8 @@ impl<K: Data, A: Data> WindowState<K, A> {
             return Ok(());
         }
         *cx.clock(self.emitted) = close_time;
-        let (after, until) = (previous - self.spec.span(), close_time - self.spec.span());
+        let after = previous - self.spec.span();
+        let until = close_time - self.spec.span();
         if let Shape::Hopping { advance, .. } = self.spec.shape
             && after.div_euclid(advance) == until.div_euclid(advance)
         {
@@ -92,7 +94,8 @@ impl<K: Data, A: Data> WindowState<K, A> {
     }
 
     fn advance_if_idle(&self, cx: &mut Context, timeout: i64) -> Flow {
-        let (wall_clock, stream_time) = (cx.wall_clock, *cx.clock(self.stream_time));
+        let wall_clock = cx.wall_clock;
+        let stream_time = *cx.clock(self.stream_time);
         if cx.has_lag || stream_time < 0 {
             *cx.state(self.idle) = None;
             return Ok(());

@@ -219,7 +219,8 @@ impl<K: Data, A: Data> Aggregation<K, A> {
         };
         self.connect(node, &codecs.key, aggregator);
         let view: Arc<dyn View<Windowed<K>, A>> = if spec.emits_on_close { Arc::new(FinalResults(rows)) } else { rows };
-        let (topology, close_delay) = (topology.clone(), (!is_unlimited).then(|| spec.close_delay()));
+        let topology = topology.clone();
+        let close_delay = (!is_unlimited).then(|| spec.close_delay());
         Table { topology, node, port, view, key, value: Some(codecs.value), close_delay }
     }
 }

@@ -17,7 +17,7 @@ const STORE_OVERHEAD_BYTES: usize = 110;
 pub(super) fn check_application(instance: &Instance, commits: &Commits) -> Result<(), Fault> {
     warn_of_size(instance);
     let metadata = last_metadata(instance, commits);
-    let current: Vec<_> = instance.plan.subtopologies.iter().flat_map(|it| &it.definitions).collect();
+    let current: Vec<_> = instance.plan.subtopologies.iter().flat_map(|subtopology| &subtopology.definitions).collect();
     let mark =
         |metadata: &str, store: &str| instance.any_saved_mark(metadata, &format!("{}-{store}-changelog", instance.id));
     let mut empty = BTreeSet::new();
@@ -61,7 +61,7 @@ pub(super) fn check_task(instance: &Instance, subtopology: usize, saved: &BTreeS
 /// Follows the commits from the source topics through the repartition topics that they have marked. The group also
 /// keeps the offsets of topics that are no longer used.
 fn last_metadata<'a>(instance: &Instance, commits: &'a Commits) -> Vec<&'a str> {
-    let sources = instance.subtopologies.iter().flat_map(|it| &it.source_topics);
+    let sources = instance.subtopologies.iter().flat_map(|subtopology| &subtopology.source_topics);
     let mut pending: Vec<&str> = sources.map(String::as_str).collect();
     let mut unseen: BTreeSet<&str> = commits.keys().map(|it| &*it.topic).collect();
     let mut found = Vec::new();
@@ -112,7 +112,8 @@ fn decide(instance: &Instance, problems: &[String]) -> Result<(), Fault> {
         return Ok(());
     }
     // A reset does not reach these stores.
-    let is_local = instance.plan.stores.iter().any(|it| it.changelog.is_none() && !it.in_memory && !it.is_global);
+    let is_local =
+        instance.plan.stores.iter().any(|store| store.changelog.is_none() && !store.in_memory && !store.is_global);
     let local = if is_local { ", delete their `state.dir`" } else { "" };
     Err(Fault::Fatal(StreamsError::ChangedStore(format!(
         "{}. To keep the state, undo the change. To compute it again from the input, use a new application id, or stop \
@@ -126,7 +127,8 @@ fn decide(instance: &Instance, problems: &[String]) -> Result<(), Fault> {
 
 fn warn_of_size(instance: &Instance) {
     for (index, subtopology) in instance.plan.subtopologies.iter().enumerate() {
-        let bytes: usize = subtopology.definitions.iter().map(|it| it.entry().0.len() + STORE_OVERHEAD_BYTES).sum();
+        let bytes: usize =
+            subtopology.definitions.iter().map(|definition| definition.entry().0.len() + STORE_OVERHEAD_BYTES).sum();
         if bytes > MAX_DEFINITION_BYTES {
             tracing::warn!(
                 subtopology = index,

@@ -170,7 +170,9 @@ impl Globals {
             }
             Err(fault) => return Err(fault),
         }
-        let (clock, waker, mut metrics) = (&self.instance.clock, Waker::from(self.wakeup.clone()), Metrics::default());
+        let clock = &self.instance.clock;
+        let waker = Waker::from(self.wakeup.clone());
+        let mut metrics = Metrics::default();
         for hosted in self.tasks.values_mut() {
             while hosted.task.buffered(0).0 > 0 {
                 let wait = hosted.process(clock, &waker, &mut metrics)?;

@@ -126,7 +126,8 @@ impl Hosted {
     /// Ends the restoration.
     pub fn start(&mut self, clock: &Clock, waker: &Waker) -> Result<(), Fault> {
         self.start_offsets.iter().for_each(|offset| self.task.resume(offset));
-        (self.state, self.lag) = (TaskState::Running, None);
+        self.state = TaskState::Running;
+        self.lag = None;
         Ok(self.task.start(clock.now_ms(), waker.clone())?)
     }
 
@@ -144,7 +145,8 @@ impl Hosted {
     }
 
     pub fn restore(&mut self, changelog: usize, records: &[ConsumerRecord]) -> Result<(), Fault> {
-        let (store, mut headers) = (self.changelogs[changelog].store, Vec::new());
+        let store = self.changelogs[changelog].store;
+        let mut headers = Vec::new();
         Ok(records.iter().try_for_each(|record| self.task.restore(store, borrow(record, &mut headers)))?)
     }
 
@@ -216,7 +218,8 @@ fn borrow<'a>(record: &'a ConsumerRecord, headers: &'a mut Vec<u8>) -> RecordRef
         // The producer takes keys as text, and Java's consumer replaces invalid bytes in the same way.
         Headers::append(headers, String::from_utf8_lossy(&header.key).as_bytes(), header.value.as_deref());
     }
-    let (key, value) = (record.key.as_deref(), record.value.as_deref());
+    let key = record.key.as_deref();
+    let value = record.value.as_deref();
     RecordRef { key, value, timestamp: record.timestamp_ms, headers: Headers(headers) }
 }
 

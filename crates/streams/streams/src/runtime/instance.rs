@@ -106,7 +106,8 @@ impl Instance {
     }
 
     pub fn start(topology: &Topology, config: StreamsConfig) -> Result<Arc<Instance>, StreamsError> {
-        let (id, plan) = (topology.application_id(), topology.plan()?);
+        let id = topology.application_id();
+        let plan = topology.plan()?;
         config.check(&id)?;
         let directory = StateDirectory::lock(config.state_dir.join(&id))?;
         let instance = Instance::new(id, directory.process_id.clone(), plan, config, environment::clock());

@@ -87,7 +87,8 @@ impl Evidence<'_> {
     }
 
     fn loss(&self, history: History) -> Option<Loss> {
-        let (Range { start, end }, position) = (self.range.clone(), self.own_position());
+        let Range { start, end } = self.range.clone();
+        let position = self.own_position();
         let (is_recreated, needed_from) = match self.mark {
             Some(mark) if self.has_moved => ((end == 0 || self.is_rewritten) && mark.end > 0, Some(mark.start)),
             Some(mark) => (!mark.has_id(self.id) && mark.end > 0, Some(mark.start)),
@@ -145,7 +146,7 @@ impl Evidence<'_> {
 
 /// The command that makes the application process its input again.
 pub(super) fn reset_command(instance: &Instance) -> String {
-    let inputs = instance.subtopologies.iter().flat_map(|it| &it.source_topics);
+    let inputs = instance.subtopologies.iter().flat_map(|subtopology| &subtopology.source_topics);
     format!(
         "vltava kafka-streams-application-reset --bootstrap-server {} --application-id {} --input-topics {}",
         instance.config.consumer.client.bootstrap_servers.join(","),
@@ -195,8 +196,10 @@ impl<'a> Survey<'a> {
         claim: &mut Claim,
         commits: Option<&Commits>,
     ) -> Result<Vec<(TopicUse, TopicMark)>, Fault> {
-        let (instance, mut stores) = (self.instance, self.evidence(task, claim)?);
-        let (action, is_standby) = (instance.config.lost_state, commits.is_none());
+        let instance = self.instance;
+        let mut stores = self.evidence(task, claim)?;
+        let action = instance.config.lost_state;
+        let is_standby = commits.is_none();
         let inputs = topics::task_inputs(instance, self.topics, task);
         let is_doubtful = |it: &Evidence<'_>| {
             it.has_diverged
@@ -211,7 +214,7 @@ impl<'a> Survey<'a> {
             None if !stores.iter().any(is_doubtful) => return Ok(Vec::new()),
             None => {
                 fetched = self.consumer.committed(&inputs).await?;
-                let changelogs = stores.iter().map(|it| it.changelog.clone()).collect();
+                let changelogs = stores.iter().map(|store| store.changelog.clone()).collect();
                 self.ranges.extend(topics::ranges(self.consumer.admin(), changelogs).await?);
                 stores = self.evidence(task, claim)?;
                 &fetched
@@ -236,10 +239,12 @@ impl<'a> Survey<'a> {
         }
 
         let outputs = &instance.subtopologies[task.subtopology].repartition_sink_topics;
-        let lost_output = outputs.iter().find(|it| saved(it).is_some_and(|mark| !mark.has_id(self.topics[*it].id)));
+        let lost_output =
+            outputs.iter().find(|output| saved(output).is_some_and(|mark| !mark.has_id(self.topics[*output].id)));
         let lost_output = lost_output
             .map(|topic| format!("repartition topic {topic} was deleted, and may have had unprocessed records"));
-        let remedies = stores.iter().map(|it| it.loss(history).map(|loss| (loss, it.remedy(loss, action, is_standby))));
+        let remedies =
+            stores.iter().map(|store| store.loss(history).map(|loss| (loss, store.remedy(loss, action, is_standby))));
         let remedies: Vec<_> = remedies.collect();
         let blocker = stores.iter().zip(&remedies).find_map(|(it, remedy)| match (*remedy)? {
             (loss, Remedy::Wait) => Some(Fault::Retry(it.explain(loss))),
@@ -316,7 +321,8 @@ impl<'a> Survey<'a> {
         stream_time: Option<i64>,
     ) -> Result<TopicMark, Fault> {
         let mut mark = self.new_mark(&it.changelog.topic);
-        (mark.start, mark.end) = (it.range.start, it.range.end);
+        mark.start = it.range.start;
+        mark.end = it.range.end;
         match remedy {
             Some((loss, Remedy::Rewrite)) => {
                 tracing::warn!("{}; writing the store to it again", it.explain(loss));
@@ -363,17 +369,20 @@ impl<'a> Survey<'a> {
     }
 
     fn evidence(&self, task: TaskId, claim: &mut Claim) -> Result<Vec<Evidence<'a>>, Fault> {
-        let (plan, mut found) = (&self.instance.plan, Vec::new());
+        let plan = &self.instance.plan;
+        let mut found = Vec::new();
         for store in plan.subtopologies[task.subtopology].stores.iter().map(|store| &plan.stores[store.0]) {
             let Some(topic) = store.changelog.map(|topic| &plan.topics[topic.0].name) else { continue };
-            let (changelog, id) = (TopicPartition::new(topic.clone(), task.partition), self.topics[&**topic].id);
+            let changelog = TopicPartition::new(topic.clone(), task.partition);
+            let id = self.topics[&**topic].id;
             let (origin, backend) = claim.inspect(self.storage, store, id)?;
-            let (range, position) = (self.ranges[&changelog].clone(), backend.offset(task.partition)?);
+            let range = self.ranges[&changelog].clone();
+            let position = backend.offset(task.partition)?;
             let expires = topics::has_retention(&self.instance.subtopologies, topic);
             let mut tag = Vec::new();
             let has_diverged = match self.instance.origin.get() {
                 Some(origin) if backend.get(CLUSTER_KEY, &mut tag)? => tag != origin.tag(),
-                origin => origin.is_some_and(|it| it.moves > 0) && position.is_some(),
+                origin => origin.is_some_and(|origin| origin.moves > 0) && position.is_some(),
             };
             found.push(Evidence {
                 store,
@@ -396,9 +405,10 @@ impl<'a> Survey<'a> {
     /// Deleting a repartition topic deletes its committed offsets, with or without a reset. The offsets of the source
     /// topics tell these cases apart.
     async fn upstream_history(&self, task: TaskId) -> Result<History, Fault> {
-        let (all, mut history) = (&self.instance.subtopologies, History::None);
-        let (mut pending, mut seen) =
-            (Vec::from_iter(&all[task.subtopology].repartition_source_topics), BTreeSet::new());
+        let all = &self.instance.subtopologies;
+        let mut history = History::None;
+        let mut pending = Vec::from_iter(&all[task.subtopology].repartition_source_topics);
+        let mut seen = BTreeSet::new();
         while let Some(topic) = pending.pop() {
             let (topic, is_new) = (&topic.name, seen.insert(&topic.name));
             for writer in all.iter().filter(|it| is_new && it.repartition_sink_topics.contains(topic)) {
@@ -427,7 +437,7 @@ fn saved_definitions<'a>(
 ) -> Result<BTreeSet<Definition>, Fault> {
     let mut saved: BTreeSet<Definition> = metadata.flat_map(|it| Definition::read(it)).collect();
     if saved.is_empty() {
-        for it in stores.iter().filter(|it| it.own_position() > Some(0)) {
+        for it in stores.iter().filter(|store| store.own_position() > Some(0)) {
             let mut text = Vec::new();
             if it.backend.get(DEFINITION_KEY, &mut text)? {
                 saved.extend(Definition::parse(&String::from_utf8_lossy(&text)));
@@ -480,7 +490,8 @@ async fn rewrite(instance: &Instance, copy: &Evidence<'_>) -> Result<i64, Fault>
     let store = ByteStore::open(copy.store.clone(), copy.backend.clone())?;
     let headers = copy.store.layout.changelog_headers();
     let headers: Vec<_> = headers.map(|(key, value)| (str::from_utf8(key).unwrap_or_default(), value)).collect();
-    let (mut cursor, mut end) = (ByteStore::keys(&[], None), copy.range.end);
+    let mut cursor = ByteStore::keys(&[], None);
+    let mut end = copy.range.end;
     while let Some(page) = store.next_changelog_records(&mut cursor)? {
         let records = page.iter().map(|(key, value, timestamp)| ProducerRecord {
             topic: &copy.changelog.topic,

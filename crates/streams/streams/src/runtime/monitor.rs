@@ -57,7 +57,8 @@ pub(super) async fn watch_topics(instance: &Instance, admin: &Admin, storage: &S
         }
         let changelogs =
             tasks.flat_map(|task| topics::changelogs(&instance.subtopologies[task.subtopology], task.partition));
-        let ranges = topics::ranges(admin, changelogs.filter(|it| topics.contains_key(&*it.topic)).collect());
+        let ranges =
+            topics::ranges(admin, changelogs.filter(|changelog| topics.contains_key(&*changelog.topic)).collect());
         let ranges = tokio::time::timeout(TOPIC_CHECK_INTERVAL, ranges).await.ok().and_then(Result::ok);
         instance.snapshot.send_replace(Some(Snapshot { started, topics, ranges: ranges.unwrap_or_default() }));
     }
@@ -86,7 +87,7 @@ pub(super) async fn read_configs(instance: &Instance, admin: &SupervisorAdmin) {
         let max_bytes =
             values.get("max.message.bytes").filter(|_| config.producer.compression == CompressionType::None);
         let is_compacted = values.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"));
-        let lag = values.get("min.compaction.lag.ms").and_then(|it| it.parse().ok()).unwrap_or(0);
+        let lag = values.get("min.compaction.lag.ms").and_then(|value| value.parse().ok()).unwrap_or(0);
         instance.compaction_lags.lock().insert(topic.name.to_string(), is_compacted.then_some(lag));
         instance.limits.set(
             TopicId(index),

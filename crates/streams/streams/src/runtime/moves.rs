@@ -33,7 +33,7 @@ pub(super) async fn check(
     describer: &SupervisorAdmin,
     cluster_id: String,
 ) -> Result<Commits, Fault> {
-    if instance.plan.stores.iter().all(|it| it.is_global) && internal_topics(instance).next().is_none() {
+    if instance.plan.stores.iter().all(|store| store.is_global) && internal_topics(instance).next().is_none() {
         instance.origin.get_or_init(|| Origin { cluster_id, ..Origin::default() });
         return Ok(Commits::new());
     }
@@ -44,11 +44,13 @@ pub(super) async fn check(
     let origins: Vec<Origin> = own().filter_map(|(_, commit)| Origin::read(&commit.metadata)).collect();
     // The loss id distinguishes the local stores of a rehearsal from those of a later failover to the same cluster.
     let step = 1 + loss_id.as_ref().map_or(0, |id| i64::from(murmur2(id.as_bytes())));
-    let moves =
-        origins.iter().map(|it| it.moves.saturating_add(if it.cluster_id == cluster_id { 0 } else { step })).max();
+    let moves = origins
+        .iter()
+        .map(|origin| origin.moves.saturating_add(if origin.cluster_id == cluster_id { 0 } else { step }))
+        .max();
     // A commit in this cluster shows that an instance has passed these checks.
-    let has_moved = !origins.is_empty() && origins.iter().all(|it| it.cluster_id != cluster_id);
-    let is_exact = loss_id.as_ref().is_some_and(|id| origins.iter().all(|it| it.loss_id == *id));
+    let has_moved = !origins.is_empty() && origins.iter().all(|origin| origin.cluster_id != cluster_id);
+    let is_exact = loss_id.as_ref().is_some_and(|id| origins.iter().all(|origin| origin.loss_id == *id));
     let origin = Origin { cluster_id, loss_id: loss_id.unwrap_or_default(), moves: moves.unwrap_or(0) };
     instance.origin.get_or_init(|| origin);
     let is_unverifiable = |(input, commit): (&TopicPartition, &CommittedOffset)| {
@@ -94,7 +96,7 @@ async fn roll_back(instance: &Instance) -> Result<bool, Fault> {
 }
 
 fn internal_topics(instance: &Instance) -> impl Iterator<Item = &str> {
-    instance.plan.topics.iter().filter(|it| it.kind != TopicKind::External).map(|it| &*it.name)
+    instance.plan.topics.iter().filter(|topic| topic.kind != TopicKind::External).map(|topic| &*topic.name)
 }
 
 async fn group_offsets(instance: &Instance, admin: &SupervisorAdmin) -> Result<Commits, Fault> {
@@ -109,8 +111,9 @@ async fn group_offsets(instance: &Instance, admin: &SupervisorAdmin) -> Result<C
 async fn loss_id(instance: &Instance, admin: &SupervisorAdmin) -> Option<String> {
     let resources: Vec<_> = internal_topics(instance).map(ConfigResource::topic).collect();
     let described = admin.describe_configs(resources, DescribeConfigs::default()).await;
-    let values = described.into_values().flatten().map(|entries| entries.into_iter().find(|it| it.name == LOSS_ID));
-    values.map(|entry| entry.and_then(|it| it.value).unwrap_or_default()).max()
+    let values =
+        described.into_values().flatten().map(|entries| entries.into_iter().find(|entry| entry.name == LOSS_ID));
+    values.map(|entry| entry.and_then(|entry| entry.value).unwrap_or_default()).max()
 }
 
 /// `is_exact` means that the switch has lost nothing, as after a `promote`.
@@ -121,10 +124,11 @@ async fn check_repartition_topics(
     commits: &Commits,
     is_exact: bool,
 ) -> Result<(), Fault> {
-    let read = instance.subtopologies.iter().flat_map(|it| &it.repartition_source_topics);
+    let read = instance.subtopologies.iter().flat_map(|subtopology| &subtopology.repartition_source_topics);
     let names: BTreeSet<String> = read.map(|topic| topic.name.clone()).collect();
     let found = topics::look_up(admin, names.clone(), |_| true).await?;
-    let was_written = |name: &str| commits.values().any(|it| instance.any_saved_mark(&it.metadata, name).is_some());
+    let was_written =
+        |name: &str| commits.values().any(|commit| instance.any_saved_mark(&commit.metadata, name).is_some());
     let missing = names.iter().filter(|name| !found.contains_key(*name) && was_written(name));
     let mut problems: Vec<_> = missing.map(|name| format!("repartition topic {name} is missing")).collect();
     let mut partitions = Vec::new();

@@ -56,7 +56,8 @@ pub(super) fn overflow(output: Arc<Mutex<Output>>, stop: watch::Receiver<Signal>
     let runtime = tokio::runtime::Handle::current();
     Arc::new(move |cx| {
         let send = async {
-            let (mut output, mut stop) = (output.lock().await, stop.clone());
+            let mut output = output.lock().await;
+            let mut stop = stop.clone();
             // After an error, the task is dropped with its uncommitted work, so the records are not needed.
             let Ok(earlier) = output.overflowed else { return };
             output.overflowed = tokio::select! {
@@ -131,7 +132,8 @@ impl Output {
         let mut runs = std::collections::HashMap::<(TopicId, i32), Vec<ProducerRecord<'_>>, FixedState>::default();
         self.turn = self.turn.wrapping_add(1);
         for (destination, record) in task.output() {
-            let (id, topic) = (destination.topic, task.topic_name(destination.topic));
+            let id = destination.topic;
+            let topic = task.topic_name(destination.topic);
             if counts.get(id.0).is_none_or(|count| *count == 0) {
                 counts.resize(counts.len().max(id.0 + 1), 0);
                 counts[id.0] = self.partition_count(topic).await?;

@@ -101,8 +101,12 @@ impl StreamsConfig {
 }
 
 fn read(pairs: Vec<(&str, &str)>) -> Result<(StreamsConfig, Vec<KeyWarning>), ConfigError> {
-    let (mut config, mut errors, mut warnings) = (StreamsConfig::new(""), ErrorKeys::default(), Vec::new());
-    let (mut shared, mut of_consumer, mut of_producer) = (Vec::new(), Vec::new(), Vec::new());
+    let mut config = StreamsConfig::new("");
+    let mut errors = ErrorKeys::default();
+    let mut warnings = Vec::new();
+    let mut shared = Vec::new();
+    let mut of_consumer = Vec::new();
+    let mut of_producer = Vec::new();
     let mut of_clients = Vec::new();
     for (key, value) in pairs {
         if config.set(&mut errors, key, value)? {

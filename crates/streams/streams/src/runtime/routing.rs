@@ -76,8 +76,9 @@ impl Streams {
     /// must go to all of them, or to any one of them for a global table.
     pub fn hosts(&self, store: &str) -> Result<Vec<String>, QueryError> {
         let (_, subtopology) = self.find_store(store)?;
-        let has =
-            |tasks: &Assignment| subtopology.is_none_or(|it| tasks.active.iter().any(|task| task.subtopology == it));
+        let has = |tasks: &Assignment| {
+            subtopology.is_none_or(|subtopology| tasks.active.iter().any(|task| task.subtopology == subtopology))
+        };
         Ok(self
             .instance
             .routes
@@ -94,7 +95,10 @@ impl Streams {
         let plan = &self.instance.plan;
         let info = plan.stores.iter().find(|info| info.name == name);
         let info = info.ok_or_else(|| QueryError::UnknownStore(name.to_owned()))?;
-        Ok((info, plan.subtopologies.iter().position(|it| !info.is_global && it.stores.contains(&info.id))))
+        Ok((
+            info,
+            plan.subtopologies.iter().position(|subtopology| !info.is_global && subtopology.stores.contains(&info.id)),
+        ))
     }
 }
 

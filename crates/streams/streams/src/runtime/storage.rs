@@ -64,7 +64,8 @@ impl StateDirectory {
 
     /// Renames the database first, so that a crash cannot leave a part of it in use.
     pub fn delete_database(&self) -> Result<(), StreamsError> {
-        let (stores, deleted) = (self.path.join("stores"), self.path.join("stores.deleted"));
+        let stores = self.path.join("stores");
+        let deleted = self.path.join("stores.deleted");
         let check = |result: io::Result<()>| match result {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(unusable(&self.path, &error)),
             _ => Ok(()),
@@ -175,7 +176,8 @@ impl Storage {
         is_free.then(|| {
             let kept = self.released.lock().remove(&task).map(|(_, backends, rewritten)| (backends, rewritten));
             let (backends, rewritten) = kept.unwrap_or_default();
-            let (claimed, released) = (self.claimed.clone(), self.released.clone());
+            let claimed = self.claimed.clone();
+            let released = self.released.clone();
             Claim { task, backends, rewritten, stale: BTreeSet::new(), claimed, released }
         })
     }
@@ -250,7 +252,8 @@ impl Claim {
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        let (mut backends, rewritten) = (std::mem::take(&mut self.backends), std::mem::take(&mut self.rewritten));
+        let mut backends = std::mem::take(&mut self.backends);
+        let rewritten = std::mem::take(&mut self.rewritten);
         backends.retain(|store, (origin, backend)| {
             backend.is_in_memory() && *origin != NO_ORIGIN && !self.stale.contains(store)
         });

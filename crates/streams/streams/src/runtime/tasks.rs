@@ -144,8 +144,9 @@ impl Tasks {
         let names = subtopologies.iter().flat_map(topics::inputs).cloned().collect();
         let topics = topics::look_up(self.consumer.admin(), names, |_| false).await?;
         self.hosted.retain(|id, hosted| {
-            let exists =
-                |topic: TopicId| topics.get(&*plan.topics[topic.0].name).is_some_and(|it| id.partition < it.partitions);
+            let exists = |topic: TopicId| {
+                topics.get(&*plan.topics[topic.0].name).is_some_and(|topic| id.partition < topic.partitions)
+            };
             let mut inputs = hosted.inputs.iter().zip(&plan.subtopologies[id.subtopology].sources);
             !inputs.any(|(input, (topic, _))| input.partition.is_none() && exists(*topic))
         });
@@ -196,10 +197,12 @@ impl Tasks {
         let changelogs =
             ids.iter().flat_map(|id| topics::changelogs(&instance.subtopologies[id.subtopology], id.partition));
         let ranges = topics::ranges(self.consumer.admin(), changelogs.collect()).await?;
-        let (storage, consumer) = (&*self.storage, &self.consumer);
+        let storage = &*self.storage;
+        let consumer = &self.consumer;
         let mut survey =
             Survey { instance: &instance, storage, consumer, topics: &topics, ranges, has_rewritten: false };
-        let (mut checked, mut failure) = (Vec::new(), None);
+        let mut checked = Vec::new();
+        let mut failure = None;
         for (id, claim) in self.claims.iter_mut().filter(|(id, _)| ids.contains(id)) {
             match survey.check(*id, claim, self.assigned.active.contains(id).then_some(&commits)).await {
                 Ok(marks) => checked.push((*id, marks)),
@@ -214,7 +217,8 @@ impl Tasks {
         for (id, marks) in checked {
             let mut hosted = self.create(id, &topics, &commits, &ranges)?;
             hosted.task.set_marks(marks)?;
-            positions.extend(hosted.changelogs.iter().map(|it| (it.partition.clone(), it.position)));
+            positions
+                .extend(hosted.changelogs.iter().map(|changelog| (changelog.partition.clone(), changelog.position)));
             self.hosted.insert(id, hosted);
         }
         self.assign_partitions()?;
@@ -268,7 +272,8 @@ impl Tasks {
             saves_positions: config.is_exactly_once(),
             compaction_lag_ms: self.instance.compaction_lag_ms(id.subtopology),
         };
-        let (claim, storage) = (self.claims.get_mut(&id).expect("the task is claimed"), &self.storage);
+        let claim = self.claims.get_mut(&id).expect("the task is claimed");
+        let storage = &self.storage;
         let mut task = Task::new(plan, subtopology, id.partition, options, &mut |store| {
             claim.backend(storage, store, store.changelog.and_then(info).map_or(NO_ORIGIN, |topic| topic.id))
         })?;
@@ -277,13 +282,14 @@ impl Tasks {
         for (store, backend) in task.stores() {
             let Some(topic) = store.changelog else { continue };
             if let Some(origin) = self.instance.origin.get() {
-                let definition = subtopology.definitions.iter().find(|it| it.store == store.name);
+                let definition = subtopology.definitions.iter().find(|definition| definition.store == store.name);
                 let definition = (DEFINITION_KEY.to_vec(), definition.map(|it| it.entry().0.into_bytes()));
                 backend.write([(CLUSTER_KEY.to_vec(), Some(origin.tag())), definition].into(), None)?;
             }
             let position = backend.offset(id.partition)?;
             let partition = partition(topic);
-            let (range, expires) = (&ranges[&partition], topics::has_retention(subtopologies, &partition.topic));
+            let range = &ranges[&partition];
+            let expires = topics::has_retention(subtopologies, &partition.topic);
             let start = if expires { i64::MAX } else { range.start };
             changelogs.push(Changelog {
                 store: store.id,
@@ -320,13 +326,16 @@ impl Tasks {
         let mut committed = self.consumer.committed(&partitions).await?;
         let starts = self.consumer.beginning_offsets(committed.keys().cloned().collect::<Vec<_>>()).await?;
         for ((input, commit), start) in committed.iter_mut().zip(starts.into_values()) {
-            let (topic, partition, offset) = (&*input.topic, input.partition, commit.offset);
+            let topic = &*input.topic;
+            let partition = input.partition;
+            let offset = commit.offset;
             if self.instance.saved_mark(&commit.metadata, topic).is_some_and(|mark| !mark.has_id(topics[topic].id)) {
                 tracing::warn!(topic, partition, offset, "the input was recreated; reading it from its start");
                 commit.offset = start;
             }
         }
-        let uncommitted: Vec<_> = partitions.into_iter().filter(|it| !committed.contains_key(it)).collect();
+        let uncommitted: Vec<_> =
+            partitions.into_iter().filter(|partition| !committed.contains_key(partition)).collect();
         if !uncommitted.is_empty() {
             let found = self.reset_offsets(uncommitted).await?;
             committed.extend(found.into_iter().map(|(partition, offset)| (partition, CommittedOffset::new(offset))));
@@ -338,8 +347,9 @@ impl Tasks {
     /// tasks may have written to it already.
     async fn reset_offsets(&self, partitions: Vec<TopicPartition>) -> Result<BTreeMap<TopicPartition, i64>, Fault> {
         let Instance { config, clock, subtopologies, .. } = &*self.instance;
-        let is_source =
-            |it: &TopicPartition| subtopologies.iter().flat_map(|it| &it.source_topics).any(|name| **name == *it.topic);
+        let is_source = |it: &TopicPartition| {
+            subtopologies.iter().flat_map(|subtopology| &subtopology.source_topics).any(|name| **name == *it.topic)
+        };
         let mut requests = Vec::new();
         for partition in partitions {
             let spec = match if is_source(&partition) { config.consumer.offset_reset } else { OffsetReset::Earliest } {
@@ -374,7 +384,13 @@ impl Tasks {
     fn start_restored(&mut self) -> Result<(), Fault> {
         let mut started = Vec::new();
         for (id, hosted) in self.hosted.iter_mut().filter(|(_, hosted)| hosted.state == TaskState::Restoring) {
-            hosted.lag = Some(hosted.changelogs.iter().map(|it| (it.end - it.position.unwrap_or(0)).max(0)).sum());
+            hosted.lag = Some(
+                hosted
+                    .changelogs
+                    .iter()
+                    .map(|changelog| (changelog.end - changelog.position.unwrap_or(0)).max(0))
+                    .sum(),
+            );
             if hosted.lag == Some(0) {
                 tracing::info!(subtopology = id.subtopology, partition = id.partition, "the task is running");
                 hosted.start(&self.instance.clock, &self.waker)?;
@@ -458,7 +474,8 @@ impl Tasks {
         };
         let next = if end.is_some() { end } else { self.reset_offsets(vec![input.clone()]).await?.remove(&input) };
         let next = next.ok_or_else(|| Fault::Retry(format!("cannot list the offsets of {input}")))?;
-        let (topic, partition) = (&*input.topic, input.partition);
+        let topic = &*input.topic;
+        let partition = input.partition;
         if next > offset {
             metrics.missed += next.abs_diff(offset);
             tracing::warn!(topic, partition, offset, next, "input records were deleted before they were processed");
@@ -507,7 +524,8 @@ impl Tasks {
             }
         }
         for hosted in self.hosted.values_mut().filter(|hosted| hosted.state == TaskState::Standby) {
-            hosted.lag = hosted.changelogs.iter().map(|it| self.restorer.current_lag(&it.partition)).sum();
+            hosted.lag =
+                hosted.changelogs.iter().map(|changelog| self.restorer.current_lag(&changelog.partition)).sum();
         }
         self.start_restored()
     }

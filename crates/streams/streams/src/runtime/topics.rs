@@ -64,8 +64,8 @@ pub(super) fn describe(plan: &Plan, config: &StreamsConfig) -> Vec<Subtopology> 
 
 pub(super) fn new_topic(topic: &InternalTopic) -> NewTopic {
     let mut new = NewTopic::with_defaults(topic.name.clone());
-    (new.partitions, new.replication_factor) =
-        (Some(topic.partitions), Some(topic.replication_factor).filter(|it| *it > 0));
+    new.partitions = Some(topic.partitions);
+    new.replication_factor = Some(topic.replication_factor).filter(|it| *it > 0);
     new.configs.extend(topic.configs.iter().cloned());
     new
 }
@@ -98,14 +98,18 @@ pub(super) fn changelogs(subtopology: &Subtopology, partition: i32) -> impl Iter
 
 /// Whether the application lets retention delete the first records of a changelog.
 pub(super) fn has_retention(subtopologies: &[Subtopology], changelog: &str) -> bool {
-    let topics = subtopologies.iter().flat_map(|it| &it.changelog_topics).filter(|topic| topic.name == changelog);
+    let topics = subtopologies
+        .iter()
+        .flat_map(|subtopology| &subtopology.changelog_topics)
+        .filter(|topic| topic.name == changelog);
     topics.flat_map(|topic| &topic.configs).any(|(key, value)| key == "cleanup.policy" && value.contains("delete"))
 }
 
 pub(super) async fn ranges(admin: &Admin, partitions: Vec<TopicPartition>) -> Result<Ranges, Fault> {
     let list =
         |spec| admin.list_offsets(partitions.iter().map(move |it| (it.clone(), spec)), IsolationLevel::ReadUncommitted);
-    let (mut listed, mut ranges) = ([list(OffsetSpec::Earliest).await, list(OffsetSpec::Latest).await], Ranges::new());
+    let mut listed = [list(OffsetSpec::Earliest).await, list(OffsetSpec::Latest).await];
+    let mut ranges = Ranges::new();
     for partition in partitions {
         let [start, end] = listed.each_mut().map(|listed| {
             let offset = listed.remove(&partition).transpose()?.and_then(|it| it.offset);
@@ -143,9 +147,10 @@ pub(super) async fn look_up(
 
 /// A missing output topic is no error, because the broker may create it.
 pub(super) async fn warn_of_missing_outputs(admin: &Admin, plan: &Plan) {
-    let outputs = plan.subtopologies.iter().flat_map(|it| &it.sinks).map(|topic| &plan.topics[topic.0]);
+    let outputs =
+        plan.subtopologies.iter().flat_map(|subtopology| &subtopology.sinks).map(|topic| &plan.topics[topic.0]);
     let names: BTreeSet<String> =
-        outputs.filter(|it| it.kind == TopicKind::External).map(|it| it.name.to_string()).collect();
+        outputs.filter(|output| output.kind == TopicKind::External).map(|output| output.name.to_string()).collect();
     let Ok(found) = look_up(admin, names.clone(), |_| false).await else { return };
     for topic in names.iter().filter(|name| !found.contains_key(*name)) {
         tracing::warn!(
@@ -157,7 +162,9 @@ pub(super) async fn warn_of_missing_outputs(admin: &Admin, plan: &Plan) {
 
 /// Derives the tasks and the missing internal topics from the topics that exist.
 pub(super) async fn plan(admin: &Admin, subtopologies: &[Subtopology]) -> Result<streams_plan::Plan, Fault> {
-    let is_source = |name: &str| subtopologies.iter().flat_map(|it| &it.source_topics).any(|source| source == name);
+    let is_source = |name: &str| {
+        subtopologies.iter().flat_map(|subtopology| &subtopology.source_topics).any(|source| source == name)
+    };
     let topics = look_up(admin, subtopologies.iter().flat_map(names).collect(), is_source).await?;
     let planned = streams_plan::plan(subtopologies, &|name| topics.get(name).map(|topic| topic.partitions));
     planned.map_err(|error| Fault::Fatal(error.into()))

@@ -295,8 +295,11 @@ impl Worker {
     /// Flushes the caches into the producer. Returns the offsets to commit and those of them that belong to repartition
     /// topics, or `None` while asynchronous calls are pending.
     async fn prepare_commit(&mut self) -> Result<Option<(Offsets, Vec<(TopicPartition, i64)>)>, Fault> {
-        let (plan, now) = (&self.instance.plan, self.instance.clock.now_ms());
-        let (mut offsets, mut purgeable, mut is_ready) = (Offsets::new(), Vec::new(), true);
+        let plan = &self.instance.plan;
+        let now = self.instance.clock.now_ms();
+        let mut offsets = Offsets::new();
+        let mut purgeable = Vec::new();
+        let mut is_ready = true;
         for (id, hosted) in self.tasks.running().filter(|(_, hosted)| hosted.task.needs_commit()) {
             hosted.task.set_compaction_lag(self.instance.compaction_lag_ms(id.subtopology));
             let prepared = hosted.task.prepare_commit(now)?;
@@ -328,7 +331,8 @@ impl Worker {
     /// Goes back to the last commit after an error of the cluster, or fails after `task.timeout.ms` of such errors.
     async fn recover(&mut self, reason: String) -> Result<(), Fault> {
         self.output.lock().await.fatal_error().map_or(Ok(()), Err)?;
-        let (now, timeout) = (Instant::now(), self.instance.config.task_timeout);
+        let now = Instant::now();
+        let timeout = self.instance.config.task_timeout;
         let since = self.failing.filter(|(_, last)| now - *last <= timeout).map_or(now, |(first, _)| first);
         if now - since >= timeout {
             return Err(Fault::rejected(&format!("no commit has succeeded within `task.timeout.ms`: {reason}")));
@@ -354,7 +358,8 @@ impl Worker {
         };
         self.metrics.tasks.extend(self.tasks.hosted.iter().map(|(id, hosted)| {
             let buffered: usize = (0..hosted.inputs.len()).map(|input| hosted.task.buffered(input).0).sum();
-            let (lag, stream_time) = (hosted.lag.map(|lag| lag + buffered as i64), hosted.task.stream_time());
+            let lag = hosted.lag.map(|lag| lag + buffered as i64);
+            let stream_time = hosted.task.stream_time();
             TaskMetrics { subtopology: id.subtopology, partition: id.partition, state: hosted.state, lag, stream_time }
         }));
         self.instance.report(self.thread, state, &mut self.metrics);

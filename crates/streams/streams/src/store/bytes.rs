@@ -227,8 +227,10 @@ impl ByteStore {
 
     /// Returns the time of the last version or deletion at or before `time`, and leaves its bytes in `self.value`.
     pub fn last_version(&mut self, key: &[u8], time: i64) -> Result<Option<i64>, StoreError> {
-        let (from, to) = (TimedKey::first(key, 0), TimedKey::first(key, time.saturating_add(1)));
-        let (mut value, mut found) = (std::mem::take(&mut self.value), None);
+        let from = TimedKey::first(key, 0);
+        let to = TimedKey::first(key, time.saturating_add(1));
+        let mut value = std::mem::take(&mut self.value);
+        let mut found = None;
         self.scan(&from.entry_key(), &to.entry_key(), true, &mut |local, stored| {
             found = TimedKey::from_entry_key(local).map(|key| key.time);
             stored.clone_into(&mut value);
@@ -300,7 +302,8 @@ impl ByteStore {
             if !self.info.layout.is_timed() {
                 return row.map(|(timestamp, value)| (local[1..].to_vec(), Some(value.to_vec()), timestamp));
             }
-            let (key, (timestamp, value)) = (TimedKey::from_entry_key(local)?, row.unzip());
+            let key = TimedKey::from_entry_key(local)?;
+            let (timestamp, value) = row.unzip();
             Some((self.info.layout.join(key), value.map(Vec::from), timestamp.unwrap_or(key.time)))
         };
         let page: Option<Vec<_>> = self.next_page(cursor)?.iter().map(record).collect();
@@ -358,7 +361,8 @@ impl ByteStore {
             self.committed_time = self.time;
             self.put_local(STORE_TIME_KEY.to_vec(), Some(self.time.to_be_bytes().to_vec()));
         }
-        let (writes, bytes) = (std::mem::take(&mut self.uncommitted), std::mem::take(&mut self.uncommitted_bytes));
+        let writes = std::mem::take(&mut self.uncommitted);
+        let bytes = std::mem::take(&mut self.uncommitted_bytes);
         match offset {
             Some(offset) if bytes > self.backend.preferred_write_bytes() => self.write_in_parts(writes, offset)?,
             _ => self.backend.write(writes, offset)?,
@@ -376,7 +380,8 @@ impl ByteStore {
         // a restore would otherwise expire a deletion early, and then keep an older version that follows it.
         let time = if self.info.layout == Layout::Versioned { None } else { writes.remove_entry(STORE_TIME_KEY) };
         let limit = self.backend.preferred_write_bytes();
-        let (mut part, mut bytes) = (Vec::new(), 0);
+        let mut part = Vec::new();
+        let mut bytes = 0;
         for (key, value) in time.into_iter().chain(writes) {
             if bytes >= limit {
                 self.backend.write(part.drain(..).collect(), None)?;
@@ -413,7 +418,8 @@ impl ByteStore {
             return Ok(());
         }
         // A version that leaves the history is still valid, unless it is a deletion. The versions before it are not.
-        let (from, to) = (TimedKey::first(key.key, 0), TimedKey::first(key.key, key.time + 1));
+        let from = TimedKey::first(key.key, 0);
+        let to = TimedKey::first(key.key, key.time + 1);
         self.scan(&from.entry_key(), &to.entry_key(), false, &mut |version, stored| {
             if version != local || stored.is_empty() {
                 batch.insert(version.to_vec(), None);

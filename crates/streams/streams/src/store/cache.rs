@@ -94,7 +94,8 @@ impl<V> Cache<V> {
 
     /// Adds an entry without a value. Returns its position and its estimated memory.
     pub fn insert(&mut self, key: &[u8]) -> (usize, usize) {
-        let (key, position) = (CacheKey::new(key), self.entries.len());
+        let key = CacheKey::new(key);
+        let position = self.entries.len();
         let bytes = key.len() + size_of::<CacheEntry<V>>() + size_of::<V>() + ENTRY_OVERHEAD;
         self.positions.insert(key.clone(), position);
         let record = RecordContext::default();

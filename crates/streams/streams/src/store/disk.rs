@@ -134,7 +134,8 @@ impl Disk {
 
     /// Declares that the store's content equals the topic with the id `origin`, up to `offset`.
     pub fn adopt(&self, store: &str, partition: i32, origin: [u8; 16], offset: i64) -> Result<(), StoreError> {
-        let (name, mut batch) = (local_name(store, partition), self.database.batch());
+        let name = local_name(store, partition);
+        let mut batch = self.database.batch();
         batch.insert(&self.keyspace, local_key(ORIGIN, &name, &[])?, &origin[..]);
         batch.insert(&self.keyspace, local_key(OFFSET, &name, &partition.to_be_bytes())?, &offset.to_be_bytes()[..]);
         self.commit(batch)
@@ -146,7 +147,8 @@ impl Disk {
         let keys: Result<Vec<_>, _> = self.keyspace.prefix([ORIGIN]).map(|entry| entry.key()).collect();
         let mut closed = BTreeSet::new();
         for key in self.check(keys)? {
-            let (name, mut opened) = (&key[1..], self.opened.lock());
+            let name = &key[1..];
+            let mut opened = self.opened.lock();
             if opened.get(name).is_some_and(|backend| backend.strong_count() > 0) {
                 continue;
             }
@@ -271,7 +273,8 @@ impl Backend for DiskBackend {
     }
 
     fn write(&self, writes: WriteBatch, offset: Option<(i32, i64)>) -> Result<(), StoreError> {
-        let (keyspace, mut batch) = (&self.disk.keyspace, self.disk.database.batch());
+        let keyspace = &self.disk.keyspace;
+        let mut batch = self.disk.database.batch();
         for (key, value) in writes {
             let key = local_key(DATA, &self.name, &key)?;
             match value {

@@ -74,7 +74,8 @@ impl StoreInfo {
 
     #[cfg(test)]
     fn for_tests(layout: Layout, retention: i64) -> Arc<StoreInfo> {
-        let (id, name) = (StoreId(0), "rows".to_owned());
+        let id = StoreId(0);
+        let name = "rows".to_owned();
         Arc::new(StoreInfo {
             id,
             name,

@@ -162,7 +162,8 @@ impl<K: Data, V: Data> WindowQuery<K, V> {
     pub fn fetch_all(&self, from: i64, to: i64) -> Result<Vec<(Windowed<K>, V)>, QueryError> {
         let Codecs { key, value } = &self.0.codecs;
         let mut windows = self.0.collect(&|store| {
-            let (mut cursor, mut windows) = (ByteStore::times(from.max(store.first_visible()), to), Vec::new());
+            let mut cursor = ByteStore::times(from.max(store.first_visible()), to);
+            let mut windows = Vec::new();
             while let Some(page) = store.next_timed(&mut cursor)? {
                 for (encoded, entry) in page {
                     windows.push((

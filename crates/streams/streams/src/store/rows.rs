@@ -85,7 +85,8 @@ impl<K: Data, V: Data> Rows<K, V> {
         let cache = cx.state(self.cache);
         let (position, bytes) = cache.insert(key);
         let entry = &mut cache.entries[position];
-        (entry.value, entry.record.timestamp) = (value.map(Arc::new), timestamp);
+        entry.value = value.map(Arc::new);
+        entry.record.timestamp = timestamp;
         cx.cache_bytes += bytes + entry.resize(encoded_bytes);
         Ok(position)
     }
@@ -135,7 +136,8 @@ impl<K: Data, V: Data> RowWriter<K, V> {
     ) -> Arc<Self> {
         rows.emits_every_update.store(options.emits_every_update, Relaxed);
         let cache = rows.cache;
-        let (measure, time_to_live) = (rows.value.unstored(), options.time_to_live);
+        let measure = rows.value.unstored();
+        let time_to_live = options.time_to_live;
         let writer = Arc::new(RowWriter { rows, port, measure, time_to_live, expiring: topology.slot() });
         let flushed = writer.clone();
         topology.hook(node, Hook::Flush, move |cx| flushed.flush(cx));
@@ -192,7 +194,8 @@ impl<K: Data, V: Data> RowWriter<K, V> {
             return Ok(());
         }
         let entry = &mut cx.state(rows.cache).entries[position];
-        let (new, old) = (entry.value.clone(), entry.old.take());
+        let new = entry.value.clone();
+        let old = entry.old.take();
         cx.at(timestamp, |cx| self.emit(cx, key, decoded_key, Change::latest(new.as_deref(), old.as_deref())))
     }
 
@@ -213,7 +216,9 @@ impl<K: Data, V: Data> RowWriter<K, V> {
         for position in cx.state(rows.cache).take_dirty() {
             let entry = &mut cx.state(rows.cache).entries[position];
             entry.pending_updates = 0;
-            let (key, new, old) = (entry.key.clone(), entry.value.clone(), entry.old.take());
+            let key = entry.key.clone();
+            let new = entry.value.clone();
+            let old = entry.old.take();
             let mut record = entry.record.clone();
             entry.record.headers = Vec::new();
             cx.with_record(&mut record, |cx| {
@@ -241,7 +246,8 @@ impl<K: Data, V: Data> RowWriter<K, V> {
         let cache = cx.state(rows.cache);
         if let Some(position) = cache.find(key) {
             let entry = &mut cache.entries[position];
-            (entry.value, entry.record.timestamp) = (new.cloned().map(Arc::new), timestamp);
+            entry.value = new.cloned().map(Arc::new);
+            entry.record.timestamp = timestamp;
             cx.cache_bytes += entry.resize(encoded.map_or(0, <[u8]>::len));
         }
         self.write_encoded(

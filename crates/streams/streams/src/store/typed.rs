@@ -52,7 +52,8 @@ impl<K: Data, V: Data> Codecs<K, V> {
             && let Some(page) = store.next_entries(&mut cursor)?
         {
             for entry in page.into_iter().take(limit - rows.len()) {
-                let (key, value) = (self.key.decode(&entry.key)?, self.value.decode_row(&entry.key, &entry.value)?);
+                let key = self.key.decode(&entry.key)?;
+                let value = self.value.decode_row(&entry.key, &entry.value)?;
                 rows.push((entry.key, key, value));
             }
         }
@@ -162,9 +163,11 @@ impl Topology {
         key: impl Codec<K>,
         value: impl Codec<V>,
     ) -> WindowStore<K, V> {
-        let (options, size) = (store.into(), millis(size));
+        let options = store.into();
+        let size = millis(size);
         self.define(&options.name, "windows", &format!("{size} ms"));
-        let (layout, retention) = (Layout::Window { size }, self.window_retention(&options, size));
+        let layout = Layout::Window { size };
+        let retention = self.window_retention(&options, size);
         let (id, codecs) =
             self.processor_store(&options, layout, retention, SharedCodec::new(key), SharedCodec::new(value));
         WindowStore { id, codecs }
@@ -179,7 +182,8 @@ impl Topology {
         value: impl Codec<V>,
     ) -> SessionStore<K, V> {
         let options = store.into();
-        let (layout, retention) = (Layout::Session, self.window_retention(&options, millis(retention)));
+        let layout = Layout::Session;
+        let retention = self.window_retention(&options, millis(retention));
         let (id, codecs) =
             self.processor_store(&options, layout, retention, SharedCodec::new(key), SharedCodec::new(value));
         SessionStore { id, codecs }

@@ -68,7 +68,9 @@ impl RecordContext {
     /// Copies `other` with another timestamp, and reuses the memory of the headers.
     #[inline]
     pub fn copy_from(&mut self, other: &RecordContext, timestamp: i64) {
-        (self.topic, self.offset, self.timestamp) = (other.topic, other.offset, timestamp);
+        self.topic = other.topic;
+        self.offset = other.offset;
+        self.timestamp = timestamp;
         self.set_headers(&other.headers);
     }
 
@@ -277,7 +279,8 @@ impl Context {
 
     #[cold]
     fn key_too_long(&self, store: StoreId, key: &[u8]) -> TaskError {
-        let (store, length) = (self.stores[store.0].as_ref().map_or("", |store| &store.info.name), key.len());
+        let store = self.stores[store.0].as_ref().map_or("", |store| &store.info.name);
+        let length = key.len();
         let problem = format!("a key of {length} bytes is too long for store {store} on disk; keep it in memory");
         self.fatal(FailureKind::Process, problem.into())
     }
@@ -348,7 +351,8 @@ impl Context {
             let problem = format!("a task cannot write more than {MAX_TOPICS} topics; {name} is one too many");
             return Err(self.fatal(FailureKind::Process, problem.into()));
         }
-        let (name, topic) = (Arc::<str>::from(name), TopicId(self.topics.len()));
+        let name = Arc::<str>::from(name);
+        let topic = TopicId(self.topics.len());
         self.topics.push(name.clone());
         self.topic_ids.insert(name, topic);
         Ok(topic)

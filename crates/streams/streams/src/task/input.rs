@@ -41,7 +41,8 @@ struct NextRow {
 
 impl Input {
     pub fn new(topic: TopicId, source: Arc<dyn Source>) -> Input {
-        let (queue, next_row) = (RecordQueue::default(), source.has_row_times().then(NextRow::default));
+        let queue = RecordQueue::default();
+        let next_row = source.has_row_times().then(NextRow::default);
         Input { topic, source, queue, head_time: None, next_row, position: None, lag: None, idle_since: None, time: -1 }
     }
 
@@ -60,7 +61,9 @@ impl Input {
     }
 
     fn enter(&self, cx: &mut Context, offset: i64, record: &RecordRef<'_>, timestamp: i64) {
-        (cx.record.topic, cx.record.offset, cx.record.timestamp) = (Some(self.topic), offset, timestamp);
+        cx.record.topic = Some(self.topic);
+        cx.record.offset = offset;
+        cx.record.timestamp = timestamp;
         cx.record.set_headers(record.headers.0);
     }
 
@@ -71,7 +74,8 @@ impl Input {
             && let Some((offset, record)) = self.queue.front()
         {
             self.idle_since = None;
-            (cx.record.topic, cx.record.offset) = (Some(self.topic), offset);
+            cx.record.topic = Some(self.topic);
+            cx.record.offset = offset;
             let error = match self.source.decode(cx, &record) {
                 Ok(timestamp @ 0..=MAX_TIMESTAMP) => match cx.check_timestamp(timestamp) {
                     Ok(()) => {
@@ -141,7 +145,8 @@ impl Input {
 /// returns the reason why the task must wait.
 #[inline]
 pub(super) fn choose(inputs: &mut [Input], cx: &mut Context) -> Flow<Result<usize, Pause>> {
-    let (mut earliest, mut must_wait) = (None::<(i64, usize)>, false);
+    let mut earliest = None::<(i64, usize)>;
+    let mut must_wait = false;
     for (index, input) in inputs.iter_mut().enumerate() {
         if let Some(pause) = input.decode_head(cx)? {
             return Ok(Err(pause));

@@ -64,7 +64,8 @@ impl CommitMetadata {
         let bytes = STANDARD.decode(text).ok()?;
         let mut reader = Reader(&bytes);
         reader.u8().filter(|version| (1..=VERSION).contains(version))?;
-        let (partition_time, mut clocks) = (reader.i64()?, Vec::new());
+        let partition_time = reader.i64()?;
+        let mut clocks = Vec::new();
         for _ in 0..reader.i32().unwrap_or(0) {
             clocks.push((String::from_utf8(reader.sized()??.to_vec()).ok()?, reader.i64()?));
         }

@@ -155,7 +155,8 @@ impl<T: Copy> RecordQueue<T> {
             end += length as usize;
             &self.bytes[end - length as usize..end]
         };
-        let (key, value) = (entry.key.map(&mut take), entry.value.map(&mut take));
+        let key = entry.key.map(&mut take);
+        let value = entry.value.map(&mut take);
         (entry.tag, RecordRef { key, value, timestamp: entry.timestamp, headers: Headers(take(entry.headers)) })
     }
 

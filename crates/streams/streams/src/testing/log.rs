@@ -36,7 +36,8 @@ impl RawRecord {
     pub(super) fn copy(topic: &str, record: RecordRef<'_>) -> RawRecord {
         let headers =
             record.headers.map(|(key, value)| (String::from_utf8_lossy(key).into(), value.map(Vec::from))).collect();
-        let (key, value) = (record.key.map(Vec::from), record.value.map(Vec::from));
+        let key = record.key.map(Vec::from);
+        let value = record.value.map(Vec::from);
         RawRecord { topic: topic.to_owned(), partition: 0, offset: 0, key, value, timestamp: record.timestamp, headers }
     }
 }
@@ -51,7 +52,8 @@ pub struct TestTopic<K, V>(Codecs<K, V>);
 impl<K: Data, V: Data> TestTopic<K, V> {
     /// Use [`Opt`](crate::codec::Opt) to send or read null keys and tombstones.
     pub fn new(name: &str, key: impl Codec<K>, value: impl Codec<V>) -> Self {
-        let (key, value) = (SharedCodec::new(key), SharedCodec::new(value));
+        let key = SharedCodec::new(key);
+        let value = SharedCodec::new(value);
         TestTopic(Codecs {
             key: key.bound(Field::key(name).written()),
             value: value.bound(Field::value(name).written()),
@@ -63,7 +65,8 @@ impl<K: Data, V: Data> TestTopic<K, V> {
     }
 
     pub(super) fn encode(&self, key: &K, value: &V, timestamp: i64) -> Result<(RawRecord, Route), CodecError> {
-        let (key, value) = (self.0.key.to_vec(Some(key))?, self.0.value.to_vec(Some(value))?);
+        let key = self.0.key.to_vec(Some(key))?;
+        let value = self.0.value.to_vec(Some(value))?;
         let route = Route::of_key(key.as_ref().map(|key| self.0.key.codec.partition_key(key)));
         Ok((RawRecord::new(self.name(), key.as_deref(), value.as_deref(), timestamp), route))
     }
@@ -88,7 +91,8 @@ pub(super) struct Log {
 impl Log {
     /// Appends a record and returns its position. A record without a partition goes to partition 0.
     pub fn append(&mut self, mut record: RawRecord, partition: Option<i32>, is_output: bool) -> usize {
-        let (position, mut headers) = (self.records.len(), Vec::new());
+        let position = self.records.len();
+        let mut headers = Vec::new();
         record.partition = partition.unwrap_or(0);
         let positions = self.partitions.entry((record.topic.clone(), record.partition)).or_default();
         record.offset = positions.len() as i64;
@@ -103,7 +107,8 @@ impl Log {
 
     pub fn get(&self, position: usize) -> (&RawRecord, RecordRef<'_>) {
         let (record, headers) = &self.records[position];
-        let (key, value) = (record.key.as_deref(), record.value.as_deref());
+        let key = record.key.as_deref();
+        let value = record.value.as_deref();
         (record, RecordRef { key, value, timestamp: record.timestamp, headers: Headers(headers) })
     }
 

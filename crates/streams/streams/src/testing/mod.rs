@@ -117,7 +117,8 @@ impl TestDriver {
     /// Starts `topology`.
     pub fn with_options(topology: &Topology, options: TestOptions) -> Result<TestDriver, TaskError> {
         let plan = topology.plan()?;
-        let (stores, preparations) = (Stores::new(&plan.stores), plan.prepare_codecs());
+        let stores = Stores::new(&plan.stores);
+        let preparations = plan.prepare_codecs();
         let (runners, log, undelivered, waker) = Default::default();
         let mut driver = TestDriver { plan, options, runners, log, undelivered, stores, preparations, waker };
         driver.start_tasks()?;
@@ -217,7 +218,8 @@ impl TestDriver {
     }
 
     fn start_tasks(&mut self) -> Flow {
-        let (plan, mut previous) = (self.plan.clone(), std::mem::take(&mut self.runners).into_iter());
+        let plan = self.plan.clone();
+        let mut previous = std::mem::take(&mut self.runners).into_iter();
         let mut backends = BTreeMap::<(StoreId, i32), Arc<dyn Backend>>::new();
         for (index, subtopology) in plan.globals.iter().chain(&plan.subtopologies).enumerate() {
             for partition in 0..self.options.partitions {
@@ -298,7 +300,8 @@ impl TestDriver {
 
     /// Runs one task until it has to wait. Returns whether it has no asynchronous work pending.
     fn step(&mut self, index: usize, commits: bool, waker: &Waker) -> Flow<bool> {
-        let (now, runner) = (self.options.wall_clock, &mut self.runners[index]);
+        let now = self.options.wall_clock;
+        let runner = &mut self.runners[index];
         let is_drained = loop {
             if !runner.fetch.as_mut().map_or(Ok(true), |fetch| poll_fetch(fetch, waker))? {
                 break false;

@@ -145,7 +145,8 @@ impl Graph {
 
     /// Returns `node` and the nodes before it in its sub-topology.
     pub fn ancestors(&self, node: NodeId) -> BTreeSet<NodeId> {
-        let (mut found, mut pending) = (BTreeSet::new(), vec![node]);
+        let mut found = BTreeSet::new();
+        let mut pending = vec![node];
         while let Some(node) = pending.pop() {
             if found.insert(node) {
                 pending.extend(&self.nodes[node.0].parents);
@@ -178,7 +179,8 @@ impl Graph {
         for (index, node) in self.nodes.iter().enumerate() {
             let users = node.stores.iter().map(|store| *store_users.entry(*store).or_insert(index));
             for other in node.parents.iter().map(|parent| parent.0).chain(users) {
-                let (kept, merged) = (groups[index].min(groups[other]), groups[index].max(groups[other]));
+                let kept = groups[index].min(groups[other]);
+                let merged = groups[index].max(groups[other]);
                 groups.iter_mut().filter(|group| **group == merged).for_each(|group| *group = kept);
             }
         }

@@ -171,7 +171,8 @@ impl Topology {
         if let Some(topic) = changelog {
             graph.topics[topic.0].fixed_keys = options.fixed_topic_keys(layout);
         }
-        let (name, in_memory) = (options.name.clone(), options.in_memory);
+        let name = options.name.clone();
+        let in_memory = options.in_memory;
         let info = Arc::new(StoreInfo { id, name, layout, retention, changelog, in_memory, is_global, codecs });
         graph.stores.push(info.clone());
         if let Some(node) = node {

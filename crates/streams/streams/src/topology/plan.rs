@@ -49,12 +49,15 @@ pub(crate) struct Subtopology {
 
 impl Plan {
     pub(super) fn new(graph: &Graph) -> Plan {
-        let (mut subtopologies, mut globals) = (Vec::new(), Vec::new());
+        let mut subtopologies = Vec::new();
+        let mut globals = Vec::new();
         for nodes in graph.components() {
             let list = if graph.nodes[nodes[0].0].is_global() { &mut globals } else { &mut subtopologies };
             list.push(Arc::new(Subtopology::new(graph, &nodes)));
         }
-        let (topics, stores, codecs) = (graph.topics.clone(), graph.stores.clone(), graph.codecs.clone());
+        let topics = graph.topics.clone();
+        let stores = graph.stores.clone();
+        let codecs = graph.codecs.clone();
         Plan {
             topics,
             stores,

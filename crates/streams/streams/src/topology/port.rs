@@ -18,7 +18,8 @@ impl<F: ?Sized> Port<F> {
     }
 
     pub fn append(&self, handler: Box<F>) {
-        let (mut port, mut handler) = (self, Some(handler));
+        let mut port = self;
+        let mut handler = Some(handler);
         while let Some(taken) = handler.take() {
             handler = port.0.set(Link { handler: taken, next: Port::new() }).err().map(|link| link.handler);
             port = port.0.get().map_or(port, |link| &link.next);

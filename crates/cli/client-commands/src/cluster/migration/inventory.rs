@@ -85,7 +85,7 @@ impl Inventory {
     }
 
     async fn read_configs(&mut self, admin: &Admin, snapshot: &Snapshot) {
-        let topics: BTreeSet<&str> = snapshot.partitions.iter().map(|it| &*it.key.topic).collect();
+        let topics: BTreeSet<&str> = snapshot.partitions.iter().map(|partition| &*partition.key.topic).collect();
         let mut resources: Vec<ConfigResource> = topics.into_iter().map(ConfigResource::topic).collect();
         let groups = admin.list_config_resources([ConfigResourceKind::Group]).await;
         resources.extend(self.take("configs", groups).into_iter().flatten());
@@ -94,11 +94,11 @@ impl Inventory {
             for (resource, entries) in admin.describe_configs(chunk.to_vec(), DescribeConfigs::default()).await {
                 let Some(mut entries) = self.take("configs", entries) else { continue };
                 if resource == ConfigResource::topic(types::CONSUMER_OFFSETS) {
-                    let limit = entries.iter().find(|it| it.name == "max.message.bytes");
-                    self.group_record_limit = limit.and_then(|it| it.value.as_ref()?.parse().ok());
+                    let limit = entries.iter().find(|entry| entry.name == "max.message.bytes");
+                    self.group_record_limit = limit.and_then(|limit| limit.value.as_ref()?.parse().ok());
                 }
 
-                entries.retain(|it| matches!(it.source, ConfigSource::DynamicTopic | ConfigSource::Group));
+                entries.retain(|entry| matches!(entry.source, ConfigSource::DynamicTopic | ConfigSource::Group));
                 entries.shrink_to_fit();
                 self.charge(entries.iter().map(|entry| {
                     MetadataRecord::Config(ConfigRecord {

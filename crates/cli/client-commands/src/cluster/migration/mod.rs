@@ -36,7 +36,8 @@ pub(super) struct CheckMigration {
 impl CheckMigration {
     pub(super) async fn run(self, admin: &Admin) -> Result<Outcome, Failure> {
         let subject = if admin.is_for_controllers() { "the controllers are" } else { "the cluster is" };
-        let (passed, failed) = (format!("{subject} ready for Vltava"), format!("{subject} not ready for Vltava"));
+        let passed = format!("{subject} ready for Vltava");
+        let failed = format!("{subject} not ready for Vltava");
         self.flags
             .run_with_figures(admin, Verdict { field: "ready", passed, failed }, async || examine(admin).await)
             .await
@@ -108,7 +109,7 @@ async fn examine_contents(admin: &Admin, snapshot: &Snapshot, report: &mut Repor
     }
 
     let configs = brokers.iter().map(|it| it.1).find(|it| !it.is_empty()).unwrap_or_default();
-    let value = |key: &str| configs.iter().find(|it| it.name == key).and_then(|it| it.value.as_deref());
+    let value = |key: &str| configs.iter().find(|config| config.name == key).and_then(|config| config.value.as_deref());
     let has_store = value("remote.log.storage.system.enable") == Some("true")
         || value("vltava.store.url").is_some_and(|url| !url.is_empty());
     let needs = inventory.usage.needs(brokers.len());
@@ -121,7 +122,8 @@ async fn examine_contents(admin: &Admin, snapshot: &Snapshot, report: &mut Repor
 fn feature(name: &str, level: i16) -> Option<Finding> {
     let finding = Finding::error("feature-level", format!("{name} is finalized at level {level}"));
     if name == METADATA_VERSION {
-        let (oldest, newest) = (MetadataVersion::MINIMUM, MetadataVersion::LATEST);
+        let oldest = MetadataVersion::MINIMUM;
+        let newest = MetadataVersion::LATEST;
         let remedy = match level < oldest.level() {
             true => "raise it with `kafka-features.sh upgrade`",
             false => "use a newer Vltava, or copy the topics to a new cluster",
@@ -135,7 +137,7 @@ fn feature(name: &str, level: i16) -> Option<Finding> {
 }
 
 fn client_metrics(subscriptions: &[ConfigResource]) -> Option<Finding> {
-    let names: Vec<&String> = subscriptions.iter().map(|it| &it.name).collect();
+    let names: Vec<&String> = subscriptions.iter().map(|subscription| &subscription.name).collect();
     let finding = Finding::warning("client-metrics", format!("client metrics are subscribed: {}", some_of(&names)))
         .cause("Vltava exports them in Prometheus format, and runs no reporter plug-in")
         .remedy("scrape vltava.metrics.listener of each broker");

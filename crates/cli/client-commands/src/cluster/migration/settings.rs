@@ -155,7 +155,7 @@ type Settings<'a> = BTreeMap<&'a str, Option<&'a str>>;
 pub(super) fn findings<'a>(nodes: impl Iterator<Item = (NodeId, &'a [ConfigEntry])>) -> Vec<Finding> {
     let mut merged: Vec<Finding> = Vec::new();
     for (id, entries) in nodes {
-        for finding in check(&entries.iter().map(|it| (it.name.as_str(), it.value.as_deref())).collect()) {
+        for finding in check(&entries.iter().map(|entry| (entry.name.as_str(), entry.value.as_deref())).collect()) {
             match merged.iter_mut().find(|known| known.problem == finding.problem) {
                 Some(known) => known.nodes.push(id),
                 None => merged.push(finding.nodes([id])),
@@ -236,7 +236,7 @@ fn config_provider(key: &str, class: Option<&str>) -> Option<Finding> {
 /// The names of the listeners that use SASL. The default mechanism is GSSAPI, which matters only on these.
 fn sasl_listeners<'a>(settings: &Settings<'a>) -> Vec<&'a str> {
     let protocol = |name: &'a str| {
-        let mut map = items(value(settings, "listener.security.protocol.map")).filter_map(|it| it.split_once(':'));
+        let mut map = items(value(settings, "listener.security.protocol.map")).filter_map(|item| item.split_once(':'));
         map.find(|(listener, _)| listener.trim().eq_ignore_ascii_case(name))
             .map_or(name, |(_, protocol)| protocol.trim())
     };

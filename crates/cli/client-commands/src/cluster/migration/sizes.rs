@@ -97,7 +97,7 @@ pub(super) fn unmeasured(groups: &[GroupDescription]) -> Option<Finding> {
 }
 
 fn topics<'a>(partitions: impl Iterator<Item = &'a TopicPartition>) -> BTreeSet<&'a str> {
-    partitions.map(|it| &*it.topic).collect()
+    partitions.map(|partition| &*partition.topic).collect()
 }
 
 fn text_bytes(member: &GroupMember) -> usize {
@@ -186,7 +186,10 @@ impl Needs {
     pub(super) fn findings(&self, configs: &[ConfigEntry]) -> Vec<Finding> {
         let finding = |&(key, needed): &(&str, i64)| {
             let default: i64 = config::find(Scope::Broker, key)?.default_text()?.parse().ok()?;
-            let set = configs.iter().find(|it| it.name == key).and_then(|it| it.value.as_ref()?.parse::<i64>().ok());
+            let set = configs
+                .iter()
+                .find(|config| config.name == key)
+                .and_then(|config| config.value.as_ref()?.parse::<i64>().ok());
             let finding = Finding::warning("low-limit", format!("the cluster needs {key}={needed}"))
                 .cause(format!("the default is {default}, and at the limit Vltava rejects what would add to it"))
                 .remedy(format!("add {key}={needed} to each node's file"));

@@ -68,7 +68,7 @@ fn replacement(key: &str) -> String {
 /// Apache Kafka accepts a host name as an `ip` entity.
 pub(super) fn host_quotas<'a>(entities: impl Iterator<Item = &'a QuotaEntity>) -> Option<Finding> {
     let addresses = entities.filter_map(|entity| entity.0.get(&QuotaEntityKind::Ip)?.as_ref());
-    let hosts: Vec<&String> = addresses.filter(|it| it.parse::<IpAddr>().is_err()).collect();
+    let hosts: Vec<&String> = addresses.filter(|address| address.parse::<IpAddr>().is_err()).collect();
     let finding = Finding::warning("host-quotas", format!("connection quotas name hosts: {}", some_of(&hosts)))
         .cause("Vltava applies them only to IP addresses")
         .remedy("set the quotas for the hosts' addresses, and delete those for the names");

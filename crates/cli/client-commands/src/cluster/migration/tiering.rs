@@ -9,7 +9,8 @@ use crate::cluster::findings::{Finding, some_of};
 use crate::cluster::snapshot::{REMOTE_STORAGE, Snapshot};
 
 pub(super) fn tiered_topics(snapshot: &Snapshot) -> Option<Finding> {
-    let is_tiered = |configs: &BTreeMap<String, String>| configs.get(REMOTE_STORAGE).is_some_and(|it| it == "true");
+    let is_tiered =
+        |configs: &BTreeMap<String, String>| configs.get(REMOTE_STORAGE).is_some_and(|config| config == "true");
     let topics: Vec<&String> = snapshot.topic_configs.iter().filter(|it| is_tiered(it.1)).map(|it| it.0).collect();
     let obstacle = snapshot.brokers.values().find_map(|broker| obstacle(&broker.configs))?;
     let finding = Finding::error("tiered-topics", format!("topics use tiered storage: {}", some_of(&topics)))

@@ -36,7 +36,7 @@ fn unescaped(text: &str, quote: char) -> Option<(String, &str)> {
     let mut characters = text.chars();
     loop {
         match characters.next()? {
-            '\\' => content.push(characters.next().filter(|it| *it == quote || *it == '\\')?),
+            '\\' => content.push(characters.next().filter(|character| *character == quote || *character == '\\')?),
             character if character == quote => return Some((content, characters.as_str())),
             character => content.push(character),
         }

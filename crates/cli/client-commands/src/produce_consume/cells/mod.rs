@@ -353,7 +353,7 @@ impl Type {
             Type::Branch(labels) => {
                 let members = record_filter::members(text.as_bytes()).unwrap_or_default();
                 let names_branch =
-                    matches!(&members[..], [(name, _)] if labels.iter().any(|it| it.as_bytes() == &**name));
+                    matches!(&members[..], [(name, _)] if labels.iter().any(|label| label.as_bytes() == &**name));
                 structure(if names_branch { text } else { "" })
             }
             Type::Array(item) => match structure(text) {

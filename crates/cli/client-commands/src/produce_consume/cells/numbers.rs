@@ -144,7 +144,7 @@ fn starts_groups(text: &str) -> bool {
 
 /// The digits of `1,234,567`.
 fn without_groups(whole: &str) -> Option<String> {
-    let separator = whole.chars().find(|it| GROUP_SEPARATORS.contains(it))?;
+    let separator = whole.chars().find(|char| GROUP_SEPARATORS.contains(char))?;
     let (first, rest) = whole.split_once(separator)?;
     (starts_groups(first) && rest.split(separator).all(is_group)).then(|| whole.replace(separator, ""))
 }

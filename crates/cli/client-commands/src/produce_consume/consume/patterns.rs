@@ -10,7 +10,7 @@ use crate::topics::patterns::{is_pattern, matching, no_match};
 
 /// Rejects an argument that cannot name a topic, and says what it was probably meant to be.
 pub(super) fn check_names(arguments: &[String]) -> Result<(), Failure> {
-    for argument in arguments.iter().filter(|it| !is_pattern(it)) {
+    for argument in arguments.iter().filter(|argument| !is_pattern(argument)) {
         let Err(error) = types::validate_topic_name(argument) else { continue };
         let advice = if argument.contains('%') {
             "-f means --follow here, and the output format is --format".to_owned()
@@ -26,7 +26,7 @@ pub(super) fn check_names(arguments: &[String]) -> Result<(), Failure> {
 
 /// Replaces each pattern by the topics that it matches.
 pub(super) fn expand(settings: &Settings, arguments: &[String]) -> Result<Vec<String>, Failure> {
-    if !arguments.iter().any(|it| is_pattern(it)) {
+    if !arguments.iter().any(|argument| is_pattern(argument)) {
         return Ok(arguments.to_vec());
     }
     let mut pairs = settings.pairs.clone();

@@ -40,7 +40,7 @@ impl Selector {
     pub(super) fn new(filter: Filter, settings: &Settings, is_raw: bool) -> Result<Selector, Failure> {
         // A path selects nothing in the wire format, so it needs decoding even if the output is raw.
         let is_decoded =
-            |part: usize| filter.reads()[part] && (!is_raw || filter.paths().iter().any(|it| it.reads(part)));
+            |part: usize| filter.reads()[part] && (!is_raw || filter.paths().iter().any(|path| path.reads(part)));
         let decoding = Decoding::new(settings, [0, 1].map(is_decoded), Purpose::Filter)?;
         let may_miss_nulls = filter.tests_null();
         let unseen = Unseen::new(filter.paths().to_vec());
@@ -58,7 +58,7 @@ impl Selector {
         self.unseen.observe(&fields);
         if self.may_miss_nulls
             && !is_match
-            && self.filter.paths().iter().any(|it| fields.typed_cell(it) == Cell::Missing)
+            && self.filter.paths().iter().any(|path| fields.typed_cell(path) == Cell::Missing)
         {
             self.may_miss_nulls = false;
             terminal::warn("`== null` does not match a missing field, as in Protobuf; `not FIELD exists` does");

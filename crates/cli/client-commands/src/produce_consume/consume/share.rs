@@ -22,7 +22,8 @@ impl Consume {
         print: impl AsyncFnMut(&ShareRecord, &mut Vec<u8>) -> Result<Acknowledgement, Failure>,
     ) -> Result<Outcome, Failure> {
         let config = self.share_config(settings)?;
-        let (admin, group) = (settings.admin(config.client.clone())?, config.group_id.clone());
+        let admin = settings.admin(config.client.clone())?;
+        let group = config.group_id.clone();
         let partitions = self.partitions(&admin).await?;
         let is_new = lags(&admin, &group, &partitions).await.iter().all(Option::is_none);
         let mut consumer = ShareConsumer::new(config)?;

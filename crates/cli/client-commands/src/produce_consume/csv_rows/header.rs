@@ -41,13 +41,13 @@ impl CsvRows<'_> {
                 self.lines.ahead.push_back((line, text));
                 continue;
             }
-            let used = DELIMITERS.into_iter().max_by_key(|it| csv::count_delimiters(content, *it));
+            let used = DELIMITERS.into_iter().max_by_key(|delimiter| csv::count_delimiters(content, *delimiter));
             let delimiter = named.or(used).unwrap_or(',');
             // A line that cannot be split alone starts a header with a line break in a name.
             let cells = split(content, delimiter, true).map(|cells| match &cells[..] {
                 // The header of one series, whose index has no name.
                 [index, name] if index.text.is_empty() && !name.text.is_empty() => 2,
-                _ => cells.iter().filter(|it| !it.text.is_empty()).count(),
+                _ => cells.iter().filter(|cell| !cell.text.is_empty()).count(),
             });
             match cells {
                 Ok(0) => {

@@ -63,7 +63,9 @@ async fn sample(admin: &Admin, client: &ClientConfig, topic: &str, keys: &mut BT
         count += records.len();
         // librdkafka spreads empty keys at random.
         keys.extend(
-            records.into_iter().filter_map(|it| Some((it.key.filter(|key| !key.is_empty())?, it.partition.partition))),
+            records
+                .into_iter()
+                .filter_map(|record| Some((record.key.filter(|key| !key.is_empty())?, record.partition.partition))),
         );
     }
     Some(())

@@ -190,7 +190,7 @@ pub(super) fn save_list(done: &Positions) -> Option<PathBuf> {
 /// The topic's id, and these offsets of the partitions whose leaders respond.
 pub(super) async fn offsets(admin: &Admin, topic: &str, spec: OffsetSpec) -> Option<(String, Offsets)> {
     let described = admin.describe_topics([topic]).await.into_values().next()?.ok()?;
-    let led = described.partitions.iter().filter(|it| it.leader.is_some());
+    let led = described.partitions.iter().filter(|partition| partition.leader.is_some());
     let specs = led.map(|it| (TopicPartition::new(topic, it.partition), spec));
     let listed = admin.list_offsets(specs, IsolationLevel::ReadUncommitted).await;
     let offsets = listed.into_iter().filter_map(|(partition, it)| Some((partition.partition, it.ok()?.offset?)));

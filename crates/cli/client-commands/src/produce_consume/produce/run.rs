@@ -70,7 +70,7 @@ impl Run<'_> {
                 if placement.is_none() {
                     placement = Some(stop.finish(self.placement()).await.ok_or_else(super::interrupted)?);
                 }
-                record.partition = placement.and_then(|it| it.partition(key, self.sending.partitions));
+                record.partition = placement.and_then(|placement| placement.partition(key, self.sending.partitions));
             }
             count += 1;
             self.sending.position = records.position;
@@ -97,7 +97,9 @@ impl Run<'_> {
     }
 
     async fn placement(&self) -> Placement {
-        let (admin, topic, partitions) = (self.sending.admin(), &self.flags.topic, self.sending.partitions);
+        let admin = self.sending.admin();
+        let topic = &self.flags.topic;
+        let partitions = self.sending.partitions;
         let is_compacted = match &self.limits {
             _ if partitions < 2 => return Placement::Murmur2,
             Some(limits) => limits.is_compacted,

@@ -127,7 +127,8 @@ impl Decoding {
                 _ => terminal::waiting::explained(connection::WAITING, decoder.open(bytes, header)).await,
             };
             let place = || {
-                let (topic, partition) = (&record.partition.topic, record.partition.partition);
+                let topic = &record.partition.topic;
+                let partition = record.partition.partition;
                 format!("the {} at offset {} of {topic}-{partition}", PARTS[index], record.offset)
             };
             match opened.and_then(|payload| payload.decode_json(&mut part.json).map(|()| payload)) {
@@ -163,7 +164,8 @@ impl Decoding {
                         terminal::warn(&format!("a copy of {} would have other bytes; --raw keeps them", place()));
                     }
                     part.has_new_schema = part.last_id.replace(payload.id) != Some(payload.id);
-                    (part.outcome, part.codec) = (Some(Ok(payload.id)), Some(payload.codec));
+                    part.outcome = Some(Ok(payload.id));
+                    part.codec = Some(payload.codec);
                 }
                 Err(Error::UnknownSchema(_)) if !self.is_named => {
                     if std::mem::take(&mut self.warns_of_binary) {

@@ -47,7 +47,7 @@ pub(super) fn report(
         }
         (Some(value), [Type::Time(kind)]) => {
             let number = str::from_utf8(value).ok().and_then(|text| text.parse::<i64>().ok());
-            if let Some((number, doubt)) = number.and_then(|it| Some((it, kind.doubt(it.into())?))) {
+            if let Some((number, doubt)) = number.and_then(|number| Some((number, kind.doubt(number.into())?))) {
                 warn(&field.name, &|| format!("{} is {number}, which {doubt}", field.name));
             }
         }

@@ -116,7 +116,7 @@ impl SchemaFlags {
             let encoder = Encoder::new(client.clone(), options);
             parts[index] = Some(match path {
                 Some(path) => {
-                    self.load(path, message.as_deref(), client, encoder).map_err(|it| it.about(path.display()))?
+                    self.load(path, message.as_deref(), client, encoder).map_err(|error| error.about(path.display()))?
                 }
                 None => {
                     let writer = waiting::explained(connection::WAITING, encoder.fetch(topic, None)).await?;
@@ -313,7 +313,8 @@ impl Encoding {
         // The writer follows a value that names its message.
         && !value.get().starts_with(r#"{"@type":"#)
         {
-            let (read, written) = (excerpt(read), written.full_name());
+            let read = excerpt(read);
+            let written = written.full_name();
             return Err(format!(
                 "the {part} is a {read}, not a {written}; give {flag}, or copy it with `consume --raw`"
             ));

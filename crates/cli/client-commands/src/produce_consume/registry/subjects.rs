@@ -37,7 +37,8 @@ impl Subjects {
     /// `None` if no registry is known.
     pub(super) fn new(settings: &Settings, topic: &str, subject: Option<&str>) -> Option<Subjects> {
         let client = connection::named(settings).ok().flatten().or_else(|| connection::unnamed(settings))?;
-        let source = subject.and_then(|it| it.strip_suffix("-value")).filter(|it| *it != topic).map(str::to_owned);
+        let source =
+            subject.and_then(|subject| subject.strip_suffix("-value")).filter(|it| *it != topic).map(str::to_owned);
         Some(Subjects {
             client,
             topic: topic.to_owned(),
@@ -54,7 +55,8 @@ impl Subjects {
         if seems_framed(bytes, None) || record.headers.iter().any(|(name, _)| name == ID_HEADERS[index]) {
             return Ok(());
         }
-        let (part, flag) = (PARTS[index], FLAGS[index]);
+        let part = PARTS[index];
+        let flag = FLAGS[index];
         self.verdict(index, None, async || {
             let subject = self.subject_of(&self.topic, index).await;
             if let Some(subject) = subject.as_ref().filter(|_| index == 0 && has_valid_value) {
@@ -80,7 +82,8 @@ impl Subjects {
         // A big-endian `long` starts like the wire format too.
         let may_be_long = bytes.len() == size_of::<i64>();
         let Ok((schema @ SchemaId::Id(id @ 1..), _)) = SchemaId::read(bytes) else { return Ok(()) };
-        let (part, flag) = (PARTS[index], FLAGS[index]);
+        let part = PARTS[index];
+        let flag = FLAGS[index];
         self.verdict(index, Some(id), async || {
             let decoder = Decoder::new(self.client.clone());
             let mut subject = None;

@@ -190,7 +190,7 @@ fn time_type(root: &Value, schema: &Value, depth: usize) -> Option<TimeType> {
     }
     let target = schema["$ref"].as_str().and_then(|it| root.pointer(it.strip_prefix('#')?));
     let alternatives = ["anyOf", "oneOf"].into_iter().filter_map(|name| schema[name].as_array()).flatten();
-    let mut inner = target.into_iter().chain(alternatives.filter(|it| it["type"] != "null"));
+    let mut inner = target.into_iter().chain(alternatives.filter(|alternative| alternative["type"] != "null"));
     let only = inner.next().filter(|_| inner.next().is_none() && depth < MAX_DEPTH)?;
     time_type(root, only, depth + 1)
 }

@@ -88,9 +88,9 @@ async fn suffixes(client: &Client, topic: &str, has_schema: bool) -> Vec<String>
         }
         Vec::new()
     });
-    let records = subjects.iter().filter_map(|it| it.strip_prefix(&prefix)).filter(|it| !it.contains('-'));
+    let records = subjects.iter().filter_map(|subject| subject.strip_prefix(&prefix)).filter(|it| !it.contains('-'));
     let usual = ["key", "value"];
-    usual.into_iter().chain(records.filter(|it| !usual.contains(it))).map(str::to_owned).collect()
+    usual.into_iter().chain(records.filter(|record| !usual.contains(record))).map(str::to_owned).collect()
 }
 
 /// Returns false if the source has no such subject. It can be repeated after an interruption.

@@ -167,7 +167,7 @@ impl Transfer<'_> {
     async fn send(&self, producer: &Producer, record: &ConsumerRecord) -> Result<Delivery, Failure> {
         let headers = record.headers.iter();
         let headers: Vec<_> =
-            headers.map(|it| (str::from_utf8(&it.key).unwrap_or_default(), it.value.as_deref())).collect();
+            headers.map(|header| (str::from_utf8(&header.key).unwrap_or_default(), header.value.as_deref())).collect();
         let copy = ProducerRecord {
             topic: &self.target.name,
             partition: Some(record.partition.partition),

@@ -81,11 +81,11 @@ pub(super) async fn retention_ms(admin: &Admin) -> i64 {
 /// A config of a running broker, and the number of registered brokers.
 async fn broker_number(admin: &Admin, key: &str) -> Option<(i64, usize)> {
     let cluster = admin.describe_cluster(true).await.ok()?;
-    let broker = cluster.nodes.iter().find(|it| !it.is_fenced)?;
+    let broker = cluster.nodes.iter().find(|node| !node.is_fenced)?;
 
     let described = admin.describe_configs([ConfigResource::broker(broker.node.id)], DescribeConfigs::default()).await;
     let mut entries = described.into_values().flatten().flatten();
-    let value = entries.find(|it| it.name == key)?.value?;
+    let value = entries.find(|entry| entry.name == key)?.value?;
     Some((value.parse().ok()?, cluster.nodes.len()))
 }
 
@@ -120,8 +120,10 @@ impl Target<'_> {
         let partition = self.keeps_partition.then_some(self.origin.partition);
         let mut in_flight = Vec::new();
         for record in records {
-            let headers =
-                record.headers.iter().map(|it| str::from_utf8(&it.key).map(|name| (name, it.value.as_deref())));
+            let headers = record
+                .headers
+                .iter()
+                .map(|header| str::from_utf8(&header.key).map(|name| (name, header.value.as_deref())));
             let headers: Vec<_> = headers.collect::<Result<_, _>>().map_err(corrupt)?;
             let outgoing = ProducerRecord {
                 topic: self.topic,
@@ -203,9 +205,10 @@ impl Target<'_> {
 
         let (group, partition) = self.progress_key(epoch);
         let result = self.admin.alter_group_offsets(&group, [(partition, committed(text.clone()))]).await;
-        let result: Result<(), AdminError> = result.and_then(|it| it.into_values().collect());
-        result
-            .map_err(|it| Failure::new(format!("cannot store the progress in the group {group}: {}", explain(&it))))?;
+        let result: Result<(), AdminError> = result.and_then(|result| result.into_values().collect());
+        result.map_err(|error| {
+            Failure::new(format!("cannot store the progress in the group {group}: {}", explain(&error)))
+        })?;
         self.seen.borrow_mut().insert(epoch, text);
         Ok(())
     }
@@ -269,7 +272,7 @@ impl Destination for Target<'_> {
 pub(super) async fn is_written_again(admin: &Admin, topic: &str) -> bool {
     let described = admin.describe_configs([ConfigResource::topic(topic)], DescribeConfigs::default()).await;
     let entries = described.into_values().flatten().flatten();
-    let configs = entries.filter_map(|it| Some((it.name.into(), it.value?.into()))).collect();
+    let configs = entries.filter_map(|entry| Some((entry.name.into(), entry.value?.into()))).collect();
     matches!(StateTopic::of(topic, &configs), Some(StateTopic::Repartition | StateTopic::DeadLetters))
 }
 
@@ -285,7 +288,7 @@ pub(super) async fn check_not_compacted(admin: &Admin, topic: &str) -> Result<()
     let entries = described.into_values().next().transpose();
     let entries = entries.map_err(|error| Failure::new(format!("topic {topic}: {}", explain(&error))))?;
     let policy = entries.into_iter().flatten().find(|it| it.name == "cleanup.policy").and_then(|it| it.value);
-    if policy.is_some_and(|it| it.contains("compact")) {
+    if policy.is_some_and(|policy| policy.contains("compact")) {
         return Err(Failure::new(format!(
             "topic {topic} is compacted, so an old record would replace a newer value of its key: send the records to \
              another topic with --topic, or add --allow-compacted"

@@ -33,7 +33,7 @@ pub(super) fn in_directories(paths: &[PathBuf]) -> Result<Listing, Failure> {
     let mut copies: BTreeMap<PathBuf, Listed> = BTreeMap::new();
     for path in &named {
         let Some(copy) = listed(path, false)? else { continue };
-        for path in siblings(path)?.into_iter().filter(|it| !named.contains(it)) {
+        for path in siblings(path)?.into_iter().filter(|sibling| !named.contains(sibling)) {
             let neighbour = listed(&path, true)?.filter(|it| it.precedes(&copy) || copy.precedes(it));
             copies.extend(neighbour.map(|it| (path, it)));
         }
@@ -48,7 +48,7 @@ fn siblings(path: &Path) -> Result<Vec<PathBuf>, Failure> {
     let Some(parent) = path.parent() else { return Ok(Vec::new()) };
     let mut entries = Disk::os().list(parent)?;
     entries.retain(|it| it.is_dir && it.name.rsplit_once('.').map(|it| it.0) == partition);
-    Ok(entries.into_iter().map(|it| parent.join(it.name)).collect())
+    Ok(entries.into_iter().map(|entry| parent.join(entry.name)).collect())
 }
 
 fn listed(path: &Path, is_neighbour: bool) -> Result<Option<Listed>, Failure> {
@@ -130,16 +130,19 @@ fn about(copy: &Listed, action: &str) -> CopyRequest {
 }
 
 fn add(listing: &mut Listing, broker: NodeId, report: &CopyReport) {
-    let offline = report.offline_directories.iter().map(|it| format!("its log directory {} is offline", it.as_str()));
+    let offline = report
+        .offline_directories
+        .iter()
+        .map(|directory| format!("its log directory {} is offline", directory.as_str()));
     listing.missing.extend(offline.map(|reason| (broker, reason)));
-    listing.copies.extend(report.items.iter().map(|it| Listed {
+    listing.copies.extend(report.items.iter().map(|item| Listed {
         broker: Some(broker),
-        path: PathBuf::from(it.path.as_str()),
-        partition: TopicPartition::new(it.topic.as_str(), it.partition),
-        is_unconfirmed: it.is_unconfirmed,
-        is_split: it.is_split,
-        note: it.note.as_str().to_owned(),
-        progress: it.progress.as_str().to_owned(),
+        path: PathBuf::from(item.path.as_str()),
+        partition: TopicPartition::new(item.topic.as_str(), item.partition),
+        is_unconfirmed: item.is_unconfirmed,
+        is_split: item.is_split,
+        note: item.note.as_str().to_owned(),
+        progress: item.progress.as_str().to_owned(),
         is_neighbour: false,
     }));
 }

@@ -113,7 +113,7 @@ pub(super) async fn send(
 
     // Each epoch's progress is read once, because a committed transaction takes effect a little later.
     let mut known: BTreeMap<LeaderEpoch, Progress> = BTreeMap::new();
-    while let Some(epoch) = streams.iter().filter_map(|it| it.epoch()).min() {
+    while let Some(epoch) = streams.iter().filter_map(|stream| stream.epoch()).min() {
         let stored = match known.remove(&epoch) {
             Some(stored) => stored,
             None => destination.progress(epoch).await?,
@@ -124,12 +124,12 @@ pub(super) async fn send(
         }
         known.insert(epoch, send_epoch(&mut streams, destination, epoch, stored, &verified).await?);
     }
-    Ok(streams.into_iter().map(|it| it.counts).collect())
+    Ok(streams.into_iter().map(|stream| stream.counts).collect())
 }
 
 /// Finds the batches that the stored progress, or a copy's own, proves to be sent.
 fn verify<S>(streams: &[Stream<'_, S>], epoch: LeaderEpoch, stored: &Progress) -> Verified {
-    let mut witnesses: Vec<Vec<&Summary>> = streams.iter().map(|it| it.copy.due(epoch)).collect();
+    let mut witnesses: Vec<Vec<&Summary>> = streams.iter().map(|stream| stream.copy.due(epoch)).collect();
 
     // A broker that has truncated in steps has several copies where another broker has one.
     let mut by_broker: BTreeMap<Option<NodeId>, Vec<&Summary>> = BTreeMap::new();
@@ -140,7 +140,7 @@ fn verify<S>(streams: &[Stream<'_, S>], epoch: LeaderEpoch, stored: &Progress) -
 
     let mut verified = stored.verify(&witnesses);
     for (stream, batches) in streams.iter().zip(&witnesses) {
-        let marked = batches.iter().filter(|it| it.last < stream.sent_before_in(&it.header));
+        let marked = batches.iter().filter(|batch| batch.last < stream.sent_before_in(&batch.header));
         verified.sent.extend(marked.map(|it| it.digest));
     }
     verified
@@ -169,11 +169,11 @@ async fn send_epoch<S: Source>(
     mut stored: Progress,
     verified: &Verified,
 ) -> Result<Progress, Failure> {
-    streams.iter_mut().for_each(|it| it.span = Span::new(it.copy.scope()));
+    streams.iter_mut().for_each(|stream| stream.span = Span::new(stream.copy.scope()));
     let mut round = Vec::new();
     let mut bytes = 0;
 
-    while let Some(offset) = streams.iter().filter_map(|it| it.offset_in(epoch)).min() {
+    while let Some(offset) = streams.iter().filter_map(|stream| stream.offset_in(epoch)).min() {
         let mut batches = Vec::new();
         for (index, stream) in streams.iter_mut().enumerate().filter(|it| it.1.offset_in(epoch) == Some(offset)) {
             let next = stream.reader.next_batch().await?;
@@ -186,7 +186,7 @@ async fn send_epoch<S: Source>(
         if round.len() >= ROUND_RECORDS || bytes >= ROUND_BYTES {
             stored = progress_of(streams, verified);
             destination.commit(epoch, &stored, &round).await?;
-            for stream in streams.iter().filter(|it| it.counts.next > it.sent_before) {
+            for stream in streams.iter().filter(|stream| stream.counts.next > stream.sent_before) {
                 destination.checkpoint(&stream.copy.listed, stream.counts.next).await?;
             }
             round.clear();
@@ -203,7 +203,7 @@ async fn send_epoch<S: Source>(
 }
 
 fn progress_of<S>(streams: &[Stream<'_, S>], verified: &Verified) -> Progress {
-    let spans: Vec<&Span> = streams.iter().map(|it| &it.span).collect();
+    let spans: Vec<&Span> = streams.iter().map(|stream| &stream.span).collect();
     verified.progress_with(&spans)
 }
 
@@ -214,7 +214,7 @@ fn take<S>(streams: &mut [Stream<'_, S>], batches: &[(usize, Batch)], verified: 
     for (index, Batch { header, digest, records }) in batches {
         let is_sent = verified.sent.contains(digest);
         let sent_before = streams[*index].sent_before_in(header);
-        for record in records.iter().filter(|it| is_sent || it.offset < sent_before) {
+        for record in records.iter().filter(|record| is_sent || record.offset < sent_before) {
             finished.insert(header, record);
         }
     }
@@ -246,13 +246,13 @@ fn take<S>(streams: &mut [Stream<'_, S>], batches: &[(usize, Batch)], verified: 
     for (index, Batch { header, records, .. }) in batches {
         let stream = &mut streams[*index];
         if stream.copy.is_due(header).is_none() {
-            stream.counts.undecided += records.iter().filter(|it| !finished.has(header, it)).count() as u64;
+            stream.counts.undecided += records.iter().filter(|record| !finished.has(header, record)).count() as u64;
         }
     }
     unsent
 }
 
 fn record_bytes(record: &Record) -> usize {
-    let headers = record.headers.iter().flat_map(|it| [Some(&it.key), it.value.as_ref()]);
+    let headers = record.headers.iter().flat_map(|header| [Some(&header.key), header.value.as_ref()]);
     headers.chain([record.key.as_ref(), record.value.as_ref()]).flatten().map(|it| it.len()).sum()
 }

@@ -199,7 +199,8 @@ impl Run<'_> {
     }
 
     async fn send_topic(&mut self, config: &ProducerConfig, topic: &str, copies: &[Listed]) -> Result<(), Failure> {
-        let (options, admin) = (self.options, self.admin);
+        let options = self.options;
+        let admin = self.admin;
         let discard = format!("`vltava log resend --only {topic} --discard` deletes the copies");
         if types::is_internal(topic) || topic == types::CLUSTER_METADATA {
             terminal::warn(&format!("topic {topic} is left out, because it is internal; {discard}"));
@@ -285,7 +286,7 @@ impl Run<'_> {
             return Ok(());
         }
         if target.is_local {
-            for listed in copies.iter().map(|it| &it.listed) {
+            for listed in copies.iter().map(|copy| &copy.listed) {
                 self.locations.mark(listed, target.topic, listed.sent_before(target.topic)).await?;
             }
             return Ok(());
@@ -298,7 +299,7 @@ impl Run<'_> {
         let is_marked = |copy: &Saved| {
             let mut replicas =
                 copies.iter().filter(|it| it.listed.noted("truncated.to") == copy.listed.noted("truncated.to"));
-            replicas.any(|it| it.listed.sent_before(target.topic) > 0)
+            replicas.any(|replica| replica.listed.sent_before(target.topic) > 0)
         };
         for copy in copies {
             let Some((epoch, _)) = copy.epochs else { continue };
@@ -328,10 +329,10 @@ impl Run<'_> {
             }
         }
         // The broker's other copies of the partition may depend on the one that failed.
-        copies.retain(|it| !failed.contains(&it.listed.broker));
+        copies.retain(|copy| !failed.contains(&copy.listed.broker));
 
         let is_wanted = |copy: &Saved| {
-            let mut named = copies.iter().filter(|it| !it.listed.is_neighbour);
+            let mut named = copies.iter().filter(|copy| !copy.listed.is_neighbour);
             !copy.listed.is_neighbour || named.any(|it| it.is_continued_by(copy) || copy.is_continued_by(it))
         };
         let wanted: Vec<bool> = copies.iter().map(is_wanted).collect();
@@ -359,8 +360,8 @@ impl Run<'_> {
 
     fn finish(self) -> Report {
         let Run { options, mut report, rows, .. } = self;
-        let total: u64 = rows.iter().map(|it| it.records).sum();
-        let deleted = rows.iter().filter(|it| it.is_deleted).count();
+        let total: u64 = rows.iter().map(|row| row.records).sum();
+        let deleted = rows.iter().filter(|row| row.is_deleted).count();
         let table = if options.paths.is_empty() { by_partition(&rows) } else { by_copy(&rows) };
         report.table(&table, "no records were sent");
 
@@ -399,7 +400,7 @@ impl Row {
 /// the others have the markers of its transactions.
 fn proven_sent(copies: &[Saved], counts: &[Counts]) -> Vec<bool> {
     let has_guess = copies.iter().any(Saved::skips_on_a_guess);
-    counts.iter().map(|it| !has_guess && it.undecided == 0).collect()
+    counts.iter().map(|count| !has_guess && count.undecided == 0).collect()
 }
 
 fn warn_about(saved: &Saved, counts: &Counts) {
@@ -445,14 +446,14 @@ fn by_partition(rows: &[Row]) -> Table {
 
     let mut table = Table::new(&["TOPIC", "PARTITION", "RECORDS", "BROKERS", "COPIES", "DELETED"]);
     for (partition, rows) in partitions {
-        let brokers: BTreeSet<_> = rows.iter().filter_map(|it| it.copy.broker).collect();
+        let brokers: BTreeSet<_> = rows.iter().filter_map(|row| row.copy.broker).collect();
         table.row([
             partition.topic.to_string(),
             partition.partition.to_string(),
-            rows.iter().map(|it| it.records).sum::<u64>().to_string(),
+            rows.iter().map(|row| row.records).sum::<u64>().to_string(),
             brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(","),
             rows.len().to_string(),
-            rows.iter().filter(|it| it.is_deleted).count().to_string(),
+            rows.iter().filter(|row| row.is_deleted).count().to_string(),
         ]);
     }
     table

@@ -59,7 +59,8 @@ fn sum<'a>(digests: impl IntoIterator<Item = &'a Digest>) -> Digest {
 impl Span {
     /// A span without batches.
     pub(super) fn new(scope: Scope) -> Span {
-        let (first, last) = (Offset::MAX, Offset::MIN);
+        let first = Offset::MAX;
+        let last = Offset::MIN;
         Span { first, last, oldest_ms: i64::MAX, newest_ms: i64::MIN, scope, sum: 0, tail: VecDeque::new() }
     }
 
@@ -139,7 +140,7 @@ impl Progress {
             verified.sent.extend(&span.tail);
 
             for (index, batches) in witnesses.iter().enumerate() {
-                let inside = batches.iter().filter(|it| span.may_have(&it.header));
+                let inside = batches.iter().filter(|batch| span.may_have(&batch.header));
                 let mut digests: BTreeSet<Digest> = inside.map(|it| it.digest).collect();
                 if sum(&digests) == span.sum {
                     holders.push(index);
@@ -192,7 +193,7 @@ impl Verified {
     /// Whether there is no proof that the batch is sent, and none that it is not.
     pub(super) fn is_in_doubt(&self, batch: &Summary) -> bool {
         !self.sent.contains(&batch.digest)
-            && self.spans.iter().any(|it| !it.is_known && it.span.may_have(&batch.header))
+            && self.spans.iter().any(|span| !span.is_known && span.span.may_have(&batch.header))
     }
 
     /// The progress with this run's spans, which are in the order of their witnesses. They replace the stored spans
@@ -200,9 +201,9 @@ impl Verified {
     pub(super) fn progress_with(&self, current: &[&Span]) -> Progress {
         let is_replaced = |stored: &StoredSpan| {
             let mut holders = stored.holders.iter().filter_map(|index| current.get(*index));
-            holders.any(|it| it.first <= stored.span.first && stored.span.last <= it.last)
+            holders.any(|holder| holder.first <= stored.span.first && stored.span.last <= holder.last)
         };
-        let kept = self.spans.iter().filter(|&it| !is_replaced(it)).map(|it| &it.span);
+        let kept = self.spans.iter().filter(|&span| !is_replaced(span)).map(|span| &span.span);
 
         let mut spans: Vec<Span> = Vec::new();
         for span in kept.chain(current.iter().copied()) {

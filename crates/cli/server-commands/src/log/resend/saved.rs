@@ -226,7 +226,7 @@ impl Saved {
 
     /// The lost and committed batches of a leader epoch.
     pub(super) fn due(&self, epoch: LeaderEpoch) -> Vec<&Summary> {
-        let of_epoch = self.batches.iter().filter(|it| it.header.leader_epoch() == epoch);
+        let of_epoch = self.batches.iter().filter(|batch| batch.header.leader_epoch() == epoch);
         of_epoch.filter(|it| self.is_due(&it.header) == Some(true)).collect()
     }
 
@@ -235,7 +235,7 @@ impl Saved {
         let next = self.listed.sent_before(topic);
 
         let ends_there = |batch: &Summary| batch.header.base_offset() < next && next <= batch.header.next_offset();
-        let outcome = self.batches.iter().find(|&it| ends_there(it)).map(|it| self.is_due(&it.header));
+        let outcome = self.batches.iter().find(|&batch| ends_there(batch)).map(|batch| self.is_due(&batch.header));
 
         let is_valid = if self.is_split {
             // A run without the next copy may have taken a split copy for a whole one, and passed its transactions.
@@ -251,7 +251,7 @@ impl Saved {
     pub(super) fn skips_on_a_guess(&self) -> bool {
         let is_committed =
             |it: &Header| !it.is_transactional() || self.outcome(it.producer_id(), it.base_offset()) == Some(true);
-        self.is_split && !self.listed.is_split && self.batches.iter().any(|it| is_committed(&it.header))
+        self.is_split && !self.listed.is_split && self.batches.iter().any(|batch| is_committed(&batch.header))
     }
 
     /// Makes those records due. The copy's own progress may have passed them, so it no longer counts.

@@ -33,7 +33,8 @@ impl<'a> Users<'a> {
         let list = |name: &str| -> Vec<&'a str> {
             variables.get(name).unwrap_or_default().split([',', ';', ' ']).filter(|item| !item.is_empty()).collect()
         };
-        let (names, passwords) = (list("KAFKA_CLIENT_USERS"), list("KAFKA_CLIENT_PASSWORDS"));
+        let names = list("KAFKA_CLIENT_USERS");
+        let passwords = list("KAFKA_CLIENT_PASSWORDS");
         if names.len() != passwords.len() {
             return Err(Failure::new("KAFKA_CLIENT_PASSWORDS needs one password for each of KAFKA_CLIENT_USERS"));
         }
@@ -51,7 +52,9 @@ impl<'a> Users<'a> {
 
 /// The `sasl.jaas.config` of each SASL listener for which the variables have users.
 pub(super) fn logins(variables: &Variables, settings: &Settings) -> Result<Keys, Failure> {
-    let (users, listeners, mut keys) = (Users::of(variables)?, settings.listeners(), Keys::new());
+    let users = Users::of(variables)?;
+    let listeners = settings.listeners();
+    let mut keys = Keys::new();
     let names = listeners.all.iter().map(|listener| &listener.name).chain(&listeners.controller_names);
     for name in names.filter(|name| listeners.protocol_of(name).is_some_and(|protocol| protocol.has_sasl())) {
         let prefix = format!("listener.name.{}", name.to_lowercase());

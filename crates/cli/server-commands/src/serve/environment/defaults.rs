@@ -44,7 +44,7 @@ pub(super) fn for_keys(chosen: &Keys, is_bitnami: bool) -> Keys {
 /// A listener that the operator has chosen never gets a protocol here.
 pub(super) fn map_added_listener(chosen: &Keys, keys: &mut Keys) {
     let is_chosen = |key: &str| chosen.get(key).is_some_and(|it| it.contains("CONTROLLER://"));
-    let is_added = keys.get("listeners").is_some_and(|it| it.ends_with(ADDED_LISTENER));
+    let is_added = keys.get("listeners").is_some_and(|key| key.ends_with(ADDED_LISTENER));
     if !is_added || is_chosen("listeners") || is_chosen("advertised.listeners") {
         return;
     }

@@ -84,7 +84,8 @@ fn unknown_key(key: &str, warnings: &[Warning]) -> Option<String> {
 }
 
 fn unknown_listener(key: &str, settings: &Settings) -> Option<String> {
-    let (rest, listeners) = (key.strip_prefix("listener.name.")?, settings.listeners());
+    let rest = key.strip_prefix("listener.name.")?;
+    let listeners = settings.listeners();
     let is_split = |name: &str| {
         name.contains(['_', '-']) && rest.starts_with(&format!("{}.", name.to_lowercase().replace(['_', '-'], ".")))
     };

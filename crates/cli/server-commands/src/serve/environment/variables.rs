@@ -140,7 +140,8 @@ fn key_of(name: &str) -> String {
 
 /// The images write each value into a properties file, so its escapes and line continuations apply.
 fn unescape(value: &str) -> String {
-    let (mut text, mut rest) = (String::new(), value);
+    let mut text = String::new();
+    let mut rest = value;
     while let Some((before, after)) = rest.split_once('\\') {
         text.push_str(before);
         let mut characters = after.chars();

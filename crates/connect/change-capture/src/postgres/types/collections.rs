@@ -50,7 +50,8 @@ pub(super) fn elements<'a>(
 
 /// Takes a string in double quotes with backslash escapes from the start of `rest`.
 fn quoted(rest: &mut &str) -> Option<String> {
-    let (mut text, mut letters) = (String::new(), rest.strip_prefix('"')?.chars());
+    let mut text = String::new();
+    let mut letters = rest.strip_prefix('"')?.chars();
     loop {
         match letters.next()? {
             '"' => break,

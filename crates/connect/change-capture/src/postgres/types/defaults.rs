@@ -55,11 +55,13 @@ fn is_call(expression: &str) -> bool {
     let clocks = ["current_timestamp", "current_time", "current_date", "localtime", "localtimestamp"];
     let start = expression.strip_prefix('(').unwrap_or(expression);
     let rest = start.trim_start_matches(|letter: char| letter.is_ascii_alphanumeric() || "_.".contains(letter));
-    (rest.len() < start.len() && rest.starts_with('(')) || clocks.iter().any(|it| it.eq_ignore_ascii_case(expression))
+    (rest.len() < start.len() && rest.starts_with('('))
+        || clocks.iter().any(|clock| clock.eq_ignore_ascii_case(expression))
 }
 
 fn first_literal(expression: &str) -> Option<String> {
-    let (mut text, mut rest) = (String::new(), expression.split_once('\'')?.1);
+    let mut text = String::new();
+    let mut rest = expression.split_once('\'')?.1;
     loop {
         let (part, after) = rest.split_once('\'')?;
         text.push_str(part);

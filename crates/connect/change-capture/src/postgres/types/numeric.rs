@@ -29,7 +29,8 @@ pub(super) fn map(name: &str, modifier: i32, modes: &Modes) -> Option<(Codec, Sc
         _ => return None,
     };
     // The scale is a signed number of 11 bits.
-    let (precision, scale) = ((modifier - 4) >> 16, ((modifier - 4) & 0x7ff ^ 1024) - 1024);
+    let precision = (modifier - 4) >> 16;
+    let scale = ((modifier - 4) & 0x7ff ^ 1024) - 1024;
     let fixed = |scale| Schema::of_logical(Logical::Decimal(scale));
     let (form, schema) = match modes.decimal.as_str() {
         "double" => (Form::Double, Schema::of(Type::Float64)),
@@ -105,7 +106,8 @@ impl Numeric {
             && wanted < scale
         {
             let divisor = 10_i128.checked_pow(wanted.abs_diff(scale))?;
-            (units, scale) = ((units + divisor / 2) / divisor, wanted);
+            units = (units + divisor / 2) / divisor;
+            scale = wanted;
         }
         Some(small(if text.contains(['-', '(']) { -units } else { units }, scale)?.to_string())
     }

@@ -181,7 +181,8 @@ fn time(text: &str) -> Option<(i64, i64)> {
 
 /// Years, months, days, hours, minutes and seconds.
 fn interval(text: &str) -> Option<[f64; 6]> {
-    let (mut parts, mut in_time) = ([0.0; 6], false);
+    let mut parts = [0.0; 6];
+    let mut in_time = false;
     for item in text.strip_prefix('P')?.split_inclusive(|letter: char| letter.is_ascii_uppercase()) {
         let (amount, unit) = item.split_at_checked(item.len() - 1)?;
         match unit {

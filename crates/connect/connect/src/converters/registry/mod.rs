@@ -36,8 +36,10 @@ pub(crate) fn register(plugins: &mut Plugins, is_trial: bool) {
 }
 
 fn new(format: SchemaType, config: &Config, role: Role, is_trial: bool) -> Built<dyn Converter> {
-    let (client, encoding) = (keys::client(config)?, keys::encoder_options(config, role)?);
-    let (selection, mut options) = (encoding.selection, keys::options(config));
+    let client = keys::client(config)?;
+    let encoding = keys::encoder_options(config, role)?;
+    let selection = encoding.selection;
+    let mut options = keys::options(config);
     options.is_derived = matches!(selection, Selection::AutoRegister | Selection::Lookup);
     let converter = RegistryConverter {
         format,
@@ -102,7 +104,8 @@ impl Converter for RegistryConverter {
             Value::Struct(row) => Some(data.schema.as_ref().unwrap_or(&row.schema)),
             _ => data.schema.as_ref(),
         };
-        let (format, options) = (self.format, self.options);
+        let format = self.format;
+        let options = self.options;
         let derived = self.written.get(schema.unwrap_or(&self.no_schema), |_| derive(format, schema, options))?;
         if self.is_offline {
             SchemaId::Id(0).write(out);
@@ -166,9 +169,12 @@ impl Converter for RegistryConverter {
 
 impl RegistryConverter {
     fn read(&mut self, payload: &Payload<'_>, bytes: &Bytes) -> Result<Data> {
-        let (registered, options) = (payload.codec.schema(), self.options);
+        let registered = payload.codec.schema();
+        let options = self.options;
         if registered.schema_type() != self.format {
-            let (id, found, expected) = (payload.id, registered.schema_type(), self.format);
+            let id = payload.id;
+            let found = registered.schema_type();
+            let expected = self.format;
             return Err(Error::data(format!("the schema with {id} is {found}, but this converter reads {expected}")));
         }
         let schema = self.connect_schema(payload);

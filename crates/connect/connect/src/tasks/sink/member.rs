@@ -67,7 +67,7 @@ impl Member {
 
     pub(super) async fn respond(&mut self, (offsets, done): CommitRequest) {
         let assignment = self.consumer.assignment();
-        let outcome = match offsets.keys().find(|it| !assignment.contains(it) || !self.open.contains_key(it)) {
+        let outcome = match offsets.keys().find(|key| !assignment.contains(key) || !self.open.contains_key(key)) {
             Some(partition) => Err(Error::failed(format!("{partition} is not assigned to this task"))),
             None => self.commit_requested(offsets).await,
         };

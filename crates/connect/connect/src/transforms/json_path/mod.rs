@@ -71,7 +71,8 @@ impl Path {
     }
 
     fn select_from<'a>(&self, current: &'a Value, root: &'a Value) -> Result<Option<Vec<&'a Value>>> {
-        let (mut found, mut is_missing) = (vec![if self.is_relative { current } else { root }], false);
+        let mut found = vec![if self.is_relative { current } else { root }];
+        let mut is_missing = false;
         for step in &self.steps {
             for value in std::mem::take(&mut found) {
                 match (step, value) {
@@ -112,7 +113,8 @@ impl Condition {
     fn test(&self, current: &Value, root: &Value) -> Result<Option<bool>> {
         Ok(match self {
             Condition::Any(parts) | Condition::All(parts) => {
-                let (decisive, mut is_known) = (matches!(self, Condition::Any(_)), true);
+                let decisive = matches!(self, Condition::Any(_));
+                let mut is_known = true;
                 for part in parts {
                     match part.test(current, root)? {
                         Some(outcome) if outcome == decisive => return Ok(Some(outcome)),

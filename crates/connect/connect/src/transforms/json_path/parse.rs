@@ -57,7 +57,8 @@ impl<'a> Parser<'a> {
     }
 
     fn path(&mut self) -> Option<Path> {
-        let (is_relative, mut steps) = (self.eat("@"), Vec::new());
+        let is_relative = self.eat("@");
+        let mut steps = Vec::new();
         if !is_relative {
             self.expect("$")?;
         }
@@ -116,13 +117,16 @@ impl<'a> Parser<'a> {
 
     fn comparison(&mut self) -> Option<Condition> {
         let single = |operand: Operand| match &operand {
-            Operand::Path(path) if path.steps.iter().any(|it| matches!(it, Step::Children | Step::Filter(_))) => None,
+            Operand::Path(path) if path.steps.iter().any(|step| matches!(step, Step::Children | Step::Filter(_))) => {
+                None
+            }
             _ => Some(operand),
         };
         let left = self.operand()?;
         if self.eat("=~") {
             self.expect("/")?;
-            let (body, flags) = (self.until('/')?, self.word("").map(|flags| format!("(?{flags})")));
+            let body = self.until('/')?;
+            let flags = self.word("").map(|flags| format!("(?{flags})"));
             return Some(Condition::Matches(single(left)?, Pattern::new(&(flags.unwrap_or_default() + body)).ok()?));
         }
         match (OPERATORS.iter().find(|(name, _)| self.eat(name)), left) {

@@ -116,7 +116,8 @@ impl<'a> Parser<'a> {
 
     /// The text between the next character and the following `delimiter` without a backslash.
     fn delimited(&mut self, delimiter: char) -> Result<&'a str> {
-        let (text, mut is_escaped) = (&self.rest[1..], false);
+        let text = &self.rest[1..];
+        let mut is_escaped = false;
         let end = text.find(|letter| {
             let is_end = letter == delimiter && !is_escaped;
             is_escaped = letter == '\\' && !is_escaped;

@@ -230,7 +230,8 @@ fn is_other_nan(value: RawBsonRef<'_>) -> bool {
 fn is_printed(letter: char) -> bool {
     static PRINTED: LazyLock<Option<Pattern>> = LazyLock::new(|| Pattern::new(r"[^\p{Lm}\p{M}\p{Zl}\p{Zp}\p{C}]").ok());
     static BLOCKS: [OnceLock<u128>; 512] = [const { OnceLock::new() }; 512];
-    let (block, bit) = (letter as u32 / 128, letter as u32 % 128);
+    let block = letter as u32 / 128;
+    let bit = letter as u32 % 128;
     let matches = |bit: &u32| {
         let found = PRINTED.as_ref().zip(char::from_u32(block * 128 + bit));
         found.is_some_and(|(pattern, letter)| pattern.matches(letter.encode_utf8(&mut [0; 4])) == Ok(true))

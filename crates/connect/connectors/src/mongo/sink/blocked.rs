@@ -171,7 +171,8 @@ impl Blocked {
     }
 
     fn is_full(&self) -> bool {
-        let sizes = self.queues.values().flat_map(|it| &it.writes).map(|(_, write)| write.statement.as_bytes().len());
+        let sizes =
+            self.queues.values().flat_map(|queue| &queue.writes).map(|(_, write)| write.statement.as_bytes().len());
         sizes.clone().count() > MAX_WRITES || sizes.sum::<usize>() > MAX_BYTES
     }
 
@@ -192,7 +193,8 @@ impl Blocked {
             }
         }
         let end = Instant::now() + YIELD_TIME;
-        while self.queues.values().any(|it| it.undo.is_some() && !it.writes.is_empty()) && Instant::now() < end {
+        while self.queues.values().any(|queue| queue.undo.is_some() && !queue.writes.is_empty()) && Instant::now() < end
+        {
             tokio::time::sleep(RETRY_INTERVAL).await;
             self.retry_each(round).await?;
         }

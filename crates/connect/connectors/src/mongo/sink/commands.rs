@@ -64,7 +64,8 @@ fn write_concern(client: &Client) -> Document {
 
 /// The code and the message of a write error or a write concern error.
 fn describe(error: &RawDocument) -> Rejection {
-    let (code, message) = (error.get_i32("code").unwrap_or(0), error.get_str("errmsg").unwrap_or_default());
+    let code = error.get_i32("code").unwrap_or(0);
+    let message = error.get_str("errmsg").unwrap_or_default();
     let remedy = match code {
         SHARD_KEY_NOT_FOUND => "; shard the collection by `_id`, or write by a business key that has the shard key",
         _ => "",
@@ -123,7 +124,8 @@ impl Commands {
             super::running::wait(&self.client, &route.config, &self.comment).await?;
             self.wait_until = None;
         }
-        let ((database, collection), (name, list)) = (namespace, writes[0].command);
+        let (database, collection) = namespace;
+        let (name, list) = writes[0].command;
         let mut command = doc! {name: collection, "ordered": true, "writeConcern": self.write_concern.clone()};
         command.insert("comment", &self.comment);
         let deadline = self.lease.begin(&self.client, namespace, writes[0].command, records).await?;
@@ -140,7 +142,7 @@ impl Commands {
         if self.session.is_some() {
             command.insert("txnNumber", self.txn_number);
         }
-        if writes.iter().any(|it| it.has_zero_timestamp) {
+        if writes.iter().any(|write| write.has_zero_timestamp) {
             command.insert("bypassEmptyTsReplacement", true);
         }
         let mut command = encode(&command)?;
@@ -157,7 +159,7 @@ impl Commands {
                 self.start_again();
                 return Ok(Outcome::Rejected((client::code(&error), failure(error))));
             }
-            response => response.map_err(|it| self.lease.retry_if_expired(failure(it)))?,
+            response => response.map_err(|error| self.lease.retry_if_expired(failure(error)))?,
         };
         if let Ok(error) = response.get_document("writeConcernError") {
             return Err(describe(error).1);

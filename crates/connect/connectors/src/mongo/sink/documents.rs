@@ -79,7 +79,9 @@ fn decode(value: RawBsonRef<'_>, depth: usize) -> Result<Bson> {
             let (name, value) = member.map_err(Error::data)?;
             Ok((name.to_string(), decode(value, depth + 1)?))
         })),
-        RawBsonRef::Array(items) => items.into_iter().map(|it| decode(it.map_err(Error::data)?, depth + 1)).collect(),
+        RawBsonRef::Array(items) => {
+            items.into_iter().map(|item| decode(item.map_err(Error::data)?, depth + 1)).collect()
+        }
         _ => {
             value.as_javascript_with_scope().map(|it| decode(it.scope.into(), depth + 1)).transpose()?;
             value.try_into().map_err(Error::data)

@@ -91,7 +91,8 @@ fn deltas(config: &Config, key: Document, mut description: Document) -> Result<V
     if paths.values().filter_map(Bson::as_array).flatten().filter_map(Bson::as_str).any(|name| name.contains('.')) {
         return Err(Error::data(DOTS));
     }
-    let (mut writes, mut removed) = (Vec::new(), Document::new());
+    let mut writes = Vec::new();
+    let mut removed = Document::new();
     let check = |path: &str| {
         if !is_disambiguated && path.contains('.') {
             connector_support::inexact::report_risk(config, HANDLER, AMBIGUOUS)?;

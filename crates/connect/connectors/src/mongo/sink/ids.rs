@@ -72,7 +72,7 @@ impl Ids {
             Ids::Position => Some(position(documents.record).into()),
             Ids::Fields(side, projection) => {
                 let mut fields = documents.require(*side)?.clone();
-                if let Some(path) = projection.as_ref().and_then(|it| it.emptied(&fields)) {
+                if let Some(path) = projection.as_ref().and_then(|projection| projection.emptied(&fields)) {
                     return Err(Error::data(format!("the id would omit all fields of `{path}`; list `{path}.**`")));
                 }
                 projection.iter().for_each(|it| it.apply(&mut fields));

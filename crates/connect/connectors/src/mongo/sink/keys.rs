@@ -100,7 +100,8 @@ fn split_override<'a>(name: &'a str, keys: &[Key]) -> Option<(&'a str, &'a str)>
 
 /// The configurations of the topics with overrides.
 pub(super) fn overrides(config: &Config) -> Result<BTreeMap<String, Config>, ConfigError> {
-    let (keys, mut topics) = (keys(), BTreeMap::<String, Properties>::new());
+    let keys = keys();
+    let mut topics = BTreeMap::<String, Properties>::new();
     for (name, value) in config.with_prefix(OVERRIDE) {
         if let Some((topic, key)) = split_override(&name, &keys) {
             topics.entry(topic.to_owned()).or_insert_with(|| config.properties().clone()).insert(key.to_owned(), value);
@@ -119,7 +120,8 @@ pub(super) fn for_topic(topic: &str, error: ConfigError) -> ConfigError {
 }
 
 pub(super) fn ineffective(config: &Config) -> Vec<ConfigError> {
-    let (keys, mut found) = (keys(), unused(config));
+    let keys = keys();
+    let mut found = unused(config);
     for (topic, own) in overrides(config).unwrap_or_default() {
         let unused = unused(&own);
         found.retain(|it| it.key.starts_with(OVERRIDE) || unused.contains(it));

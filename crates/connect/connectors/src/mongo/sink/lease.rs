@@ -56,7 +56,8 @@ fn check(end: DateTime) -> Document {
 
 /// Sends expired commands that match no document, and returns the first form that the server rejects for that reason.
 async fn find_form(client: &Client, (database, collection): &Namespace, command: Command) -> Result<Option<Form>> {
-    let (expired, nothing) = (check(DateTime::from_millis(0)), doc! {"$in": []});
+    let expired = check(DateTime::from_millis(0));
+    let nothing = doc! {"$in": []};
     let (name, list) = command;
     let mut probes: Vec<(Form, Document)> = Vec::new();
     if command == DELETE {
@@ -74,7 +75,7 @@ async fn find_form(client: &Client, (database, collection): &Namespace, command:
             Err(error) => error.message.contains(EXPIRED),
             Ok(response) => {
                 let message = response.get_array("writeErrors").and_then(|it| it.get_document(0)?.get_str("errmsg"));
-                message.is_ok_and(|it| it.contains(EXPIRED))
+                message.is_ok_and(|message| message.contains(EXPIRED))
             }
         };
         if is_checked {
@@ -87,7 +88,7 @@ async fn find_form(client: &Client, (database, collection): &Namespace, command:
 /// Gives each partition of `floor` at most its offset there.
 pub(super) fn lower(offsets: &mut SinkOffsets, floor: &SinkOffsets) {
     for (partition, first) in floor {
-        if offsets.get(partition).is_none_or(|it| it.offset > first.offset) {
+        if offsets.get(partition).is_none_or(|offset| offset.offset > first.offset) {
             offsets.insert(partition.clone(), first.clone());
         }
     }
@@ -95,7 +96,8 @@ pub(super) fn lower(offsets: &mut SinkOffsets, floor: &SinkOffsets) {
 
 impl Lease {
     pub(super) fn new(context: &TaskContext) -> Lease {
-        let (host, config) = (context.host.clone(), context.connector.config.clone());
+        let host = context.host.clone();
+        let config = context.connector.config.clone();
         let (forms, floor, stamps, in_doubt) = Default::default();
         Lease { host, config, start: None, term: TERM, forms, floor, stamps, in_doubt }
     }
@@ -151,7 +153,8 @@ impl Lease {
         if !error.message.contains(EXPIRED) {
             return error;
         }
-        (self.start, self.term) = (None, (self.term * 2).min(MAX_TERM));
+        self.start = None;
+        self.term = (self.term * 2).min(MAX_TERM);
         Error::retriable(format!("{EXPIRED} before a write reached MongoDB"))
     }
 

@@ -72,7 +72,7 @@ impl Processor {
         let record = documents.record;
         match (self, documents.get(Side::Value)?) {
             (Processor::Project(side, projection), _) => {
-                documents.get(*side)?.into_iter().for_each(|it| projection.apply(it))
+                documents.get(*side)?.into_iter().for_each(|document| projection.apply(document))
             }
             (Processor::Rename(rules), _) => {
                 for side in [Side::Key, Side::Value] {
@@ -154,7 +154,8 @@ fn replace_all(pattern: &Regex, text: &str, replacement: &Replacement) -> Result
 fn rename(document: &mut Document, parent: &str, rules: &[Rename]) -> Result<()> {
     let mut renamed = Vec::new();
     for (old, mut value) in std::mem::take(document) {
-        let (own_path, mut new) = (format!("{parent}.{old}"), old.clone());
+        let own_path = format!("{parent}.{old}");
+        let mut new = old.clone();
         for rule in rules {
             match rule {
                 Rename::Exact { path, name } if *path == own_path => new.clone_from(name),

@@ -57,7 +57,7 @@ fn emptied(document: &Document, paths: &[&[String]]) -> Option<String> {
         let rests = below(name, paths).filter(|it| !it.is_empty())?;
         let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
         let mut children = items.iter().filter_map(Bson::as_document).filter(|it| !it.is_empty());
-        match rests.iter().all(|it| it.is_empty()) {
+        match rests.iter().all(|rest| rest.is_empty()) {
             true => children.next().map(|_| name.clone()),
             false => children.find_map(|it| emptied(it, &rests)).map(|path| format!("{name}.{path}")),
         }

@@ -70,7 +70,8 @@ impl Route {
     }
 
     pub(super) fn plan(&self, record: &SinkRecord) -> Result<(Namespace, Vec<Write>)> {
-        let (config, documents) = (&self.config, &mut Documents::new(record));
+        let config = &self.config;
+        let documents = &mut Documents::new(record);
         reporting(config, "value.converter", || {
             let database = self.name(0, documents, config.text("database"))?;
             let collection = self.name(1, documents, config.get("collection").unwrap_or(&record.record.topic))?;
@@ -85,7 +86,7 @@ impl Route {
     fn name(&self, part: usize, documents: &mut Documents<'_>, default: &str) -> Result<String> {
         const STRICT: &str = "namespace.mapper.error.if.invalid";
         let Some((side, path)) = &self.fields[part] else { return Ok(default.to_owned()) };
-        match documents.get(*side)?.and_then(|it| lookup(it, path)?.as_str()) {
+        match documents.get(*side)?.and_then(|document| lookup(document, path)?.as_str()) {
             Some(name) => Ok(name.to_owned()),
             None if self.config.flag(STRICT) => {
                 Err(Error::data(format!("`{MAPPER}`: the record has no string `{path}`")))

@@ -14,7 +14,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Waits until the current commands with this comment have ended. Listing a user's own commands needs no privilege.
 pub(super) async fn wait(client: &Client, config: &Config, comment: &str) -> Result<()> {
-    let (deadline, mut filter) = (Instant::now() + TIMEOUT, doc! {"command.comment": comment});
+    let deadline = Instant::now() + TIMEOUT;
+    let mut filter = doc! {"command.comment": comment};
     while Instant::now() < deadline {
         let group = doc! {"$group": {"_id": null, "ids": {"$push": "$opid"}}};
         let pipeline = vec![doc! {"$currentOp": {"localOps": true}}, doc! {"$match": &filter}, group];

@@ -45,7 +45,8 @@ impl Strategy {
             "" | "DefaultWriteModelStrategy" if config.get(TIME_FIELD).is_some() => INSERT,
             class => class,
         };
-        let (ids, deletes) = (Ids::new(config)?, config.flag(DELETES));
+        let ids = Ids::new(config)?;
+        let deletes = config.flag(DELETES);
         if deletes && !ids.uses_key() {
             let remedy = format!("set `{ID_STRATEGY}` to FullKeyStrategy, PartialKeyStrategy or ProvidedInKeyStrategy");
             return Err(ConfigError::new(DELETES, format!("a tombstone has only a key; {remedy}")));
@@ -72,7 +73,7 @@ impl Strategy {
     pub(super) fn write(&self, documents: &mut Documents<'_>) -> Result<Write> {
         self.chain.iter().try_for_each(|step| step.apply(documents, &self.ids))?;
         if self.deletes
-            && let Some(id) = documents.get(Side::Value)?.and_then(|it| it.get(ID).cloned())
+            && let Some(id) = documents.get(Side::Value)?.and_then(|document| document.get(ID).cloned())
             && self.ids.make(documents).ok() != Some(id)
         {
             let message = "a value's `_id` differs from its key's, so its tombstone may miss it; set this key";

@@ -84,7 +84,8 @@ impl WriteTask {
         match (tolerates_errors(&route.config), self.worker_tolerates) {
             (true, false) => self.host.skip(record, &error.message),
             (false, true) => {
-                let (partition, offset) = (&record.origin.partition, record.origin.offset);
+                let partition = &record.origin.partition;
+                let offset = record.origin.offset;
                 return Err(Error::fatal(format!("{partition} at offset {offset}: {error}; `{TOLERANCE}` is `none`")));
             }
             _ => self.host.reject(record, Error::data(error)).await?,
@@ -116,7 +117,8 @@ impl WriteTask {
 
     /// The number of pending writes that fit into one command.
     fn next_count(&self) -> usize {
-        let (first, mut bytes) = (&self.pending[0], 0);
+        let first = &self.pending[0];
+        let mut bytes = 0;
         let limit = Some(first.route.config.count("max.batch.size")).filter(|it| *it > 0).unwrap_or(MAX_STATEMENTS);
         let fitting = self.pending.iter().take(limit.min(self.limit)).take_while(|it| {
             bytes += it.write.statement.as_bytes().len();
@@ -130,7 +132,8 @@ impl WriteTask {
 
     /// Sends one command, and removes the writes that it has applied. Returns the error of the next write, if any.
     async fn send(&mut self, records: &[SinkRecord]) -> Result<Option<Rejection>> {
-        let (count, first) = (self.next_count(), &self.pending[0]);
+        let count = self.next_count();
+        let first = &self.pending[0];
         let writes = Vec::from_iter(self.pending.range(..count).map(|it| &it.write));
         if !first.route.is_mapped() {
             let (database, collection) = &first.namespace;
@@ -318,7 +321,8 @@ impl SinkTask for WriteTask {
     }
 
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
-        let batch = Vec::from_iter(records.iter().map(|it| (it.origin.partition.clone(), it.origin.offset)));
+        let batch =
+            Vec::from_iter(records.iter().map(|record| (record.origin.partition.clone(), record.origin.offset)));
         if std::mem::take(&mut self.batch) != batch || batch.is_empty() {
             self.plan(records).await?;
         }

@@ -40,7 +40,8 @@ fn has_zero_timestamp(document: &Document) -> bool {
 
 impl Write {
     fn new(command: Command, statement: &Document) -> Result<Write> {
-        let (has_zero_timestamp, statement) = (has_zero_timestamp(statement), encode(statement)?);
+        let has_zero_timestamp = has_zero_timestamp(statement);
+        let statement = encode(statement)?;
         if statement.as_bytes().len() > MAX_STATEMENT_BYTES {
             return Err(Error::data("the document exceeds MongoDB's limit of 16 MiB"));
         }
@@ -88,7 +89,8 @@ impl Write {
 
     /// One delta for each path of this one.
     pub(super) fn split(&self) -> Result<Vec<Write>> {
-        let (statement, mut parts) = (Document::try_from(&self.statement).map_err(Error::data)?, Vec::new());
+        let statement = Document::try_from(&self.statement).map_err(Error::data)?;
+        let mut parts = Vec::new();
         for (operator, paths) in statement.get_document("u").map_err(Error::data)? {
             for (path, value) in paths.as_document().into_iter().flatten() {
                 let part = doc! {"q": statement.get("q"), "u": {operator: {path: value}}};

@@ -171,7 +171,8 @@ impl Queries {
 
     /// The name or the pattern in the configuration, if no collection has it. A stream waits for one without an error.
     pub(super) async fn missing(&self, client: &Client) -> Option<String> {
-        let (database, only) = (self.config.get("database"), self.config.get("collection"));
+        let database = self.config.get("database");
+        let only = self.config.get("collection");
         if let Some(database) = database
             && collections(client, database, only).await.ok()?.is_empty()
         {
@@ -219,7 +220,9 @@ impl Queries {
 /// The names in a list, each with whether it is a plain collection.
 fn names(list: &RawArray) -> impl Iterator<Item = (String, bool)> {
     let entries = list.into_iter().filter_map(|it| it.ok()?.as_document());
-    entries.filter_map(|it| Some((it.get_str("name").ok()?.to_owned(), it.get_str("type").ok() == Some("collection"))))
+    entries.filter_map(|entry| {
+        Some((entry.get_str("name").ok()?.to_owned(), entry.get_str("type").ok() == Some("collection")))
+    })
 }
 
 async fn databases(client: &Client) -> Result<Vec<String>> {
@@ -232,7 +235,8 @@ async fn databases(client: &Client) -> Result<Vec<String>> {
 async fn collections(client: &Client, database: &str, only: Option<&str>) -> DriverResult<Vec<(String, bool)>> {
     let filter = only.map(|name| doc! {"name": name}).unwrap_or_default();
     let command = doc! {"listCollections": 1, "nameOnly": true, "authorizedCollections": true, "filter": filter};
-    let (mut cursor, mut found) = (client.cursor(database, command, 0, None).await?, Vec::new());
+    let mut cursor = client.cursor(database, command, 0, None).await?;
+    let mut found = Vec::new();
     while let Some(batch) = cursor.try_next().await? {
         found.extend(names(batch.doc_slices()?).filter(|(name, _)| !name.starts_with("system.")));
     }
@@ -258,7 +262,7 @@ pub(super) async fn initiation(client: &Client) -> Result<Option<Timestamp>> {
     // An id starts with the second of its creation. `mongos` shows no oplog and no replica set, but the cluster's id.
     if client.topology().await? == Topology::Sharded {
         let response = client.if_allowed("config", doc! {"find": "version", "limit": 1}).await?;
-        return Ok(response.and_then(|it| created(first_document(&it)?.get_object_id("clusterId").ok()?)));
+        return Ok(response.and_then(|response| created(first_document(&response)?.get_object_id("clusterId").ok()?)));
     }
     // `$replData` is undocumented, so it may be absent.
     let response = client.if_allowed("admin", doc! {"ping": 1, "$replData": 1}).await?;

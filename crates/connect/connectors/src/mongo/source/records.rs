@@ -59,7 +59,8 @@ impl Output {
     }
 
     fn data(&mut self, document: &RawDocument, config: &Config) -> Result<Data> {
-        let (converter, value) = (&mut self.converter, RawBsonRef::Document(document));
+        let converter = &mut self.converter;
+        let value = RawBsonRef::Document(document);
         converter.is_event = self.has_events;
         let schema = match &mut self.format {
             Format::Json(schema) => return Ok(Data::new(schema.clone(), converter.writer.text(value)?)),
@@ -156,7 +157,7 @@ impl Records {
             (None, None) => return Err(Error::fatal("`pipeline` must keep the `_id` of each event")),
         };
         let data = value.map_or(Ok(Data::NULL), |it| self.value.data(it, &self.config));
-        match data.and_then(|it| Ok(Record { key: self.key.data(key, &self.config)?, ..Record::new(topic, it) })) {
+        match data.and_then(|data| Ok(Record { key: self.key.data(key, &self.config)?, ..Record::new(topic, data) })) {
             Ok(record) => {
                 let reported = self.key.report_changes(&self.config).and(self.value.report_changes(&self.config));
                 reported.map(|()| Some(record)).map_err(|error| error.context(position()))

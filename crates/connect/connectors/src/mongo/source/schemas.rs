@@ -73,7 +73,7 @@ impl Parser {
         if self.types > MAX_TYPES {
             return Err(Error::data(format!("the schema has more than {MAX_TYPES} types")));
         } else if let Some(branches) = node.as_array() {
-            let [other] = Vec::from_iter(branches.iter().filter(|it| *it != "null"))[..] else {
+            let [other] = Vec::from_iter(branches.iter().filter(|branch| *branch != "null"))[..] else {
                 return Err(Error::data("a union must have null and one other type"));
             };
             return Ok(self.parse(other, namespace)?.with_optional(true));
@@ -99,7 +99,9 @@ impl Parser {
     }
 
     fn record(&mut self, node: &Value, namespace: &str) -> Result<Schema> {
-        let (name, before, mut fields) = (full_name(name_of(node)?, namespace), self.types, Vec::new());
+        let name = full_name(name_of(node)?, namespace);
+        let before = self.types;
+        let mut fields = Vec::new();
         for field in node["fields"].as_array().ok_or_else(|| Error::data("a record needs `fields`"))? {
             let mut schema = self.parse(&field["type"], name.rsplit_once('.').unwrap_or_default().0)?;
             // The original gives an optional field no default.

@@ -98,7 +98,7 @@ async fn locate(queries: &Queries, client: &Client, start: Start<'_>) -> Result<
 
 /// Reports documents that the configuration selects, but that were not copied. Returns the selection to store.
 fn check_selection(config: &Config, stored: Option<&connect_api::SourceOffset>) -> String {
-    let copied = stored.and_then(|it| it.get(offset::SELECTION)?.as_str());
+    let copied = stored.and_then(|stored| stored.get(offset::SELECTION)?.as_str());
     let Some(selected) = offset::selection(config) else { return copied.unwrap_or(offset::NOTHING_COPIED).to_owned() };
     let cause = match copied.filter(|copied| *copied != selected) {
         None => return selected,
@@ -114,14 +114,15 @@ fn check_selection(config: &Config, stored: Option<&connect_api::SourceOffset>) 
 impl ChangeTask {
     pub(super) async fn start(context: TaskContext) -> Result<ChangeTask> {
         let config = context.connector.config.clone();
-        let (mut queries, client) = (Queries::new(&config)?, Client::new(&context.connector).await?);
+        let mut queries = Queries::new(&config)?;
+        let client = Client::new(&context.connector).await?;
         let partition = offset::partition(&config);
         let stored = context.host.offset(&partition).await?;
         if stored.is_none() {
             offset::check_hosts(&config, &context.host.stored_partitions().await?)?;
         }
         let resume = stored.as_ref().map(offset::token).transpose()?.flatten();
-        let was_copying = stored.as_ref().is_some_and(|it| it.contains_key(offset::COPY));
+        let was_copying = stored.as_ref().is_some_and(|stored| stored.contains_key(offset::COPY));
         match (was_copying, keys::copies(&config), &resume) {
             (false, ..) => {}
             (_, false, _) => inexact::report_event(&config, "startup.mode", "an interrupted copy stays incomplete")?,
@@ -160,7 +161,9 @@ impl ChangeTask {
         if let Some(watcher) = Watcher::new(&config, &queries.pipeline, &token).filter(|_| !context.is_trial) {
             background.spawn(watcher.run(Client::new(&context.connector).await?));
         }
-        let (records, host, last_heartbeat) = (Records::new(&config)?, context.host, Instant::now());
+        let records = Records::new(&config)?;
+        let host = context.host;
+        let last_heartbeat = Instant::now();
         Ok(ChangeTask {
             overdue_at: None,
             receiving: config.warnings().retrying("receive changes"),
@@ -192,7 +195,7 @@ impl ChangeTask {
 
     /// The next response. `None` after an interruption and at the end of a cursor.
     async fn read(&mut self) -> DriverResult<Option<RawBatch>> {
-        let copied = self.copy.as_ref().and_then(|it| Some((it.remaining.front()?, it.after)));
+        let copied = self.copy.as_ref().and_then(|copy| Some((copy.remaining.front()?, copy.after)));
         let mut cursor = match (self.cursor.take(), copied) {
             (Some(cursor), _) => cursor,
             (None, Some((namespace, after))) => self.queries.copy(&self.client, namespace, after).await?,
@@ -230,7 +233,10 @@ impl ChangeTask {
 
     /// Converts the events of a response after the first `done`.
     fn convert(&mut self, response: RawBatch, mut done: usize) -> Result<SourceBatch> {
-        let (mut records, mut bytes, mut last, mut has_more) = (Vec::new(), 0, None, false);
+        let mut records = Vec::new();
+        let mut bytes = 0;
+        let mut last = None;
+        let mut has_more = false;
         let is_split = self.queries.splits_events();
         // The server closes a stream when its collection or database is dropped, renamed or replaced.
         let cursor_id = response.as_raw_document().get_document("cursor").and_then(|cursor| cursor.get_i64("id"));
@@ -255,7 +261,9 @@ impl ChangeTask {
                 }
             }
             self.fragments.clear();
-            (bytes, done, last) = (bytes + whole.as_bytes().len(), done + 1, Some(event));
+            bytes = bytes + whole.as_bytes().len();
+            done += 1;
+            last = Some(event);
         }
         if last.is_some() && std::mem::take(&mut self.is_missing) {
             self.config.warnings().withdraw(MISSING);
@@ -288,7 +296,8 @@ impl ChangeTask {
             return Ok(SourceBatch::default());
         }
         self.token = token.to_owned();
-        let (mut batch, interval) = (self.batch(Vec::new(), token)?, self.config.millis("heartbeat.interval.ms"));
+        let mut batch = self.batch(Vec::new(), token)?;
+        let interval = self.config.millis("heartbeat.interval.ms");
         if !interval.is_zero() && self.last_heartbeat.elapsed() >= interval {
             self.last_heartbeat = Instant::now();
             batch.records.push(self.records.heartbeat(token)?);
@@ -299,7 +308,8 @@ impl ChangeTask {
 
     /// Handles a failed read. After a retriable error, the next poll opens the cursor again.
     async fn recover(&mut self, error: mongodb::error::Error) -> Result<SourceBatch> {
-        let (code, error) = (client::code(&error), failure(error));
+        let code = client::code(&error);
+        let error = failure(error);
         let is_lost = code == HISTORY_LOST || (code == STREAM_FATAL && error.message.contains("not found"));
         let remedy = match code {
             TOO_LARGE => {
@@ -345,7 +355,8 @@ impl ChangeTask {
             Ok((token, _)) if token.get_str("_data").ok() > self.token.get_str("_data").ok() => token,
             _ => locate(&self.queries, &self.client, Start::Now).await?.0,
         };
-        let (from, to) = (to_text(&self.token, Style::Relaxed)?, to_text(&next, Style::Relaxed)?);
+        let from = to_text(&self.token, Style::Relaxed)?;
+        let to = to_text(&next, Style::Relaxed)?;
         let reason = "the resume token has left the oplog, and changes after it were skipped";
         self.config.warnings().copy_differs(TOLERANCE, None, reason);
         self.host.skip_at(&from, 1, reason);

@@ -21,7 +21,8 @@ pub(super) struct Topics {
 
 impl Topics {
     pub(super) fn new(config: &Config) -> Result<Topics, ConfigError> {
-        let (map, mut templates) = (crate::mongo::document(config, TOPIC_MAP)?, Vec::new());
+        let map = crate::mongo::document(config, TOPIC_MAP)?;
+        let mut templates = Vec::new();
         for (name, topic) in &map {
             let topic = topic.as_str().ok_or_else(|| ConfigError::new(TOPIC_MAP, "each topic must be a string"))?;
             let Some(regex) = name.strip_prefix('/') else { continue };
@@ -56,7 +57,8 @@ impl Topics {
     }
 
     fn name(&self, database: &str, collection: &str) -> Result<String> {
-        let (namespace, separator) = (join(&[database, collection], "."), self.config.text("topic.separator"));
+        let namespace = join(&[database, collection], ".");
+        let separator = self.config.text("topic.separator");
         let mapped = |name: &str| self.map.get_str(name).ok().filter(|topic| !topic.is_empty());
         if let Some(topic) = mapped(&namespace) {
             return Ok(topic.to_owned());

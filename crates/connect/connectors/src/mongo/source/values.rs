@@ -83,7 +83,8 @@ impl Converter {
     }
 
     fn structure(&mut self, schema: &Schema, document: &RawDocument) -> Result<Value> {
-        let (mut unused, mut values) = (HashMap::new(), Vec::with_capacity(schema.fields().len()));
+        let mut unused = HashMap::new();
+        let mut values = Vec::with_capacity(schema.fields().len());
         for member in members(document) {
             let (name, value) = member?;
             self.writer.changes.note_if(unused.insert(name, value).is_some(), DUPLICATE);

@@ -11,7 +11,7 @@ pub(super) fn is_bits(schema: Option<&Schema>) -> bool {
 
 /// Whether it is PostgreSQL's `varbit(n)`, whose schema is otherwise that of `bit(n)`.
 pub(super) fn is_varbit(schema: Option<&Schema>) -> bool {
-    schema.and_then(|it| it.parameter("__debezium.source.column.type")) == Some("VARBIT")
+    schema.and_then(|schema| schema.parameter("__debezium.source.column.type")) == Some("VARBIT")
 }
 
 /// The `n` of `bit(n)` or `varbit(n)`.

@@ -95,11 +95,15 @@ impl<'a> Change<'a> {
         {
             check_old_key(&record.record, &fields)?;
         }
-        for field in fields.iter_mut().filter(|it| it.schema.is_none() || is_bits(it.schema) && !is_varbit(it.schema)) {
+        for field in fields
+            .iter_mut()
+            .filter(|field| field.schema.is_none() || is_bits(field.schema) && !is_varbit(field.schema))
+        {
             field.is_varbit_key =
                 is_varbit(field_schema(row, field.name)) || names_varbit_key(&record.record, field.name);
         }
-        let (key_count, mut is_complete) = (fields.len(), true);
+        let key_count = fields.len();
+        let mut is_complete = true;
         if !matches!(action, Action::Delete | Action::Truncate) {
             is_complete = add_values(&mut fields, row, &record.record.topic, operation, settings)?;
             action = if action == Action::Upsert && !is_complete { Action::Patch } else { action };
@@ -129,7 +133,8 @@ impl<'a> Change<'a> {
 
 /// Whether a record comes from change capture, also if a transform has flattened it. Its row was valid in the source.
 pub(super) fn is_captured(record: &Record) -> bool {
-    operation(&record.value.value).is_some() || record.headers.iter().any(|it| it.key.starts_with("__debezium."))
+    operation(&record.value.value).is_some()
+        || record.headers.iter().any(|header| header.key.starts_with("__debezium."))
 }
 
 /// Whether the next records have the same fields. If these do not fit the table, the table is at fault.
@@ -151,7 +156,7 @@ fn raw_header<'a>(record: &'a SinkRecord, name: &str) -> Option<&'a [u8]> {
 }
 
 pub(super) fn json_header(record: &Record, name: &str) -> Option<Value> {
-    let header = &record.headers.iter().find(|it| *it.key == *name)?.data.value;
+    let header = &record.headers.iter().find(|header| *header.key == *name)?.data.value;
     // Header converters return either the JSON text or its content.
     let parsed = header.as_str().and_then(|text| json::parse(&Bytes::copy_from_slice(text.as_bytes())).ok());
     Some(parsed.unwrap_or_else(|| header.clone()))
@@ -208,7 +213,8 @@ fn fields_of(value: &Value) -> Option<Vec<Field<'_>>> {
 }
 
 fn key_fields<'a>(record: &'a SinkRecord, row: &'a Value, settings: &'a Settings) -> Result<Vec<Field<'a>>> {
-    let (names, key) = (&settings.key_fields, &record.record.key);
+    let names = &settings.key_fields;
+    let key = &record.record.key;
     let (source, place) = match settings.key_mode {
         KeyMode::None => return Ok(Vec::new()),
         KeyMode::Kafka => {
@@ -313,7 +319,8 @@ fn add_values<'a>(
     let values = fields_of(row).ok_or_else(|| {
         Error::data(format!("the value is a {}, not a struct or a JSON object; check value.converter", row.type_name()))
     })?;
-    let (key_count, mut is_complete) = (fields.len(), true);
+    let key_count = fields.len();
+    let mut is_complete = true;
     let included: Vec<&str> = for_topic(&settings.included, topic).collect();
     for mut field in values {
         let is_selected = (included.is_empty() || included.contains(&field.name))
@@ -331,7 +338,8 @@ fn add_values<'a>(
         if let Some(default) =
             default.filter(|_| field.value.is_null() && settings.uses_defaults && operation.is_none())
         {
-            let (name, remedy) = (field.name, "set this key to false to keep nulls");
+            let name = field.name;
+            let remedy = "set this key to false to keep nulls";
             let key = "replace.null.with.default";
             settings
                 .warnings

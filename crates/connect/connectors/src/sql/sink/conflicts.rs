@@ -90,7 +90,7 @@ impl Conflicts {
         let conflict = Conflict {
             offset: earlier.map_or(record.origin.offset, |it| it.offset.min(record.origin.offset)),
             since: earlier.map_or_else(Instant::now, |it| it.since),
-            is_vacated: earlier.is_some_and(|it| it.is_vacated),
+            is_vacated: earlier.is_some_and(|earlier| earlier.is_vacated),
             operation: operation.clone(),
             record: record.clone(),
             error,

@@ -386,7 +386,8 @@ impl Converter<'_> {
             let seconds = nanos.div_euclid(1000 * MILLI).try_into().ok()?;
             EPOCH.checked_add(SignedDuration::new(seconds, nanos.rem_euclid(1000 * MILLI) as i32)).ok()
         };
-        let (zone, has_zone) = (&self.settings.zone, matches!(kind, Kind::Timestamp { has_zone: true, .. }));
+        let zone = &self.settings.zone;
+        let has_zone = matches!(kind, Kind::Timestamp { has_zone: true, .. });
         // A distant date is converted as the same day of a nearer cycle, which the calendar library supports.
         let (Temporal::Instant(nanos) | Temporal::Civil(nanos) | Temporal::Date(nanos) | Temporal::Time(nanos)) =
             temporal;
@@ -467,8 +468,10 @@ fn hstore(value: &Value) -> Option<String> {
 
 /// `HH:MM:SS.ffffff`, which in MySQL may be negative or longer than a day.
 fn clock_text(nanos: i128) -> String {
-    let (sign, micros) = (if nanos < 0 { "-" } else { "" }, nanos.abs() / MICRO);
-    let (seconds, fraction) = (micros / 1_000_000, format!(".{:06}", micros % 1_000_000));
+    let sign = if nanos < 0 { "-" } else { "" };
+    let micros = nanos.abs() / MICRO;
+    let seconds = micros / 1_000_000;
+    let fraction = format!(".{:06}", micros % 1_000_000);
     let fraction = fraction.trim_end_matches('0').trim_end_matches('.');
     format!("{sign}{:02}:{:02}:{:02}{fraction}", seconds / 3600, seconds / 60 % 60, seconds % 60)
 }

@@ -59,17 +59,20 @@ pub(super) fn alteration<'a>(
         return None;
     }
 
-    let needs_null = |column: &&Column| match change.fields.iter().find(|it| it.name.eq_ignore_ascii_case(&column.name))
-    {
-        Some(field) => field.value.is_null(),
-        None => !column.has_default && change.is_complete && change.action != Action::Update,
-    };
-    if let Some(column) = columns.iter().filter(|it| !it.nullable && !it.is_key).find(needs_null) {
+    let needs_null =
+        |column: &&Column| match change.fields.iter().find(|field| field.name.eq_ignore_ascii_case(&column.name)) {
+            Some(field) => field.value.is_null(),
+            None => !column.has_default && change.is_complete && change.action != Action::Update,
+        };
+    if let Some(column) = columns.iter().filter(|column| !column.nullable && !column.is_key).find(needs_null) {
         return Some(Alteration::AllowNull(column));
     }
 
     let has_duration = |column: &&Column| {
-        change.fields.iter().any(|it| it.name.eq_ignore_ascii_case(&column.name) && is_duration(it.schema, &it.value))
+        change
+            .fields
+            .iter()
+            .any(|field| field.name.eq_ignore_ascii_case(&column.name) && is_duration(field.schema, &field.value))
     };
     let is_clock = |column: &&Column| matches!(column.kind, Kind::Time(_)) && settings.dialect == Dialect::Postgres;
     if let Some(column) = columns.iter().filter(is_clock).find(has_duration) {
@@ -149,14 +152,15 @@ pub(super) fn has_own_key(settings: &Settings) -> bool {
 
 /// Whether the change's key may be another one than its table's, so that [`follow_key`] must decide.
 pub(super) fn may_have_new_key(columns: &[Column], change: &Change<'_>, settings: &Settings) -> bool {
-    let is_key = |field: &Field<'_>| columns.iter().any(|it| it.is_key && it.name.eq_ignore_ascii_case(field.name));
+    let is_key =
+        |field: &Field<'_>| columns.iter().any(|column| column.is_key && column.name.eq_ignore_ascii_case(field.name));
     change.may_evolve
         && has_own_key(settings)
         && settings.action == Action::Upsert
         && settings.dialect != Dialect::Sqlite
         && change.key_count > 0
         && !(change.fields[..change.key_count].iter().all(is_key)
-            && columns.iter().filter(|it| it.is_key).count() == change.key_count)
+            && columns.iter().filter(|column| column.is_key).count() == change.key_count)
 }
 
 #[derive(Default)]
@@ -273,7 +277,7 @@ async fn replace_key(
     let key = &change.fields[..change.key_count];
     let wanted = BTreeSet::from_iter(key.iter().map(|field| field.name.to_lowercase()));
     let is_wanted =
-        |index: &UniqueIndex| BTreeSet::from_iter(index.columns.iter().map(|it| it.to_lowercase())) == wanted;
+        |index: &UniqueIndex| BTreeSet::from_iter(index.columns.iter().map(|column| column.to_lowercase())) == wanted;
     let is_interim = |name: &str, index: &UniqueIndex| name.starts_with(INDEX_PREFIX) && !index.is_primary;
 
     let indexes = unique_indexes(database, &change.table, dialect).await?;
@@ -333,7 +337,7 @@ async fn replace_key(
 
     // The strings that have left the key need no limit.
     let was_key = |column: &&Column| old.iter().any(|(_, index)| index.columns.contains(&column.name));
-    let former = Vec::from_iter(columns.iter().filter(was_key).map(|it| Column { is_key: true, ..it.clone() }));
+    let former = Vec::from_iter(columns.iter().filter(was_key).map(|column| Column { is_key: true, ..column.clone() }));
     let former_types = KeyTypes::new(database, &former, dialect);
     let freed = former.iter().filter(|it| former_types.has_own_length(it) && find_column(&key, &it.name).is_none());
     for column in Vec::from_iter(freed) {
@@ -355,10 +359,11 @@ pub(super) async fn key_after_rename(
 ) -> Result<Option<String>> {
     let dialect = Dialect::Postgres;
     let mut indexes = unique_indexes(database, table, dialect).await?.into_iter();
-    let found =
-        indexes.find(|(name, index)| name.starts_with(INDEX_PREFIX) && index.columns.iter().any(|it| it == old));
+    let found = indexes
+        .find(|(name, index)| name.starts_with(INDEX_PREFIX) && index.columns.iter().any(|column| column == old));
     Ok(found.map(|(name, index)| {
-        let columns = Vec::from_iter(index.columns.iter().map(|it| dialect.quote(if it == old { new } else { it })));
+        let columns =
+            Vec::from_iter(index.columns.iter().map(|column| dialect.quote(if column == old { new } else { column })));
         format!("CREATE UNIQUE INDEX {name} ON {} ({})", dialect.table(table), columns.join(", "))
     }))
 }

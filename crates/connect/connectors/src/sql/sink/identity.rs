@@ -114,7 +114,7 @@ impl Identities {
         settings: &Settings,
     ) -> Result<()> {
         let known = self.0.get(topic).filter(|known| known.quoted_name == table.quoted_name);
-        let known = known.and_then(|it| it.mark.clone());
+        let known = known.and_then(|known| known.mark.clone());
         let (mark, is_replaced) = if settings.dialect == Dialect::Postgres {
             if self.0.get(topic).is_some_and(|known| Instant::now() < known.next_check) {
                 return Ok(());
@@ -133,7 +133,7 @@ impl Identities {
                 _ => Extent::default(),
             };
             let extent = Extent::read(table, database, settings.dialect).await?;
-            let is_replaced = extent.is_some_and(|it| it.is_below(earlier, removes_rows));
+            let is_replaced = extent.is_some_and(|extent| extent.is_below(earlier, removes_rows));
             (Some(Mark::Contents(version, extent.unwrap_or_default())), is_replaced)
         };
         if is_replaced {

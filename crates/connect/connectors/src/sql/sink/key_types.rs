@@ -21,7 +21,8 @@ pub(super) struct KeyTypes {
 impl KeyTypes {
     /// For the key among `columns`.
     pub(super) fn new(database: &dyn Database, columns: &[Column], dialect: Dialect) -> KeyTypes {
-        let (mut strings, mut reserved) = (0, 0);
+        let mut strings = 0;
+        let mut reserved = 0;
         for column in columns.iter().filter(|column| column.is_key) {
             match column.kind {
                 Kind::Text | Kind::Bytes | Kind::Bits(None | Some(65..)) => strings += 1,

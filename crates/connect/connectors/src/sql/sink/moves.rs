@@ -32,7 +32,8 @@ pub(super) fn find(records: &[&SinkRecord]) -> Moves {
     let mut moves = Moves::default();
     let mut open: HashMap<&TopicPartition, Vec<usize>> = HashMap::new();
     for (index, SinkRecord { record, origin }) in records.iter().copied().enumerate() {
-        let header = |name: &str| record.headers.iter().find(|it| *it.key == *name).map(|it| &it.data.value);
+        let header =
+            |name: &str| record.headers.iter().find(|header| *header.key == *name).map(|header| &header.data.value);
         let mut deletes = if open.is_empty() { Vec::new() } else { open.remove(&origin.partition).unwrap_or_default() };
         let first = deletes.first().map(|first| &records[*first].record);
         if header(NEW_KEY).is_some() {
@@ -107,7 +108,7 @@ fn is_old_key(key: &Value, old_key: &Value, fold: fn(String) -> String) -> bool 
 
 /// Whether the create of a key update changes only case or spaces, so that a collation may take both keys for one row.
 pub(super) fn has_similar_keys(create: &Record) -> bool {
-    let old_key = create.headers.iter().find(|it| *it.key == *OLD_KEY);
+    let old_key = create.headers.iter().find(|header| *header.key == *OLD_KEY);
     old_key
         .is_some_and(|old| is_old_key(&create.key.value, &old.data.value, |text| text.to_lowercase().replace(' ', "")))
 }

@@ -183,7 +183,11 @@ impl Sides {
     ) -> Result<Arc<Table>> {
         let table = &operation.table;
         let missing = |side: &[Column]| {
-            operation.columns.iter().map(|it| &table.columns[*it]).find(|it| find_column(side, &it.name).is_none())
+            operation
+                .columns
+                .iter()
+                .map(|column| &table.columns[*column])
+                .find(|it| find_column(side, &it.name).is_none())
         };
         let names = Names::new(&table.full_name, id, dialect);
         if let Some((side, known)) = self.0.get(&names.side)
@@ -317,7 +321,8 @@ async fn mark_corrected(
     row: &Operation,
     dialect: Dialect,
 ) -> Result<()> {
-    let (first, last) = (&notes[0], &notes[notes.len() - 1]);
+    let first = &notes[0];
+    let last = &notes[notes.len() - 1];
     let side = &first.table.quoted_name;
     let names = row.names();
 

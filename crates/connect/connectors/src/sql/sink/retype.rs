@@ -200,7 +200,7 @@ pub(super) async fn adapt(
 
 pub(super) fn further_columns<'a>(columns: &'a [Column], column: &Column) -> Vec<&'a Column> {
     let prefix = prefix(&column.name);
-    columns.iter().filter(|it| it.name.starts_with(&prefix)).collect()
+    columns.iter().filter(|column| column.name.starts_with(&prefix)).collect()
 }
 
 /// Replaces each column by the further one that a read has filled, and drops the others. `written` has the columns of
@@ -216,7 +216,7 @@ pub(super) async fn promote(
     let mut is_complete = true;
     for column in &columns {
         let (filled, unused): (Vec<_>, Vec<_>) =
-            further_columns(&columns, column).into_iter().partition(|it| is_written(it));
+            further_columns(&columns, column).into_iter().partition(|column| is_written(column));
         for Column { name, .. } in unused {
             let sql = format!("ALTER TABLE {} DROP COLUMN {}", dialect.table(table), dialect.quote(name));
             run(database, &sql, table, &column.name).await?;
@@ -242,7 +242,8 @@ async fn replacement(
     dialect: Dialect,
 ) -> Result<String> {
     let alter = format!("ALTER TABLE {}", dialect.table(table));
-    let (name, source) = (dialect.quote(&old.name), dialect.quote(&new.name));
+    let name = dialect.quote(&old.name);
+    let source = dialect.quote(&new.name);
     if dialect == Dialect::Postgres {
         let key = key_after_rename(database, table, &new.name, &old.name).await?.unwrap_or_default();
         return Ok(format!(

@@ -30,9 +30,9 @@ impl Reuse {
     ) -> Result<()> {
         // The next used offset of the partitions in doubt.
         let mut used = HashMap::new();
-        for operation in operations.iter().filter(|it| it.key_count == 3) {
-            let (partition, offset) =
-                (&records[operation.index].origin.partition, records[operation.index].origin.offset);
+        for operation in operations.iter().filter(|operation| operation.key_count == 3) {
+            let partition = &records[operation.index].origin.partition;
+            let offset = records[operation.index].origin.offset;
             if let Some(last) = self.0.get_mut(partition).filter(|last| **last < offset) {
                 *last = offset;
                 continue;
@@ -42,7 +42,8 @@ impl Reuse {
                 continue;
             }
             // The name of a topic has no quotes or backslashes.
-            let (names, table) = (operation.names(), &operation.table.quoted_name);
+            let names = operation.names();
+            let table = &operation.table.quoted_name;
             let rows = format!(
                 "FROM {table} WHERE {} = '{}' AND {} = {} AND {}",
                 names[0], partition.topic, names[1], partition.partition, names[2]

@@ -85,7 +85,7 @@ fn judge(
         Some(Violation::NotNull)
             if operation.is_complete
                 && is_uniform(&record.record)
-                && operation.table.columns.iter().map(|it| &*it.name).enumerate().any(is_omitted_column) =>
+                && operation.table.columns.iter().map(|column| &*column.name).enumerate().any(is_omitted_column) =>
         {
             let remedy = "the records lack this column, so give it a default or allow NULL";
             return Err(Error::failed(format!("{error}; {remedy}")));
@@ -127,7 +127,8 @@ impl Session {
         topics: &mut Topics,
         rejected: &mut Rejected,
     ) -> Result<(Vec<Operation>, Vec<usize>)> {
-        let (mut operations, mut skipped) = (Vec::with_capacity(records.len()), Vec::new());
+        let mut operations = Vec::with_capacity(records.len());
+        let mut skipped = Vec::new();
         for (index, record) in
             records.iter().enumerate().filter(|(index, _)| moves.waiting.binary_search(index).is_err())
         {
@@ -219,7 +220,8 @@ impl Session {
         conflicts: &mut Conflicts,
         rejected: &mut Rejected,
     ) -> Result<Vec<usize>> {
-        let (runs, dialect) = (statement::runs(operations, settings), settings.dialect);
+        let runs = statement::runs(operations, settings);
+        let dialect = settings.dialect;
         let needs_values = |conflicts: &Conflicts, run: &[Operation]| {
             !conflicts.is_empty() && run.iter().any(|it| !it.is_complete && conflicts.of(it).is_some())
         };
@@ -271,7 +273,7 @@ impl Session {
             Dialect::MySql => "SET foreign_key_checks = 0",
         };
         for row in all_rows(&mut *self.database, referenced).await? {
-            deletes.retain(|it| !row.iter().any(|name| name.to_string().eq_ignore_ascii_case(&it.table.name)));
+            deletes.retain(|delete| !row.iter().any(|name| name.to_string().eq_ignore_ascii_case(&delete.table.name)));
         }
         self.run(dialect.begin_write()).await?;
         let deleted = self.write_all(&statement::runs(&deletes, settings), dialect).await;

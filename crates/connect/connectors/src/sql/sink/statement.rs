@@ -126,7 +126,8 @@ pub(super) fn runs<'a>(mut operations: &'a [Operation], settings: &Settings) -> 
             Action::Delete => settings.max_rows.min(MAX_DELETE_ROWS),
             Action::Update | Action::Patch | Action::Truncate => 1,
         };
-        let (mut keys, mut bytes) = (HashSet::new(), 0);
+        let mut keys = HashSet::new();
+        let mut bytes = 0;
         let fits = |operation: &&Operation| {
             bytes += operation.bytes();
             // PostgreSQL does not let one upsert change a row twice.
@@ -245,7 +246,8 @@ fn insert(operation: &Operation, rows: usize, dialect: Dialect) -> String {
 /// Sets all columns after the first `skipped`.
 fn update(operation: &Operation, skipped: usize, dialect: Dialect) -> String {
     let names = operation.names();
-    let (keys, others) = (&names[..operation.key_count], &names[skipped..]);
+    let keys = &names[..operation.key_count];
+    let others = &names[skipped..];
     let mut sql = Sql::new(format!("UPDATE {} SET ", operation.table.quoted_name), dialect);
     sql.list(others, true, ", ");
     sql.text += " WHERE ";

@@ -64,7 +64,8 @@ impl<'a> Sweep<'a> {
         let may_reach_table = |topic: &str| {
             // Change capture names a topic after its table. PostgreSQL's name lacks the database.
             let mut parts = topic.rsplit('.');
-            let (table, namespace) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+            let table = parts.next().unwrap_or_default();
+            let namespace = parts.next().unwrap_or_default();
             let own_db = self.member("schema").and(self.member("db"));
             let source =
                 source_of([("table", table), ("schema", namespace), ("db", own_db.unwrap_or(namespace))].into_iter());
@@ -141,7 +142,8 @@ impl<'a> Sweep<'a> {
         host: &dyn TaskHost,
         is_moved: bool,
     ) -> Result<Option<Swept>> {
-        let (End { id, rows, .. }, dialect) = (self.end, self.settings.dialect);
+        let End { id, rows, .. } = self.end;
+        let dialect = self.settings.dialect;
         let names = Names::new(&self.table, *id, dialect);
         let [table, side, log] = [&self.table, &names.side, &names.log].map(|name| dialect.table(name));
         let Some(present) = database.table(&self.table).await? else {
@@ -184,8 +186,8 @@ impl<'a> Sweep<'a> {
         } else if key.is_empty() {
             let list = own.join(", ");
             let texts = if dialect == Dialect::Postgres { format!("ROW({list})::text") } else { list.clone() };
-            let (old, new) =
-                (format!("SELECT {texts} FROM {table}"), format!("SELECT {texts} FROM {side} WHERE {STATE} = 0"));
+            let old = format!("SELECT {texts} FROM {table}");
+            let new = format!("SELECT {texts} FROM {side} WHERE {STATE} = 0");
             let refill = format!(
                 "INSERT INTO {table} ({list}) SELECT {list} FROM {side} WHERE {STATE} = 0 ORDER BY {PARTITION}, {OFFSET}"
             );
@@ -250,7 +252,8 @@ impl<'a> Sweep<'a> {
         // A column can have been added again during the read.
         let is_written = |column: &Column| find_column(written, &column.name).is_some();
         for Column { name, .. } in present.filter(is_plain).filter(|it| !is_written(it)) {
-            let (table, quoted) = (dialect.table(&self.table), dialect.quote(name));
+            let table = dialect.table(&self.table);
+            let quoted = dialect.quote(name);
             let sql = format!("UPDATE {table} SET {quoted} = NULL WHERE {quoted} IS NOT NULL");
             match database.execute(&sql, Vec::new()).await {
                 Err(error) if error.kind != ErrorKind::Retriable => self.settings.warnings.warn(
@@ -265,7 +268,8 @@ impl<'a> Sweep<'a> {
 
     /// Drops the side tables of this read and of earlier ones. After a sweep, the new types and the new key take effect.
     pub(super) async fn clean_up(&self, database: &mut dyn Database, swept: Option<&Swept>) -> Result<()> {
-        let (id, dialect) = (self.end.id, self.settings.dialect);
+        let id = self.end.id;
+        let dialect = self.settings.dialect;
         if let Some(Swept { columns, .. }) = swept {
             self.clear_absent(database, columns).await?;
             if retype::promote(database, &self.table, columns, dialect).await? {
@@ -279,7 +283,7 @@ impl<'a> Sweep<'a> {
         let entries = format!("{} WHERE target = '{}' AND read_id", dialect.table(&names.log), names.target);
         let ids =
             available_rows(database, &format!("SELECT read_id FROM {entries} BETWEEN 0 AND {id}")).await?.concat();
-        for earlier in ids.iter().filter_map(|it| it.to_string().parse().ok()) {
+        for earlier in ids.iter().filter_map(|id| id.to_string().parse().ok()) {
             let side = dialect.table(&Names::new(&self.table, earlier, dialect).side);
             database.execute(&format!("DROP TABLE IF EXISTS {side}"), Vec::new()).await?;
         }

@@ -366,7 +366,8 @@ async fn load(
     settings: &Settings,
     has_created: &mut bool,
 ) -> Result<Option<Vec<Column>>> {
-    let (name, dialect) = (&change.table, settings.dialect);
+    let name = &change.table;
+    let dialect = settings.dialect;
     let checked = name.schema.iter().chain([&name.name]).try_for_each(|part| dialect.check_name(part));
     checked.map_err(|error| match settings.routes_by_content {
         true => error,
@@ -429,7 +430,8 @@ fn next_alteration(
     change: &Change<'_>,
     settings: &Settings,
 ) -> Result<Option<String>> {
-    let (dialect, known) = (settings.dialect, columns.unwrap_or_default());
+    let dialect = settings.dialect;
+    let known = columns.unwrap_or_default();
     let missing: Vec<Column> = missing_columns(known, change, settings).collect();
     if missing.len() + known.len() > MAX_COLUMNS && !missing.is_empty() {
         return Err(Error::data(format!("the table would have more than {MAX_COLUMNS} columns")));
@@ -462,7 +464,8 @@ fn next_alteration(
 }
 
 fn bind(table: Arc<Table>, change: &Change<'_>, index: usize, settings: &Settings) -> Result<Operation> {
-    let (mut columns, mut parameters) = (Vec::new(), Vec::new());
+    let mut columns = Vec::new();
+    let mut parameters = Vec::new();
     let mut is_bound = vec![false; table.columns.len()];
     for (expected, field) in change.fields.iter().enumerate() {
         let Some(position) = position(&table.columns, expected, field) else { continue };

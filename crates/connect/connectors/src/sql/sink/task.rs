@@ -207,7 +207,7 @@ impl SqlSinkTask {
     fn limit_by_conflicts(&self, mut offsets: SinkOffsets) -> SinkOffsets {
         for conflict in self.conflicts.iter() {
             let partition = &conflict.record.origin.partition;
-            if let Some(next) = offsets.get_mut(partition).filter(|it| it.offset >= conflict.offset) {
+            if let Some(next) = offsets.get_mut(partition).filter(|offset| offset.offset >= conflict.offset) {
                 *next = CommittedOffset::new(conflict.offset);
                 if self.in_doubt.contains(partition) {
                     next.metadata = moves::IN_DOUBT.to_owned();
@@ -289,7 +289,8 @@ impl SqlSinkTask {
         for (topic, table) in &tables {
             self.identities.check(topic, table, &mut *session.database, &self.settings).await?;
         }
-        let (mut rest, mut start) = (&operations[..], 0);
+        let mut rest = &operations[..];
+        let mut start = 0;
         while start < records.len() {
             let (current, later) = rest.split_at(moves::transaction_length(rest));
             let end = later.first().map_or(records.len(), |next| next.index);
@@ -337,9 +338,11 @@ impl SqlSinkTask {
                 self.applied.extend(moves.offsets(&records, end));
                 self.context.host.commit(self.limit_applied()).await?;
             }
-            (rest, start) = (later, end);
+            rest = later;
+            start = end;
         }
-        let has_removed = operations.iter().any(|it| matches!(it.action, Action::Delete | Action::Truncate));
+        let has_removed =
+            operations.iter().any(|operation| matches!(operation.action, Action::Delete | Action::Truncate));
         for (topic, table) in &tables {
             self.identities.measure(topic, table, has_removed, &mut *session.database, self.settings.dialect).await;
         }
@@ -370,7 +373,7 @@ impl SqlSinkTask {
             self.retry_conflicts().await?;
         }
         while self.advance_truncates().await? {}
-        let conflicts = self.conflicts.iter().map(|it| (it.since, &it.record, Some(&it.error)));
+        let conflicts = self.conflicts.iter().map(|conflict| (conflict.since, &conflict.record, Some(&conflict.error)));
         let truncates = self.truncates.held.values().map(|it| (it.since, &it.records[0], it.error.as_ref()));
         let oldest = conflicts.chain(truncates).min_by_key(|it| (it.2.is_none(), it.0));
         let waited = oldest.map_or(Duration::ZERO, |it| it.0.elapsed());
@@ -399,14 +402,16 @@ impl SqlSinkTask {
     }
 
     async fn retry_conflicts(&mut self) -> Result<()> {
-        let (before, mut conflicts) = (self.conflicts.clone(), self.conflicts.clone());
+        let before = self.conflicts.clone();
+        let mut conflicts = self.conflicts.clone();
         let records = Vec::from_iter(before.iter().map(|it| &it.record));
         let operations =
             Vec::from_iter(before.iter().zip(0..).map(|(it, index)| Operation { index, ..it.operation.clone() }));
         let next = |it: &&SinkRecord| (it.origin.partition.clone(), CommittedOffset::new(it.origin.offset));
         // Committing these offsets stops a task that has lost its partitions.
         let fence = self.limit(records.iter().map(next).collect());
-        let (mut session, mut rejected) = (self.take_session().await?, Rejected::new());
+        let mut session = self.take_session().await?;
+        let mut rejected = Rejected::new();
         let unmatched = session.write(&operations, &records, &self.settings, &mut conflicts, &mut rejected).await?;
         let has_progressed = conflicts.iter().count() < records.len();
         if has_progressed {
@@ -431,15 +436,18 @@ impl SqlSinkTask {
 
     /// Takes the next step of each partition that has reached a truncate. Returns whether there was one.
     async fn advance_truncates(&mut self) -> Result<bool> {
-        let (host, partitions) = (self.context.host.clone(), Vec::from_iter(self.truncates.held.keys().cloned()));
+        let host = self.context.host.clone();
+        let partitions = Vec::from_iter(self.truncates.held.keys().cloned());
         let mut has_advanced = false;
         for of_topic in partitions.chunk_by(|first, second| first.topic == second.topic) {
             let mut committed = host.committed(&of_topic[0].topic).await?;
             for partition in of_topic {
                 let has_earlier = has_conflict(&self.conflicts, partition)
                     || self.waiting.iter().any(|(record, _)| record.origin.partition == *partition);
-                let (step, held) = (self.truncates.step(partition, &committed), &self.truncates.held[partition]);
-                let (truncate, count) = (held.records[0].clone(), held.count);
+                let step = self.truncates.step(partition, &committed);
+                let held = &self.truncates.held[partition];
+                let truncate = held.records[0].clone();
+                let count = held.count;
                 match step {
                     _ if has_earlier || committed.len() < count => continue,
                     Step::Wait => continue,
@@ -565,12 +573,13 @@ impl SqlSinkTask {
             }
         }
         for operation in operations {
-            let (record, is_unmatched) = (records[operation.index], unmatched.binary_search(&operation.index).is_ok());
+            let record = records[operation.index];
+            let is_unmatched = unmatched.binary_search(&operation.index).is_ok();
             if is_unmatched && operation.action == Action::Update {
                 context.host.skip(record, "no row has its key, and `insert.mode` is `update`");
             } else if is_unmatched || operation.action == Action::Insert && !operation.is_complete {
-                let (TopicPartition { topic, partition, .. }, offset) =
-                    (&record.origin.partition, record.origin.offset);
+                let TopicPartition { topic, partition, .. } = &record.origin.partition;
+                let offset = record.origin.offset;
                 let message = format_args!(
                     "the row of {topic}-{partition} at offset {offset} was inserted without an unchanged TOAST value; \
                      run `vltava connect snapshot CONNECTOR TABLE --replace --wait` for its source. REPLICA IDENTITY FULL \
@@ -583,5 +592,5 @@ impl SqlSinkTask {
 }
 
 fn has_conflict(conflicts: &Conflicts, partition: &TopicPartition) -> bool {
-    conflicts.iter().any(|it| it.record.origin.partition == *partition)
+    conflicts.iter().any(|conflict| conflict.record.origin.partition == *partition)
 }

@@ -61,7 +61,9 @@ pub(super) struct Truncates {
 
 /// The id of a truncate and the number of its copies, if it has several.
 fn copies(record: &Record) -> Option<(i64, usize)> {
-    let header = |name: &str| record.headers.iter().find(|it| *it.key == *name).map(|it| it.data.value.to_string());
+    let header = |name: &str| {
+        record.headers.iter().find(|header| *header.key == *name).map(|header| header.data.value.to_string())
+    };
     Some((header(Record::BROADCAST_ID)?.parse().ok()?, header(Record::BROADCAST_PARTITIONS)?.parse().ok()?))
 }
 
@@ -86,7 +88,9 @@ impl Truncates {
         settings: &Settings,
         host: &dyn TaskHost,
     ) -> Result<[Vec<&'a SinkRecord>; 2]> {
-        let (mut now, mut later, mut reached) = (Vec::with_capacity(records.len()), Vec::new(), Vec::new());
+        let mut now = Vec::with_capacity(records.len());
+        let mut later = Vec::new();
+        let mut reached = Vec::new();
         for record in records {
             let partition = &record.origin.partition;
             if self.held.contains_key(partition) || reached.contains(&partition) {
@@ -122,8 +126,8 @@ impl Truncates {
                 now.push(record);
                 continue;
             }
-            let (count, partitions) =
-                (copies(&record.record).map(|it| it.1), host.committed(&partition.topic).await?.len());
+            let count = copies(&record.record).map(|it| it.1);
+            let partitions = host.committed(&partition.topic).await?.len();
             if count.map_or(partitions > 1, |count| count > partitions || count <= partition.partition as usize) {
                 return Err(Error::fatal(format!(
                     "the truncate in {partition} at offset {} is not in each of the topic's {partitions} partitions, so it \
@@ -154,7 +158,8 @@ impl Truncates {
         let id_in = |state: &str, index: usize| -> Option<i64> {
             committed.get(index)?.as_ref()?.metadata.strip_prefix(state)?.split(' ').next()?.parse().ok()
         };
-        let (own, waits) = (partition.partition as usize, |index| id_in(WAITING, index) == Some(*id));
+        let own = partition.partition as usize;
+        let waits = |index| id_in(WAITING, index) == Some(*id);
         if id_in(APPLIED, 0) == Some(*id) {
             if own > 0 || !(1..*count).any(waits) { Step::Continue } else { Step::Wait }
         } else if !waits(own) {
@@ -207,12 +212,12 @@ impl Truncates {
     /// Keeps offsets before the unwritten records, and keeps their metadata.
     pub(super) fn limit(&self, offsets: &mut SinkOffsets) {
         for SinkRecord { origin, .. } in self.held.values().map(|it| &it.records[0]).chain(&self.released) {
-            if let Some(next) = offsets.get_mut(&origin.partition).filter(|it| it.offset > origin.offset) {
+            if let Some(next) = offsets.get_mut(&origin.partition).filter(|offset| offset.offset > origin.offset) {
                 *next = CommittedOffset::new(origin.offset);
             }
         }
         for (partition, mark) in &self.marks {
-            if let Some(next) = offsets.get_mut(partition).filter(|it| it.offset == mark.offset) {
+            if let Some(next) = offsets.get_mut(partition).filter(|offset| offset.offset == mark.offset) {
                 next.clone_from(mark);
             }
         }

@@ -137,7 +137,7 @@ fn last_auto_increment(ddl: &str, column: &str) -> Option<i64> {
     let is_counted = |line: &str| {
         let mut words = line.split([' ', ',']).filter(|word| !word.is_empty());
         words.next().is_some_and(|name| name.trim_matches(['`', '"']) == column)
-            && words.any(|it| it == "AUTO_INCREMENT")
+            && words.any(|word| word == "AUTO_INCREMENT")
     };
     let options = ddl.lines().skip_while(|line| !is_counted(line)).find(|line| line.starts_with(')'))?;
     let next: i64 = options.split(' ').find_map(|word| word.strip_prefix("AUTO_INCREMENT="))?.parse().ok()?;

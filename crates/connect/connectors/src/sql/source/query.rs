@@ -155,7 +155,8 @@ impl TimeExpression {
         // Rows that are written later can still get the horizon's time, rounded down to the column's precision.
         let excess = horizon.as_nanosecond().rem_euclid(10i128.pow(9 - u32::from(self.digits.min(9))));
         let horizon = Timestamp::from_nanosecond(horizon.as_nanosecond() - excess).unwrap_or(horizon);
-        let (time, end) = (&self.sql, self.literal(horizon, settings));
+        let time = &self.sql;
+        let end = self.literal(horizon, settings);
         match (last.map(|last| self.literal(last, settings)), after_number) {
             // MySQL's zero date is before the year 1.
             (None, _) if settings.dialect == Dialect::MySql => format!("{time} < {end} AND {time} >= '0001-01-01'"),

@@ -30,7 +30,8 @@ impl Sample {
     /// Reads the newest rows whose number is at most `end`.
     pub(super) async fn read(database: &mut dyn Database, query: &Query, end: i64, dialect: Dialect) -> Result<Sample> {
         let columns = &query.columns[..query.columns.len().min(MAX_COLUMNS)];
-        let cells = columns.iter().map(|it| format!("HEX(SUBSTR({}, 1, {MAX_VALUE_LENGTH}))", dialect.quote(&it.name)));
+        let cells =
+            columns.iter().map(|column| format!("HEX(SUBSTR({}, 1, {MAX_VALUE_LENGTH}))", dialect.quote(&column.name)));
         let Some(sql) = query.newest_rows(&Vec::from_iter(cells), end, MAX_ROWS, dialect) else {
             return Ok(Sample::default());
         };
@@ -39,7 +40,7 @@ impl Sample {
             let (number, cells) = row.split_first()?;
             Some((decode::integer(number)?, cells.iter().map(|cell| hash(cell.as_str().unwrap_or_default())).collect()))
         });
-        let columns = columns.iter().map(|it| hash(&format!("{} {:?}", it.name, it.kind)));
+        let columns = columns.iter().map(|column| hash(&format!("{} {:?}", column.name, column.kind)));
         Ok(Sample { columns: columns.collect(), rows: rows.collect() })
     }
 

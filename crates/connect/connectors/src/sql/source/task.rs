@@ -290,14 +290,17 @@ impl Stream {
         batches: &Batches,
         watch: &Watch,
     ) -> Result<(Vec<Record>, Position)> {
-        let (mut records, mut bytes) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut bytes = 0;
         // A restart continues after `complete`, so no unread row may have that position.
-        let (mut complete, mut last) = (self.position, self.position);
+        let mut complete = self.position;
+        let mut last = self.position;
         while let Some(mut row) = rows.recv().await {
             watch.note_progress();
             let position = query.take_position(&mut row, settings)?;
             if position != last {
-                (complete, last) = (last, position);
+                complete = last;
+                last = position;
             }
             if records.len() >= settings.max_rows || bytes >= MAX_BATCH_BYTES {
                 self.would_repeat = complete == self.position;

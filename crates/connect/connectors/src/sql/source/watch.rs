@@ -37,7 +37,8 @@ impl Watch {
 
     /// Runs beside the reading of `subject`, and reports a silent database. It returns if the worker holds the query up.
     pub(super) async fn until_blocked(&self, subject: &str, warnings: &Warnings) {
-        let (mut stall, mut ticks) = (warnings.retrying("read from the database"), 0);
+        let mut stall = warnings.retrying("read from the database");
+        let mut ticks = 0;
         loop {
             tokio::time::sleep(TICK).await;
             let has_progressed = self.has_progressed.swap(false, Ordering::Relaxed);

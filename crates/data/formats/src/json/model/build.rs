@@ -80,10 +80,12 @@ impl Model {
             Extent::Unknown if depth > MAX_REFERENCE_DEPTH => return Err(too_deep()),
             Extent::Unknown => extents[id] = Extent::InProgress,
         }
-        let (mut height, mut count) = (1, 1);
+        let mut height = 1;
+        let mut count = 1;
         for part in self.shapes[id].in_place() {
             let extent = self.measure(part, depth + 1, extents)?;
-            (height, count) = (height.max(extent.0 + 1), count + extent.1);
+            height = height.max(extent.0 + 1);
+            count += extent.1;
             if count > MAX_COMPARISON_STEPS {
                 return Err(format!("more than {MAX_COMPARISON_STEPS} subschemas apply to one value"));
             }
@@ -245,7 +247,8 @@ impl<'a> Builder<'a> {
             parts.push(self.typed(at, self.text(given, "type")?)?);
             return Ok(());
         };
-        let (mut branches, mut seen) = (Vec::new(), HashSet::new());
+        let mut branches = Vec::new();
+        let mut seen = HashSet::new();
         for name in names {
             let name = self.text(given.with(name), "type")?;
             if seen.insert(name) {

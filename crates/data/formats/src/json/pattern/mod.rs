@@ -35,7 +35,8 @@ impl Translated {
 
     fn append(&mut self, other: &Self) {
         self.text += &other.text;
-        (self.bytes, self.consumes) = (self.bytes.saturating_add(other.bytes), self.consumes || other.consumes);
+        self.bytes = self.bytes.saturating_add(other.bytes);
+        self.consumes = self.consumes || other.consumes;
     }
 }
 
@@ -113,7 +114,8 @@ impl<'a> Parser<'a> {
     }
 
     fn disjunction(&mut self, depth: usize) -> Parsed<Translated> {
-        let (mut out, mut is_start) = (Translated::default(), true);
+        let mut out = Translated::default();
+        let mut is_start = true;
         while !self.rest.is_empty() && !self.rest.starts_with(')') {
             if self.take("|") {
                 out.text.push('|');
@@ -193,7 +195,8 @@ impl<'a> Parser<'a> {
         if depth > MAX_NESTING {
             return Err("the groups nest too deeply");
         }
-        let (was_dot_all, open_groups) = (self.is_dot_all, self.open_groups.len());
+        let was_dot_all = self.is_dot_all;
+        let open_groups = self.open_groups.len();
         let known = ["(?:", "(?>", "(?=", "(?!", "(?<=", "(?<!"].into_iter().find(|open| self.take(open));
         let open = known.map(str::to_owned).or_else(|| self.flags(":")).unwrap_or_else(|| {
             self.groups.count += 1;

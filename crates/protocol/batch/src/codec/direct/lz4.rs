@@ -70,7 +70,8 @@ fn decode_growing(block: &[u8], max_block: usize, output: &mut Output<'_>) -> Op
 /// Returns the decoded length. A block is a list of sequences: token, literals, match offset, match length.
 #[inline(never)]
 fn decode_block(mut rest: &[u8], output: &mut [u8]) -> Option<usize> {
-    let (mut at, mut last_match) = (0, LAST_MATCH_MARGIN);
+    let mut at = 0;
+    let mut last_match = LAST_MATCH_MARGIN;
     loop {
         let (token, offset) = match rest.first_chunk::<18>() {
             // At most 14 literals, and not the last sequence.
@@ -108,10 +109,12 @@ fn decode_block(mut rest: &[u8], output: &mut [u8]) -> Option<usize> {
 
 #[inline(always)]
 fn take_length(rest: &mut &[u8], nibble: u8) -> Option<usize> {
-    let (mut length, mut continues) = (usize::from(nibble), nibble == 0x0f);
+    let mut length = usize::from(nibble);
+    let mut continues = nibble == 0x0f;
     while continues {
         let byte = *rest.split_off_first()?;
-        (length, continues) = (length + usize::from(byte), byte == 0xff);
+        length = length + usize::from(byte);
+        continues = byte == 0xff;
     }
     Some(length)
 }

@@ -90,7 +90,8 @@ pub(super) async fn start(visit: &Visit) -> Outcome {
 
 /// Exchanges the code for tokens, and starts a session if the cluster accepts them.
 pub(super) async fn finish(visit: &Visit) -> Outcome {
-    let (shared, provider) = (&visit.shared, provider(visit).await?);
+    let shared = &visit.shared;
+    let provider = provider(visit).await?;
     let pending = pending(visit, &provider.settings)?;
     // A visitor chooses the cookie, so its text must not name a user whose failed logins a success would clear.
     let attempt = format!("\0{:.32}", pending.state);

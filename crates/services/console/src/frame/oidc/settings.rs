@@ -28,7 +28,8 @@ impl Settings {
             return Ok(None);
         }
         let required = |key: &str| get(keys, key).ok_or_else(|| ConfigError(format!("single sign-on needs `{key}`")));
-        let (issuer, redirect) = (required("oidc.issuer.url")?, required("oidc.redirect.url")?);
+        let issuer = required("oidc.issuer.url")?;
+        let redirect = required("oidc.redirect.url")?;
         secure_url(issuer)
             .ok_or_else(|| invalid("oidc.issuer.url", issuer, "an https URL, or an http URL on loopback"))?;
         let redirect = Url::parse(redirect).ok().filter(|url| url.path().ends_with(CALLBACK)).ok_or_else(|| {

@@ -419,7 +419,8 @@ fn names_other_brokers(client: &Properties, own: &str) -> bool {
 
 /// Whether a comma-separated list has entries, and `known` has each of them.
 fn is_within(list: &str, known: &str) -> bool {
-    let (list, known) = (split_list(list), split_list(known));
+    let list = split_list(list);
+    let known = split_list(known);
     let is_known = |entry: &String| known.iter().any(|it| it.trim_end_matches('/') == entry.trim_end_matches('/'));
     !list.is_empty() && list.iter().all(is_known)
 }

@@ -204,5 +204,5 @@ async fn has_first_record(admin: &Admin, partition: &TopicPartition, progress: P
     let (_, timestamp) = progress.first;
     let lookup = [(partition.clone(), OffsetSpec::Timestamp(timestamp))];
     let listed = Box::pin(admin.list_offsets(lookup, vltava_client::IsolationLevel::ReadUncommitted)).await;
-    listed.into_values().any(|listed| listed.is_ok_and(|it| it.timestamp_ms == Some(timestamp)))
+    listed.into_values().any(|listed| listed.is_ok_and(|listed| listed.timestamp_ms == Some(timestamp)))
 }

@@ -75,7 +75,11 @@ struct Classic<'a> {
 
 pub(super) async fn run(member: &mut Member) -> Result<(), Fault> {
     let admin = Admin::new(AdminConfig::new(member.instance.config.consumer.client.clone()))?;
-    let names = member.instance.subtopologies.iter().map(|it| topics::names(it).collect::<Vec<_>>().join(","));
+    let names = member
+        .instance
+        .subtopologies
+        .iter()
+        .map(|subtopology| topics::names(subtopology).collect::<Vec<_>>().join(","));
     let topology = vltava_client::murmur2(names.collect::<Vec<_>>().join(";").as_bytes());
     let config = &member.instance.config.consumer;
     let group = member.link.classic_member(PROTOCOL_TYPE, config.session_timeout, config.max_poll_interval);
@@ -133,9 +137,11 @@ impl Classic<'_> {
 
     fn subscription(&mut self) -> Bytes {
         self.attempt += 1;
-        let (instance, mut tasks) = (&self.member.instance, TaskLists::default());
+        let instance = &self.member.instance;
+        let mut tasks = TaskLists::default();
         tasks.add(&self.member.grant.borrow().tasks);
-        let (process_id, endpoint) = (instance.process_id.clone(), instance.config.application_server.clone());
+        let process_id = instance.process_id.clone();
+        let endpoint = instance.config.application_server.clone();
         to_json(&Subscription { process_id, endpoint, topology: self.topology, tasks, attempt: self.attempt })
     }
 
@@ -173,7 +179,7 @@ impl Classic<'_> {
         self.create_topics(&planned).await?;
         let read = |metadata: &[u8]| serde_json::from_slice::<Subscription>(metadata).ok();
         let mut subscriptions: Vec<_> =
-            joined.members.iter().filter_map(|it| Some((&it.member_id, read(&it.metadata)?))).collect();
+            joined.members.iter().filter_map(|member| Some((&member.member_id, read(&member.metadata)?))).collect();
         subscriptions.retain(|(_, subscription)| subscription.topology == self.topology);
         subscriptions.sort_by_key(|(id, _)| *id);
         let members = subscriptions.iter().map(|(_, subscription)| streams_plan::Member {
@@ -219,7 +225,8 @@ impl Classic<'_> {
         self.member.grant.send_if_modified(|grant| {
             // Another member may have had the tasks in a generation that this one has missed.
             grant.session += u64::from(generation != grant.epoch.wrapping_add(1));
-            (grant.member_id, grant.epoch) = (self.group.identity().member_id, generation);
+            grant.member_id = self.group.identity().member_id;
+            grant.epoch = generation;
             grant.instance_id = Some(self.member.id.clone());
             false
         });
@@ -230,7 +237,8 @@ impl Classic<'_> {
     async fn follow(&mut self, joined: &JoinGroupResponse, assigned: &Assigned) -> Result<(), Fault> {
         let instance = self.member.instance.clone();
         let config = &instance.config.consumer;
-        let (mut is_suspended, mut checked_at) = (false, Instant::now());
+        let mut is_suspended = false;
+        let mut checked_at = Instant::now();
         loop {
             self.member.wait(config.heartbeat_interval).await;
             if self.member.is_acknowledged() && is_suspended {
@@ -253,7 +261,9 @@ impl Classic<'_> {
             }
             if must_join && !std::mem::replace(&mut is_suspended, true) {
                 self.member.grant.send_modify(|grant| {
-                    (grant.version, grant.is_suspended, grant.is_settled) = (grant.version + 1, true, false);
+                    grant.version += 1;
+                    grant.is_suspended = true;
+                    grant.is_settled = false;
                 });
             }
         }
@@ -264,7 +274,7 @@ impl Classic<'_> {
         match topics::plan(&self.admin, &self.member.instance.subtopologies).await {
             Ok(planned) => {
                 !planned.missing_topics.is_empty()
-                    || !planned.tasks.iter().map(|it| &it.count).eq(&assigned.task_counts)
+                    || !planned.tasks.iter().map(|task| &task.count).eq(&assigned.task_counts)
             }
             Err(fault) => !matches!(fault, Fault::Retry(_)),
         }

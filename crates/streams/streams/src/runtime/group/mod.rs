@@ -67,8 +67,8 @@ impl Membership {
     /// Starts the member. One member of an instance has `configures_group` set.
     pub fn join(instance: Arc<Instance>, id: String, configures_group: bool) -> Result<Membership, Fault> {
         let link = CoordinatorLink::new(instance.config.consumer.client.clone(), instance.id.clone())?;
-        let ((publisher, grants), (acknowledged, acknowledgements)) =
-            (watch::channel(Grant::default()), watch::channel(0));
+        let (publisher, grants) = watch::channel(Grant::default());
+        let (acknowledged, acknowledgements) = watch::channel(0);
         let (leave, must_leave) = oneshot::channel();
         let member = Member {
             id,
@@ -272,7 +272,9 @@ impl Member {
         tasks.standby.retain(|task| task.subtopology < count && task.partition >= 0 && !tasks.active.contains(task));
         self.grant.send_if_modified(|grant| {
             let has_changed = grant.tasks != tasks || grant.is_settled != is_settled || grant.is_suspended;
-            (grant.tasks, grant.is_settled, grant.is_suspended) = (tasks, is_settled, false);
+            grant.tasks = tasks;
+            grant.is_settled = is_settled;
+            grant.is_suspended = false;
             grant.version += u64::from(has_changed);
             has_changed
         });

@@ -54,7 +54,9 @@ pub(super) async fn run(member: &mut Member) -> Result<String, Fault> {
         }
     }
     wait.succeeded();
-    let (mut epoch, mut endpoint_epoch, mut missing_since) = (JOIN, 0, None);
+    let mut epoch = JOIN;
+    let mut endpoint_epoch = 0;
+    let mut missing_since = None;
     // The thread may have any task of a grant that it has not acknowledged.
     let mut owned = Assignment::default();
     loop {
@@ -66,7 +68,8 @@ pub(super) async fn run(member: &mut Member) -> Result<String, Fault> {
         owned.active.extend(&tasks.active);
         owned.standby.extend(&tasks.standby);
         owned.standby.retain(|task| !owned.active.contains(task));
-        let (request, mut retries) = (heartbeat_request(member, epoch, endpoint_epoch, &owned), 0);
+        let request = heartbeat_request(member, epoch, endpoint_epoch, &owned);
+        let mut retries = 0;
         let (code, response) = heartbeat(member, &request, &mut retries).await?;
         let message = response.error_message.as_deref().unwrap_or_default();
         match code {
@@ -81,7 +84,8 @@ pub(super) async fn run(member: &mut Member) -> Result<String, Fault> {
             }
             code => return Err(member.rejected(code, message)),
         }
-        (epoch, endpoint_epoch) = (response.member_epoch, response.endpoint_information_epoch);
+        epoch = response.member_epoch;
+        endpoint_epoch = response.endpoint_information_epoch;
         let is_settled = check_statuses(&response, &mut missing_since)?;
         // Apache Kafka sends changed tasks only once, and that response may have been lost.
         let assigned = match assigned_tasks(&response) {
@@ -94,7 +98,8 @@ pub(super) async fn run(member: &mut Member) -> Result<String, Fault> {
             continue;
         };
         member.grant.send_if_modified(|grant| {
-            (grant.member_id, grant.epoch) = (member.id.clone(), epoch);
+            grant.member_id = member.id.clone();
+            grant.epoch = epoch;
             false
         });
         member.assign(assigned, is_settled);
@@ -127,8 +132,18 @@ async fn described_tasks(member: &Member) -> Result<Option<Assignment>, Fault> {
     let ids = |subtopology: &str, partitions: &[i32]| task_ids(subtopology.parse().ok(), partitions);
     let mut members = response.groups.iter().flat_map(|group| &group.members);
     Ok(members.find(|it| *it.member_id == *member.id).map(|found| Assignment {
-        active: found.assignment.active_tasks.iter().flat_map(|it| ids(&it.subtopology_id, &it.partitions)).collect(),
-        standby: found.assignment.standby_tasks.iter().flat_map(|it| ids(&it.subtopology_id, &it.partitions)).collect(),
+        active: found
+            .assignment
+            .active_tasks
+            .iter()
+            .flat_map(|task| ids(&task.subtopology_id, &task.partitions))
+            .collect(),
+        standby: found
+            .assignment
+            .standby_tasks
+            .iter()
+            .flat_map(|task| ids(&task.subtopology_id, &task.partitions))
+            .collect(),
     }))
 }
 
@@ -160,7 +175,8 @@ fn check_statuses(
 
 fn assigned_tasks(response: &StreamsGroupHeartbeatResponse) -> Option<Assignment> {
     let ids = |subtopology: &str, partitions: &[i32]| task_ids(subtopology.parse().ok(), partitions);
-    let (active, standby) = (response.active_tasks.as_ref()?.iter(), response.standby_tasks.iter().flatten());
+    let active = response.active_tasks.as_ref()?.iter();
+    let standby = response.standby_tasks.iter().flatten();
     Some(Assignment {
         active: active.flat_map(|tasks| ids(&tasks.subtopology_id, &tasks.partitions)).collect(),
         standby: standby.flat_map(|tasks| ids(&tasks.subtopology_id, &tasks.partitions)).collect(),
@@ -184,8 +200,12 @@ fn update_hosts(member: &Member, response: &StreamsGroupHeartbeatResponse) {
     // Apache Kafka lists an endpoint once for each of its members.
     for entry in endpoints {
         let tasks = hosts.entry(format!("{}:{}", entry.user_endpoint.host, entry.user_endpoint.port)).or_default();
-        tasks.active.extend(entry.active_partitions.iter().flat_map(|it| ids(&it.topic, &it.partitions)));
-        tasks.standby.extend(entry.standby_partitions.iter().flat_map(|it| ids(&it.topic, &it.partitions)));
+        tasks
+            .active
+            .extend(entry.active_partitions.iter().flat_map(|partition| ids(&partition.topic, &partition.partitions)));
+        tasks
+            .standby
+            .extend(entry.standby_partitions.iter().flat_map(|partition| ids(&partition.topic, &partition.partitions)));
     }
     member.instance.routes.lock().hosts = hosts;
 }

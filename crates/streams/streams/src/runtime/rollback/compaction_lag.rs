@@ -20,7 +20,8 @@ pub(in crate::runtime) async fn create_changelogs(
     missing: &[InternalTopic],
 ) {
     let needs_lag = |topic: &NewTopic| {
-        !topic.configs.contains_key(KEY) && topic.configs.get("cleanup.policy").is_some_and(|it| it.contains("compact"))
+        !topic.configs.contains_key(KEY)
+            && topic.configs.get("cleanup.policy").is_some_and(|config| config.contains("compact"))
     };
     let mut changelogs: Vec<_> = missing.iter().map(topics::new_topic).filter(needs_lag).collect();
     if changelogs.is_empty() || !instance.config.is_exactly_once() {

@@ -31,9 +31,9 @@ pub(super) struct Record {
 impl Record {
     /// Leaves out the headers that describe the original's place in the log.
     pub fn copy(record: &ConsumerRecord) -> Record {
-        let headers = record.headers.iter().filter(|it| it.key != Stamp::HEADER && it.key != REWIND_HEADER);
-        let headers =
-            headers.map(|it| (String::from_utf8_lossy(&it.key).into_owned(), it.value.as_deref().map(Vec::from)));
+        let headers = record.headers.iter().filter(|header| header.key != Stamp::HEADER && header.key != REWIND_HEADER);
+        let headers = headers
+            .map(|header| (String::from_utf8_lossy(&header.key).into_owned(), header.value.as_deref().map(Vec::from)));
         Record {
             key: record.key.as_deref().map(Vec::from),
             value: record.value.as_deref().map(Vec::from),
@@ -51,7 +51,7 @@ impl Record {
 }
 
 pub(super) fn header<'a>(record: &'a ConsumerRecord, name: &str) -> Option<&'a [u8]> {
-    record.headers.iter().rfind(|it| it.key == name)?.value.as_deref()
+    record.headers.iter().rfind(|header| header.key == name)?.value.as_deref()
 }
 
 #[derive(Default)]
@@ -116,7 +116,7 @@ impl<'a> Log<'a> {
             let batches = fetched.batches();
             let mut records = fetched.peekable();
             let first = next;
-            for batch in batches.iter().filter(|it| it.offsets.end > first) {
+            for batch in batches.iter().filter(|batch| batch.offsets.end > first) {
                 if batch.offsets.start > next {
                     visit(Entry::Gap(batch.offsets.start.min(range.end)))?;
                 }

@@ -83,8 +83,9 @@ struct Undo<'a> {
 
 pub(super) async fn run(instance: &Instance) -> Result<Outcome, Fault> {
     let subtopologies = &instance.plan.subtopologies;
-    let is_read = |topic| subtopologies.iter().flat_map(|it| &it.sources).any(|(source, _)| *source == topic);
-    let mut sinks = subtopologies.iter().flat_map(|it| &it.sinks);
+    let is_read =
+        |topic| subtopologies.iter().flat_map(|subtopology| &subtopology.sources).any(|(source, _)| *source == topic);
+    let mut sinks = subtopologies.iter().flat_map(|subtopology| &subtopology.sinks);
     // The repeated results in such a topic would be repeated input.
     let reads_own_output = sinks.any(|it| instance.plan.topics[it.0].kind == TopicKind::External && is_read(*it));
     if !instance.config.is_exactly_once() || reads_own_output {
@@ -117,7 +118,10 @@ async fn attempt(instance: &Instance) -> Result<Outcome, Fault> {
     let inputs: Vec<_> = tasks.iter().flat_map(|(.., inputs)| inputs.clone()).collect();
     let commits = consumer.committed(&inputs).await?;
     // A commit in this cluster shows that an instance has passed these checks.
-    if commits.values().any(|it| Origin::read(&it.metadata).is_some() && instance.moved_from(&it.metadata).is_none()) {
+    if commits
+        .values()
+        .any(|commit| Origin::read(&commit.metadata).is_some() && instance.moved_from(&commit.metadata).is_none())
+    {
         return Ok(Outcome::Done);
     }
     let changed = || Fault::Retry("another instance has committed".to_owned());
@@ -257,7 +261,7 @@ async fn write(instance: &Instance, producer: &Producer, plan: &Plan<'_>, mut co
     let group = ConsumerGroupMetadata::new(instance.id.clone());
     producer.send_offsets_to_transaction(Vec::from_iter(commits), &group).await?;
     producer.commit_transaction().await?;
-    let rows: usize = plan.changelogs.iter().map(|it| it.records.len()).sum();
+    let rows: usize = plan.changelogs.iter().map(|changelog| changelog.records.len()).sum();
     tracing::warn!(rows, repartition_partitions = plan.repartitions.len(), "rolled the state back to the offsets");
     Ok(())
 }

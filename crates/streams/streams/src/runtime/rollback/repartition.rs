@@ -41,7 +41,7 @@ pub(super) async fn unread(
             *latest = stamp.commit.max(*latest);
         }
         let stamp = runs.get(&id).filter(|(known, _)| *known == epoch).map(|(_, stamp)| stamp);
-        let is_later = stamp.and_then(|it| Some(it.commit > *committed.get(&it.task)?));
+        let is_later = stamp.and_then(|stamp| Some(stamp.commit > *committed.get(&stamp.task)?));
         match (record.offset < offset, is_later) {
             // The markers of a transaction arrive one by one, so its reader can commit before its offsets are visible.
             (true, Some(true)) => return Err(impossible("was read beyond the offsets of its writer")),

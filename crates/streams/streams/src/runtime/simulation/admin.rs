@@ -59,7 +59,9 @@ impl Admin {
             id: Uuid::from_random([1; 16]),
             partitions: vec![(); cluster.partition_count(name)],
         };
-        self.0.retry(|cluster| Some(names.iter().map(|it| (it.clone(), Ok(describe(cluster, it)))).collect())).await
+        self.0
+            .retry(|cluster| Some(names.iter().map(|name| (name.clone(), Ok(describe(cluster, name)))).collect()))
+            .await
     }
 
     pub async fn list_offsets(
@@ -131,7 +133,8 @@ impl CoordinatorLink {
 
     pub async fn send<R: Request>(&self, request: &R, _: i16, _: Duration) -> Result<R::Response, CoordinatorError> {
         let respond = |cluster: &mut Cluster| *respond(cluster, request).downcast::<R::Response>().unwrap();
-        let (group, code) = (String::new(), ErrorCode::CoordinatorNotAvailable);
+        let group = String::new();
+        let code = ErrorCode::CoordinatorNotAvailable;
         self.0.request(Lane::Group, respond).await.ok_or(CoordinatorError::NotFound { group, code, message: None })
     }
 }

@@ -99,7 +99,8 @@ impl Cluster {
 
     /// Appends records of one partition. Returns the offset of the last one.
     pub fn append(&mut self, records: &[ConsumerRecord], producer: Option<&ProducerId>) -> Result<i64, ErrorCode> {
-        let (number, partition) = (producer.map(|producer| self.begin(producer)).transpose()?, &records[0].partition);
+        let number = producer.map(|producer| self.begin(producer)).transpose()?;
+        let partition = &records[0].partition;
         let log = self.logs.get_mut(partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         if let Some(number) = number {
             log.open.entry(number).or_insert(log.entries.len() as i64);
@@ -135,7 +136,12 @@ impl Cluster {
             self.dice.note("a new owner waited for a pending transaction");
             return None;
         }
-        Some(partitions.iter().filter_map(|it| Some((it.clone(), self.offsets.get(it)?.clone()))).collect())
+        Some(
+            partitions
+                .iter()
+                .filter_map(|partition| Some((partition.clone(), self.offsets.get(partition)?.clone())))
+                .collect(),
+        )
     }
 
     /// Whether the group has committed all records of a partition, including those of unfinished transactions.
@@ -238,7 +244,9 @@ impl Cluster {
         }
         // A switch appends a marker. Earlier versions also moved idle groups past it, as the odd partitions do here.
         for (partition, log) in &mut self.logs {
-            if let Some(commit) = self.offsets.get_mut(partition).filter(|it| it.offset == log.entries.len() as i64) {
+            if let Some(commit) =
+                self.offsets.get_mut(partition).filter(|offset| offset.offset == log.entries.len() as i64)
+            {
                 commit.offset += i64::from(partition.partition % 2);
             }
             log.entries.push(None);
@@ -251,9 +259,9 @@ impl Cluster {
         let end = length - self.dice.below(length + 1) * self.dice.below(2);
         let reached = self.dice.below(end + 1) as i64;
         let records = self.read(partition, 0, end as i64, IsolationLevel::ReadCommitted).0;
-        let latest: BTreeMap<_, _> = records.iter().map(|it| (&it.key, it.offset)).collect();
+        let latest: BTreeMap<_, _> = records.iter().map(|record| (&record.key, record.offset)).collect();
         let log = self.logs.get_mut(partition).unwrap();
-        for record in records.iter().filter(|it| it.offset < reached.min(latest[&it.key])) {
+        for record in records.iter().filter(|record| record.offset < reached.min(latest[&record.key])) {
             log.entries[record.offset as usize] = None;
             log.compacted.insert(record.offset);
         }
@@ -287,7 +295,9 @@ impl Cluster {
             Some(number) => self.finish(number),
             None => {}
         }
-        let (producer, started, (unmarked, pending_offsets)) = (id.clone(), Instant::now(), Default::default());
+        let producer = id.clone();
+        let started = Instant::now();
+        let (unmarked, pending_offsets) = Default::default();
         self.transactions.push(Transaction { producer, started, commits: None, unmarked, pending_offsets });
         self.unfinished.insert(self.transactions.len() - 1);
         Ok(self.transactions.len() - 1)

@@ -46,12 +46,16 @@ impl Consumer {
 
     pub fn assign(&mut self, partitions: impl IntoIterator<Item = TopicPartition>) -> Result<(), ConsumerError> {
         let mut before = std::mem::take(&mut self.readings);
-        self.readings.extend(partitions.into_iter().map(|it| (it.clone(), before.remove(&it).unwrap_or_default())));
+        self.readings.extend(
+            partitions.into_iter().map(|partition| (partition.clone(), before.remove(&partition).unwrap_or_default())),
+        );
         Ok(())
     }
 
     fn change(&mut self, partitions: &[TopicPartition], change: impl Fn(&mut Reading)) -> Result<(), ConsumerError> {
-        partitions.iter().for_each(|it| change(self.readings.get_mut(it).expect("the partition is assigned")));
+        partitions
+            .iter()
+            .for_each(|partition| change(self.readings.get_mut(partition).expect("the partition is assigned")));
         Ok(())
     }
 
@@ -107,7 +111,9 @@ impl Consumer {
         partitions: Vec<TopicPartition>,
         spec: OffsetSpec,
     ) -> Result<BTreeMap<TopicPartition, i64>, ConsumerError> {
-        let listed = self.admin.list_offsets(partitions.into_iter().map(|it| (it, spec)), self.config.isolation_level);
+        let listed = self
+            .admin
+            .list_offsets(partitions.into_iter().map(|partition| (partition, spec)), self.config.isolation_level);
         listed.await.into_iter().map(|(partition, found)| Ok((partition, found?.offset.unwrap_or(0)))).collect()
     }
 
@@ -126,7 +132,9 @@ impl Consumer {
 
     /// Reads a little from some of the partitions.
     fn fetch(&mut self) -> Result<ConsumerRecords, ConsumerError> {
-        let (world, isolation, mut records) = (&self.process.world, self.config.isolation_level, Vec::new());
+        let world = &self.process.world;
+        let isolation = self.config.isolation_level;
+        let mut records = Vec::new();
         let cluster = world.cluster.lock();
         for (partition, reading) in self.readings.iter_mut().filter(|(_, it)| !it.is_paused && world.dice.below(3) > 0)
         {
@@ -147,7 +155,8 @@ impl Consumer {
                 _ => return Err(ConsumerError::NoOffset { partition: partition.clone() }),
             };
             let (fetched, next) = cluster.read(partition, position, 1 + world.dice.below(MAX_FETCH) as i64, isolation);
-            (reading.position, reading.end) = (Some(next), Some(log.end(isolation)));
+            reading.position = Some(next);
+            reading.end = Some(log.end(isolation));
             records.extend(fetched);
         }
         Ok(records)

@@ -56,7 +56,8 @@ impl Coordinator {
     }
 
     pub fn heartbeat(&mut self, request: &StreamsGroupHeartbeatRequest) -> StreamsGroupHeartbeatResponse {
-        let (id, epoch) = (request.member_id.to_string(), request.member_epoch);
+        let id = request.member_id.to_string();
+        let epoch = request.member_epoch;
         let failed = |code: ErrorCode| StreamsGroupHeartbeatResponse { error_code: code.code(), ..Default::default() };
         match (epoch, self.members.get(&id)) {
             (-1, _) => {
@@ -122,8 +123,9 @@ impl Coordinator {
     }
 
     fn add_member(&mut self, id: &str, process_id: &str) {
-        let (process_id, last_heartbeat, (tasks, revoking, target)) =
-            (process_id.into(), Instant::now(), <_>::default());
+        let process_id = process_id.into();
+        let last_heartbeat = Instant::now();
+        let (tasks, revoking, target) = <_>::default();
         let member = Member { process_id, epoch: 0, previous_epoch: 0, tasks, revoking, target, last_heartbeat };
         self.members.insert(id.to_owned(), member);
         self.rebalance();
@@ -132,8 +134,10 @@ impl Coordinator {
     fn rebalance(&mut self) {
         self.epoch += 1;
         let members = self.members.values();
-        let members =
-            members.map(|it| streams_plan::Member { process_id: it.process_id.clone(), previous: it.target.clone() });
+        let members = members.map(|member| streams_plan::Member {
+            process_id: member.process_id.clone(),
+            previous: member.target.clone(),
+        });
         let targets = streams_plan::assign(&self.tasks, &members.collect::<Vec<_>>(), self.standby_replicas);
         self.members.values_mut().zip(targets).for_each(|(member, target)| member.target = target);
     }

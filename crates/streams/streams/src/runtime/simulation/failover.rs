@@ -45,8 +45,8 @@ impl Simulation {
 
     fn compacted_changelogs(&self) -> Vec<TopicPartition> {
         let is_compacted = |name: &str| {
-            let topic = self.plan.topics.iter().find(|it| *it.name == *name);
-            topic.and_then(|it| it.configs.get("cleanup.policy")).is_some_and(|it| it.contains("compact"))
+            let topic = self.plan.topics.iter().find(|topic| *topic.name == *name);
+            topic.and_then(|topic| topic.configs.get("cleanup.policy")).is_some_and(|it| it.contains("compact"))
         };
         self.world.cluster.lock().logs.keys().filter(|it| is_compacted(&it.topic)).cloned().collect()
     }
@@ -72,7 +72,7 @@ async fn simulate(seed: u64) -> &'static str {
     if has_lag {
         simulation
             .compaction_lags
-            .extend(simulation.plan.topics.iter().map(|it| (it.name.to_string(), Some(3_600_000))));
+            .extend(simulation.plan.topics.iter().map(|topic| (topic.name.to_string(), Some(3_600_000))));
     }
     if !purges {
         simulation.config.purge_interval = Duration::from_mins(1);
@@ -92,7 +92,7 @@ async fn simulate(seed: u64) -> &'static str {
     for _ in 0..2 {
         feed(&mut simulation, 10 + dice.below(50)).await;
         if has_lag {
-            changelogs.iter().for_each(|it| simulation.world.cluster.lock().compact(it));
+            changelogs.iter().for_each(|changelog| simulation.world.cluster.lock().compact(changelog));
             feed(&mut simulation, 30).await;
         }
         let backup = simulation.world.cluster.lock().back_up();

@@ -104,8 +104,10 @@ struct Simulation {
 impl Simulation {
     fn new(plan: Arc<Plan>, guarantee: Guarantee, dice: Dice) -> Simulation {
         let mut config = StreamsConfig::new("simulated:9092").commit_interval(dice.millis(150));
-        (config.guarantee, config.purge_interval) = (guarantee, dice.millis(500));
-        (config.cache_bytes, config.uncommitted_bytes) = ([0, 4000, 1 << 20][dice.below(3)], 1000 << dice.below(10));
+        config.guarantee = guarantee;
+        config.purge_interval = dice.millis(500);
+        config.cache_bytes = [0, 4000, 1 << 20][dice.below(3)];
+        config.uncommitted_bytes = 1000 << dice.below(10);
         let described = topics::describe(&plan, &config);
         let planned = streams_plan::plan(&described, &|name| (name == INPUT).then_some(PARTITIONS)).unwrap();
         let mut topics = planned.partitions;
@@ -120,24 +122,28 @@ impl Simulation {
         let [down_until, lossy_until] = [Instant::now(); 2].map(Mutex::new);
         let world = Arc::new(World { cluster: Mutex::new(cluster), dice: dice.clone(), down_until, lossy_until });
         let machine = |threads| Machine { threads, process_id: String::new(), journal: Arc::default(), running: None };
-        let (machines, clock) = (MACHINES.map(machine).into(), Clock::manual(0));
+        let machines = MACHINES.map(machine).into();
+        let clock = Clock::manual(0);
         let (origin, compaction_lags, failure) = Default::default();
         Simulation { world, dice, clock, plan, config, machines, starts: 0, origin, compaction_lags, failure }
     }
 
     /// Starts an instance on a machine that has none.
     fn start(&mut self, index: usize) {
-        let (machine, dice) = (&mut self.machines[index], &self.dice);
+        let machine = &mut self.machines[index];
+        let dice = &self.dice;
         if machine.running.is_some() {
             return;
         }
         self.starts += 1;
-        let (name, written) = (format!("process-{}", self.starts), machine.journal.lock().len());
+        let name = format!("process-{}", self.starts);
+        let written = machine.journal.lock().len();
         match dice.below(4) {
             _ if machine.process_id.is_empty() => machine.process_id.clone_from(&name),
             0 => {
                 dice.note("a state directory was lost");
-                (machine.process_id, machine.journal) = (name.clone(), Journal::default());
+                machine.process_id = name.clone();
+                machine.journal = Journal::default();
             }
             1 => {
                 dice.note("a state directory lost its last writes");
@@ -150,14 +156,15 @@ impl Simulation {
         config.producer.client = config.consumer.client.clone();
         let process = Process::start(&self.world, &config.consumer.client);
         let directory = Directory { journal: machine.journal.clone(), process: process.clone() };
-        let (storage, stop) = (Arc::new(Storage::new(Some(Arc::new(directory)))), watch::Sender::new(Signal::Run));
+        let storage = Arc::new(Storage::new(Some(Arc::new(directory))));
+        let stop = watch::Sender::new(Signal::Run);
         let instance =
             Instance::new("app".into(), machine.process_id.clone(), self.plan.clone(), config, self.clock.clone());
         if let Some(origin) = &self.origin {
             instance.origin.get_or_init(|| origin.clone());
         }
         instance.compaction_lags.lock().clone_from(&self.compaction_lags);
-        let has_moved = self.origin.as_ref().is_some_and(|it| it.moves > 0);
+        let has_moved = self.origin.as_ref().is_some_and(|origin| origin.moves > 0);
         // This is the report of the global tables.
         instance.report(machine.threads, State::Running, &mut Metrics::default());
         let threads = (0..machine.threads).map(|thread| {
@@ -172,7 +179,9 @@ impl Simulation {
                 }
                 worker.await
             };
-            let (process, failure, stop) = (process.clone(), self.failure.clone(), stop.subscribe());
+            let process = process.clone();
+            let failure = self.failure.clone();
+            let stop = stop.subscribe();
             tokio::task::spawn_local(async move {
                 // The last commit of a closing instance may fail.
                 if let Err(fault) = worker.await
@@ -207,7 +216,8 @@ impl Simulation {
     }
 
     fn inject_fault(&mut self) {
-        let (dice, index) = (&self.dice, self.dice.below(MACHINES.len()));
+        let dice = &self.dice;
+        let index = self.dice.below(MACHINES.len());
         let Some(Running { process, stop, .. }) = &self.machines[index].running else { return self.start(index) };
         // Without transactions, nothing keeps a zombie's older counts out of a changelog.
         match dice.below(if self.config.is_exactly_once() { 9 } else { 4 }) {
@@ -236,20 +246,26 @@ impl Simulation {
 
     fn running_tasks(&self) -> usize {
         let instances = self.machines.iter().flat_map(|machine| &machine.running);
-        instances.flat_map(|it| it.instance.metrics().tasks).filter(|task| task.state == TaskState::Running).count()
+        instances
+            .flat_map(|instance| instance.instance.metrics().tasks)
+            .filter(|task| task.state == TaskState::Running)
+            .count()
     }
 
     /// The counts of the words, as queries of all instances return them.
     fn stored_words(&self) -> BTreeMap<String, i64> {
         let instances = self.machines.iter().flat_map(|machine| &machine.running);
         instances
-            .flat_map(|it| it.instance.stores.key_value::<String, i64>("words").unwrap().all().unwrap_or_default())
+            .flat_map(|instance| {
+                instance.instance.stores.key_value::<String, i64>("words").unwrap().all().unwrap_or_default()
+            })
             .collect()
     }
 
     /// Starts all instances and waits until they have been done for longer than any fault lasts.
     async fn recover(&mut self) {
-        let (started, mut done_since) = (Instant::now(), None);
+        let started = Instant::now();
+        let mut done_since = None;
         while done_since.is_none_or(|since: Instant| since.elapsed() < cluster::TRANSACTION_TIMEOUT * 2) {
             let metrics = self.machines.iter().flat_map(|machine| &machine.running).map(|it| it.instance.metrics());
             assert!(started.elapsed() < RECOVERY_TIMEOUT, "the group does not recover: {:?}", Vec::from_iter(metrics));
@@ -262,7 +278,8 @@ impl Simulation {
 
 /// Runs and checks one seed. Returns what has happened, and all committed results.
 async fn simulate(seed: u64, guarantee: Guarantee) -> (BTreeMap<&'static str, u64>, [Results; 3]) {
-    let (dice, topology) = (Dice::new(seed), workload::topology());
+    let dice = Dice::new(seed);
+    let topology = workload::topology();
     let input = workload::input(&dice, TICKS_WITH_FAULTS);
     let expected = workload::expected(&topology, &input);
     let mut simulation = Simulation::new(topology.plan().unwrap(), guarantee, dice.clone());

@@ -77,7 +77,8 @@ thread_local! {
 
 impl Process {
     pub fn start(world: &Arc<World>, client: &ClientConfig) -> Arc<Process> {
-        let (steps_left, blocked_until) = (Mutex::new(usize::MAX), Mutex::new([Instant::now(); 2]));
+        let steps_left = Mutex::new(usize::MAX);
+        let blocked_until = Mutex::new([Instant::now(); 2]);
         let process = Arc::new(Process { world: world.clone(), steps_left, blocked_until });
         PROCESSES.with_borrow_mut(|all| all.insert(client.client_id.clone(), process.clone()));
         process
@@ -168,7 +169,8 @@ impl Database for Directory {
         _: [u8; 16],
         must_reset: bool,
     ) -> Result<Arc<dyn Backend>, StoreError> {
-        let (name, mut content) = ((store.to_owned(), partition), MemoryBackend::default());
+        let name = (store.to_owned(), partition);
+        let mut content = MemoryBackend::default();
         if must_reset {
             self.journal.lock().push((name.clone(), None));
         }

@@ -65,7 +65,8 @@ pub fn stored(record: &ProducerRecord<'_>) -> ConsumerRecord {
 impl Producer {
     pub fn new(config: ProducerConfig) -> Result<Producer, ConfigError> {
         let state = State { id: config.transactional_id.map(|id| (id, -1)), ..State::default() };
-        let (process, is_sending) = (Process::of(&config.client), watch::Sender::new(false));
+        let process = Process::of(&config.client);
+        let is_sending = watch::Sender::new(false);
         Ok(Producer { process, state: Arc::new(Mutex::new(state)), is_sending })
     }
 
@@ -89,7 +90,8 @@ impl Producer {
     /// Writes the queued partitions in a random order, and then reports all their results.
     async fn send_queued(self) {
         while !self.state.lock().queues.is_empty() {
-            let (mut queues, mut results) = (Vec::from_iter(std::mem::take(&mut self.state.lock().queues)), Vec::new());
+            let mut queues = Vec::from_iter(std::mem::take(&mut self.state.lock().queues));
+            let mut results = Vec::new();
             while !queues.is_empty() {
                 let (partition, (records, senders)) = queues.swap_remove(self.process.world.dice.below(queues.len()));
                 let count = records.len();
@@ -116,7 +118,9 @@ impl Producer {
         apply: impl FnOnce(&mut Cluster, Option<&ProducerId>) -> Result<T, ErrorCode> + Send + 'static,
     ) -> Result<T, TransactionError> {
         self.state.lock().failure.clone().map_or(Ok(()), Err)?;
-        let (id, world, mut apply) = (self.state.lock().id.clone(), self.process.world.clone(), Some(apply));
+        let id = self.state.lock().id.clone();
+        let world = self.process.world.clone();
+        let mut apply = Some(apply);
         let response = self.process.request(Lane::Data, |cluster| apply.take().unwrap()(cluster, id.as_ref())).await;
         if let Some((apply, id)) = apply.zip(id) {
             tokio::spawn(async move {

@@ -61,7 +61,8 @@ impl Processor<String, String> for Ticker {
 }
 
 pub fn topology() -> Topology {
-    let (topology, ms) = (Topology::new("app"), Duration::from_millis);
+    let topology = Topology::new("app");
+    let ms = Duration::from_millis;
     let events = topology.stream::<String, String>(INPUT, Str, Str);
     let write_windows = |name: &'static str, counts: Table<Windowed<String>, i64>| {
         let text =
@@ -98,7 +99,8 @@ pub fn topology() -> Topology {
 /// Events with a user as key and a word as value. Their timestamps are out of order, and some are late.
 pub fn input(dice: &Dice, count: usize) -> Vec<ConsumerRecord> {
     let event = |index: usize| {
-        let (user, word) = (format!("u{}{}", dice.below(4), dice.below(3)), format!("w{}", dice.below(8)));
+        let user = format!("u{}{}", dice.below(4), dice.below(3));
+        let word = format!("w{}", dice.below(8));
         let delay = dice.below(if dice.below(6) == 0 { 300 } else { 20 });
         let mut record =
             ProducerRecord::to(INPUT).key(&user).value(&word).timestamp_ms((1000 + index * 5 - delay) as i64);
@@ -117,7 +119,8 @@ pub fn expected(topology: &Topology, input: &[ConsumerRecord]) -> [Results; 2] {
     let mut driver = TestDriver::with_options(topology, TestOptions::default().partitions(PARTITIONS as u16)).unwrap();
     let events = TestTopic::new(INPUT, Str, Str);
     for record in input {
-        let (user, word) = (text(record.key.as_deref()), text(record.value.as_deref()));
+        let user = text(record.key.as_deref());
+        let word = text(record.value.as_deref());
         driver.send(&events, user, word, record.timestamp_ms).unwrap();
     }
     ["updates", "tables"].map(|topic| {
@@ -147,7 +150,11 @@ pub fn check_exactly_once(cluster: &Cluster, [updates, tables]: &[Results; 2]) {
     }
     let found = results(cluster, "tables");
     for key in tables.keys().chain(found.keys()) {
-        assert_eq!(found.get(key).map(|it| it.last()), tables.get(key).map(|it| it.last()), "the last value of {key}");
+        assert_eq!(
+            found.get(key).map(|it| it.last()),
+            tables.get(key).map(|table| table.last()),
+            "the last value of {key}"
+        );
     }
     let found = results(cluster, "ticks");
     assert_eq!(found.len(), PARTITIONS as usize);
