@@ -327,7 +327,8 @@ impl ChangeQuery {
             return false;
         }
         let is_resource = |kind: &str, name: &str| {
-            self.kind.as_ref().is_none_or(|it| it == kind) && self.name.as_ref().is_none_or(|it| is_name(it, name))
+            self.kind.as_ref().is_none_or(|wanted| wanted == kind)
+                && self.name.as_ref().is_none_or(|wanted| is_name(wanted, name))
         };
         let mut summed = change.after.keys().filter_map(|key| split_sum_key(key));
         let has_resource = is_resource(&change.kind, &change.name)

@@ -37,7 +37,7 @@ impl Load {
     /// The used fraction of its fullest file system.
     pub fn disk_used(&self) -> Option<f64> {
         let known = self.directories.iter().filter(|directory| directory.total_bytes > 0);
-        known.map(|it| 1.0 - it.free_bytes as f64 / it.total_bytes as f64).reduce(f64::max)
+        known.map(|disk| 1.0 - disk.free_bytes as f64 / disk.total_bytes as f64).reduce(f64::max)
     }
 }
 

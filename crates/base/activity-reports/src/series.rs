@@ -115,19 +115,22 @@ impl Series {
             while self.points.get(first + 1).is_some_and(|next| millis(next) <= from) {
                 first += 1;
             }
+
             let mut weighted = [0.0; 3];
             let mut covered = 0.0;
-            for (at, point) in self.points.iter().enumerate().skip(first).take_while(|(_, it)| millis(it) < to) {
+            for (at, point) in self.points.iter().enumerate().skip(first).take_while(|(_, point)| millis(point) < to) {
                 let end = self.points.get(at + 1).map_or(to, millis).min(to);
                 let length = end.saturating_sub(millis(point).max(from)) as f64;
                 if length > 0.0 && point.is_known() {
-                    weighted = std::array::from_fn(|it| weighted[it] + f64::from(point.values[it]) * length);
+                    weighted =
+                        std::array::from_fn(|column| weighted[column] + f64::from(point.values[column]) * length);
                     covered += length;
                 }
             }
+
             if covered > 0.0 {
                 let others = sum.unwrap_or_default();
-                *sum = Some(std::array::from_fn(|it| others[it] + (weighted[it] / covered) as f32));
+                *sum = Some(std::array::from_fn(|column| others[column] + (weighted[column] / covered) as f32));
             }
         }
     }
@@ -141,7 +144,9 @@ impl Series {
 fn merge(last: &mut Point, next: &Point, end: u32) {
     let weight = (end - next.start) as f32 / (end - last.start) as f32;
     last.values = match (last.is_known(), next.is_known()) {
-        (true, true) => std::array::from_fn(|it| last.values[it] + (next.values[it] - last.values[it]) * weight),
+        (true, true) => {
+            std::array::from_fn(|column| last.values[column] + (next.values[column] - last.values[column]) * weight)
+        }
         (true, false) => last.values,
         (false, _) => next.values,
     };
@@ -180,6 +185,7 @@ impl TimeSeries {
         let now = u32::try_from(at_ms / 1_000).unwrap_or_default();
         self.round = self.round.wrapping_add(1);
         self.is_full = false;
+
         for (key, values) in sample {
             if !self.series.contains_key(&key) {
                 let bytes = Series::default().bytes(&key);
@@ -194,6 +200,7 @@ impl TimeSeries {
             series.push(now, values, self.doublings);
             series.round = self.round;
         }
+
         self.series.retain(|_, series| {
             if series.round != self.round {
                 series.push(now, self.absent, self.doublings);
@@ -209,7 +216,9 @@ impl TimeSeries {
         while self.total_bytes() > self.max_bytes && self.doublings < MAX_DOUBLINGS {
             self.doublings += 1;
             self.doubled_at = now;
-            self.series.values_mut().for_each(|series| series.thin(now, self.doublings));
+            for series in self.series.values_mut() {
+                series.thin(now, self.doublings);
+            }
         }
         let may_recover = self.doublings > 0 && now.abs_diff(self.doubled_at) > RECOVERY_SECONDS;
         if may_recover && self.total_bytes() < self.max_bytes / 2 {

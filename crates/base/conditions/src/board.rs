@@ -224,10 +224,12 @@ impl Conditions {
         let state = self.0.state.lock();
         for (name, of_name) in &state.names {
             let described =
-                of_name.announced().map(|it| it.condition.describe(&state.reporter, state.node, it.since_ms));
+                of_name.announced().map(|entry| entry.condition.describe(&state.reporter, state.node, entry.since_ms));
             listing.conditions.extend(described);
             let count = of_name.announced_unlisted();
-            listing.unlisted.extend((count > 0).then(|| Unlisted { name: (*name).to_owned(), count }));
+            if count > 0 {
+                listing.unlisted.push(Unlisted { name: (*name).to_owned(), count });
+            }
         }
         drop(state);
         listing.conditions.extend(self.0.reports.lock().conditions().cloned());
@@ -249,7 +251,7 @@ impl Conditions {
     pub fn print_with(&self, mut findings: Vec<Finding>, page: &mut Page) {
         // A check knows more about the clients than the row of the same condition.
         let mut raised = finding::findings(self.announced());
-        raised.retain(|it| !findings.iter().any(|check| check.check == it.check && check.nodes == it.nodes));
+        raised.retain(|own| !findings.iter().any(|check| check.check == own.check && check.nodes == own.nodes));
         findings.extend(raised);
         judgement::print(&findings, page);
         let causes = judgement::causes_by_problem(&findings);
@@ -269,23 +271,27 @@ impl Conditions {
                 let causes = causes_of(name, &problem);
                 problems.entry(*name).or_default().add(condition.kind, &condition.subject, problem, causes);
             }
-            if let Some(since_ms) = of_name.announced().map(|it| it.since_ms).min() {
+            if let Some(since_ms) = of_name.announced().map(|entry| entry.since_ms).min() {
                 add(*name, of_name.announced().count() + of_name.unlisted, since_ms);
             }
         }
+
         let is_node = state.node.is_some();
-        for kind in table::all().filter(|it| (is_node || it.source == Source::Service) && !it.repair.is_empty()) {
+        for kind in table::all().filter(|kind| (is_node || kind.source == Source::Service) && !kind.repair.is_empty()) {
             let count = state.repairs.get(kind.name).map_or(0, |(count, _)| *count);
             page.counter("vltava_repairs_total", &[("name", kind.name)], count);
         }
         drop(state);
+
         for active in self.0.reports.lock().conditions() {
             let Some(kind) = table::kind(&active.name) else { continue };
             add(kind.name, 1, active.since_ms);
             let causes = causes_of(kind.name, &active.problem);
             problems.entry(kind.name).or_default().add(kind, &active.subject, active.problem.clone(), causes);
         }
-        for kind in table::all().filter(|it| it.source == Source::Service || it.source == Source::Node && is_node) {
+
+        for kind in table::all().filter(|kind| kind.source == Source::Service || kind.source == Source::Node && is_node)
+        {
             let labels = [("name", kind.name), ("severity", kind.severity.name())];
             page.gauge("vltava_condition", &labels, found.get(kind.name).map_or(0.0, |(count, _)| *count as f64));
             if let Some((_, since_ms)) = found.get(kind.name) {
@@ -305,6 +311,7 @@ impl Conditions {
             debug_assert!(state.values.contains_key(name), "{} has no value for {name}", condition.kind.name);
             condition.values.extend(state.values.get(name).map(|value| (name.to_owned(), value.clone())));
         }
+
         let State { reporter, node, names, .. } = &mut *state;
         let of_name = names.entry(condition.kind.name).or_default();
         if held == Some(Held::Counted) {
@@ -314,6 +321,7 @@ impl Conditions {
             of_name.unlisted += 1;
             return (Held::Counted, None);
         }
+
         let entry = of_name.entries.entry(condition.subject.clone()).or_insert_with(|| Entry {
             condition: condition.clone(),
             holders: 0,
@@ -349,7 +357,7 @@ impl Conditions {
         for Line { active, has_ended, limit } in lines {
             let Active { name, severity, subject, problem, cause, remedy, .. } = &active;
             let condition = name.as_str();
-            let subject = Some(subject.to_string()).filter(|it| !it.is_empty());
+            let subject = Some(subject.to_string()).filter(|text| !text.is_empty());
             limit.log_up_to(LINES_PER_MINUTE, self.0.clock.monotonic(), |left_out| match severity {
                 _ if has_ended => tracing::info!(target: "conditions", condition, subject, left_out, "cleared"),
                 Severity::Error => {

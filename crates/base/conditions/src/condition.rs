@@ -48,7 +48,7 @@ pub struct Subject {
 
 impl Subject {
     fn fields(&self) -> impl Iterator<Item = (&'static str, String)> {
-        let number = |value: Option<i32>| value.map(|it| it.to_string());
+        let number = |value: Option<i32>| value.map(|number| number.to_string());
         let fields = [
             ("node", number(self.node)),
             ("mirror", self.mirror.clone()),

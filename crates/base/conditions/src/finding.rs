@@ -53,7 +53,7 @@ impl Finding {
 
     /// The commands in its remedy.
     pub fn commands(&self) -> impl Iterator<Item = &str> {
-        self.remedy.split('`').skip(1).step_by(2).filter(|it| it.starts_with("vltava "))
+        self.remedy.split('`').skip(1).step_by(2).filter(|command| command.starts_with("vltava "))
     }
 
     /// The same for an error.
@@ -92,7 +92,8 @@ impl Finding {
 
 /// One finding for the conditions with the same name and problem. It has the cause and the remedy of the oldest.
 pub fn findings(listing: Listing) -> Vec<Finding> {
-    let mut unlisted: BTreeMap<String, usize> = listing.unlisted.into_iter().map(|it| (it.name, it.count)).collect();
+    let mut unlisted: BTreeMap<String, usize> =
+        listing.unlisted.into_iter().map(|entry| (entry.name, entry.count)).collect();
     let mut groups: BTreeMap<(String, String), Vec<Active>> = BTreeMap::new();
     for active in listing.conditions {
         groups.entry((active.name.clone(), active.problem.clone())).or_default().push(active);
@@ -119,7 +120,8 @@ fn finding(conditions: Vec<Active>, unlisted: usize) -> Option<Finding> {
     }
     let nodes: BTreeSet<NodeId> =
         conditions.iter().filter_map(|condition| condition.subject.node.or(condition.reporting_node)).collect();
-    let partition = |it: &Active| Some(TopicPartition::new(it.subject.topic.as_deref()?, it.subject.partition?));
+    let partition =
+        |active: &Active| Some(TopicPartition::new(active.subject.topic.as_deref()?, active.subject.partition?));
     let partitions: BTreeSet<TopicPartition> = conditions.iter().filter_map(partition).collect();
     let finding =
         Finding::new(oldest.severity, check, &oldest.problem).cause(&oldest.cause).remedy(remedy).nodes(nodes);

@@ -159,7 +159,7 @@ const RULES: &[Rule] = {
 fn parts(finding: &Finding, scope: Scope) -> Vec<Part<'_>> {
     let nodes = finding.nodes.iter().copied();
     let conditions = finding.conditions.iter();
-    let subjects = finding.conditions.iter().map(|it: &Active| &it.subject);
+    let subjects = finding.conditions.iter().map(|active: &Active| &active.subject);
     match scope {
         Scope::Quorum => vec![Part::Quorum],
         Scope::AnyBroker => vec![Part::AnyBroker],
@@ -210,8 +210,9 @@ pub fn group(findings: &[Finding]) -> Vec<Problem> {
     let mut broken: BTreeMap<Part<'_>, usize> = BTreeMap::new();
     // Several causes can share an effect. It is listed under the first, but its clients notice each.
     let mut shared: Vec<(usize, ClientImpact)> = Vec::new();
+
     for (checks, follows, breaks) in RULES {
-        for (index, finding) in findings.iter().enumerate().filter(|(_, it)| checks.contains(&it.check)) {
+        for (index, finding) in findings.iter().enumerate().filter(|(_, finding)| checks.contains(&finding.check)) {
             let causes = follows.iter().find_map(|scope| {
                 let causes: Option<Vec<usize>> =
                     parts(finding, *scope).iter().map(|part| broken.get(part).copied()).collect();
@@ -240,12 +241,16 @@ pub fn group(findings: &[Finding]) -> Vec<Problem> {
         let problem = &mut problems[position];
         problem.severity = problem.severity.min(findings[index].severity);
         problem.clients = problem.clients.min(findings[index].clients);
-        problem.effects.extend((index != cause).then_some(index));
+        if index != cause {
+            problem.effects.push(index);
+        }
     }
+
     for (cause, clients) in shared {
         let problem = &mut problems[positions[&cause]];
         problem.clients = problem.clients.min(clients);
     }
+
     for problem in &mut problems {
         // The case that a cause names includes those of its effects.
         if let own @ ClientImpact::AffectedIf(_) = findings[problem.cause].clients
@@ -254,6 +259,7 @@ pub fn group(findings: &[Finding]) -> Vec<Problem> {
             problem.clients = own;
         }
     }
+
     problems.shared_sort_by_key(|problem| problem.severity);
     problems
 }

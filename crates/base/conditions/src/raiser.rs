@@ -43,7 +43,9 @@ impl Raiser {
         let kept: BTreeSet<(&str, &Subject)> =
             conditions.iter().map(|condition| (condition.kind.name, &condition.subject)).collect();
         self.release(|name, subject| !kept.contains(&(name, subject)));
-        conditions.into_iter().for_each(|condition| self.raise(condition));
+        for condition in conditions {
+            self.raise(condition);
+        }
     }
 
     /// Clears the conditions of this kind whose subject matches.

@@ -65,9 +65,11 @@ impl Reports {
         let Report { owner, reporter, conditions } = report;
         let key = (owner, reporter);
         self.0.remove(&key);
-        let of_owner: usize = self.0.iter().filter(|((owner, _), _)| *owner == key.0).map(|(_, it)| it.bytes).sum();
-        let of_all: usize = self.0.values().map(|it| it.bytes).sum();
+
+        let of_owner: usize = self.0.iter().filter(|((owner, _), _)| *owner == key.0).map(|(_, kept)| kept.bytes).sum();
+        let of_all: usize = self.0.values().map(|kept| kept.bytes).sum();
         let room = MAX_OWNER_BYTES.saturating_sub(of_owner).min(MAX_BYTES.saturating_sub(of_all));
+
         let mut kept = Kept { conditions: Vec::new(), bytes: 0, expires: now + LIFETIME };
         let mut result = Ok(());
         for active in conditions.into_iter().filter_map(|condition| rendered(condition, &key)) {
@@ -78,6 +80,7 @@ impl Reports {
             kept.bytes += bytes(&active);
             kept.conditions.push(active);
         }
+
         if !kept.conditions.is_empty() {
             self.0.insert(key, kept);
         }
@@ -85,11 +88,11 @@ impl Reports {
     }
 
     pub(crate) fn expire(&mut self, now: Duration) {
-        self.0.retain(|_, it| it.expires > now);
+        self.0.retain(|_, kept| kept.expires > now);
     }
 
     pub(crate) fn conditions(&self) -> impl Iterator<Item = &Active> {
-        self.0.values().flat_map(|it| &it.conditions)
+        self.0.values().flat_map(|kept| &kept.conditions)
     }
 }
 

@@ -54,7 +54,9 @@ fn fill_command(template: &str, values: Values<'_>) -> String {
         }
         previous = word;
     }
-    words.extend((!operands.is_empty()).then(|| "--".to_owned()));
+    if !operands.is_empty() {
+        words.push("--".to_owned());
+    }
     words.extend(operands);
     words.join(" ")
 }

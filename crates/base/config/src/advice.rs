@@ -72,7 +72,7 @@ fn has_comment(key: &str, value: &str) -> bool {
 
 fn doubtful_path(path: &str) -> Option<&'static str> {
     let has_drive = matches!(path.as_bytes(), [letter, b':', ..] if letter.is_ascii_alphabetic());
-    if has_drive || path.contains(|it: char| it.is_control() || it == '\\') {
+    if has_drive || path.contains(|character: char| character.is_control() || character == '\\') {
         Some("this looks like a Windows path, and backslashes are escape characters here; write a path with /")
     } else if path.starts_with('~') {
         Some("~ is not expanded and becomes part of the directory's name; write the full path")

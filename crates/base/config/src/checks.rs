@@ -47,12 +47,14 @@ fn check_quorum(settings: &Settings, errors: &mut Vec<ConfigError>) {
     let text = settings.get_list(key).join(",");
     let voters = settings.quorum_voters();
     let node_id = settings.node_id();
+
     let mut ids: Vec<NodeId> = voters.iter().map(|voter| voter.id).collect();
     ids.sort_unstable();
     ids.dedup();
     if ids.len() < voters.len() {
         errors.push(ConfigError::conflict(key, text.as_str(), "it contains a duplicate id"));
     }
+
     if voters.is_empty() {
         let bootstrap = settings.get_list("controller.quorum.bootstrap.servers");
         if !settings.is_controller() && bootstrap.is_empty() {
@@ -61,6 +63,7 @@ fn check_quorum(settings: &Settings, errors: &mut Vec<ConfigError>) {
         }
         return;
     }
+
     if settings.is_controller() && !ids.contains(&node_id) {
         let reason = format!("this node is a controller, but its id {node_id} is not in the list");
         errors.push(ConfigError::conflict(key, text.as_str(), reason));
@@ -95,11 +98,13 @@ fn check_limits(settings: &Settings, errors: &mut Vec<ConfigError>) {
         let reason = format!("it is less than the maximum request size of {request} bytes (socket.request.max.bytes)");
         errors.push(ConfigError::conflict("queued.max.request.bytes", queued.to_string(), reason));
     }
+
     let memory = settings.get_long("vltava.request.memory.bytes");
     if memory < request && settings.explicit("vltava.request.memory.bytes").is_some() {
         let reason = format!("it is less than the maximum request size of {request} bytes (socket.request.max.bytes)");
         errors.push(ConfigError::conflict("vltava.request.memory.bytes", memory.to_string(), reason));
     }
+
     let overrides = settings.get_str("max.connections.per.ip.overrides");
     for one in list(overrides) {
         let count = one.rsplit_once(':').filter(|(address, _)| !address.is_empty()).map(|(_, count)| count.trim());
@@ -113,6 +118,7 @@ fn check_limits(settings: &Settings, errors: &mut Vec<ConfigError>) {
             });
         }
     }
+
     if settings.get_int("max.connections.per.ip") == 0 && overrides.is_empty() {
         let reason = "0 rejects all connections unless max.connections.per.ip.overrides allows some addresses";
         errors.push(ConfigError::conflict("max.connections.per.ip", "0", reason));

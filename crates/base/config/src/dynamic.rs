@@ -30,7 +30,7 @@ pub fn check_supported(scope: Scope, name: &str, value: &str) -> Result<(), Conf
 }
 
 fn asks_for_nothing(key: &Key, value: &Value) -> bool {
-    parse(key, key.default_text().unwrap_or_default()).is_ok_and(|it| it == *value)
+    parse(key, key.default_text().unwrap_or_default()).is_ok_and(|default| default == *value)
 }
 
 /// Whether a broker key can change without a restart, also one with a listener's prefix.
@@ -129,12 +129,14 @@ pub fn validate_group(
             return Err(ConfigError::conflict(name, value.to_string(), format!("it must be at most {most}")));
         }
     }
+
     let options = GroupOptions::resolve(overrides, broker_value);
     if options.consumer_heartbeat_interval_ms >= options.consumer_session_timeout_ms {
         let name = "consumer.heartbeat.interval.ms";
         let value = options.consumer_heartbeat_interval_ms;
         return Err(ConfigError::conflict(name, value.to_string(), "it must be less than consumer.session.timeout.ms"));
     }
+
     let sets_streams_timing =
         overrides.contains_key("streams.heartbeat.interval.ms") || overrides.contains_key("streams.session.timeout.ms");
     if sets_streams_timing && options.streams_heartbeat_interval_ms >= options.streams_session_timeout_ms {

@@ -187,7 +187,7 @@ impl Replacement {
 /// Takes digits for as long as they name one of `count` groups.
 fn group_number(text: &mut &str, count: usize) -> Option<usize> {
     let mut number = None;
-    while let Some(digit) = text.chars().next().and_then(|it| it.to_digit(10)) {
+    while let Some(digit) = text.chars().next().and_then(|character| character.to_digit(10)) {
         let longer = number.unwrap_or(0) * 10 + digit as usize;
         if longer >= count {
             break;

@@ -261,6 +261,7 @@ fn check_roles(listeners: &Listeners, texts: &ListenerTexts<'_>, errors: &mut Ve
         errors.push(ConfigError::Missing { key: "controller.listener.names", remedy });
         return;
     }
+
     let bound = listeners.all.iter().any(|listener| listeners.is_controller(&listener.name));
     if texts.is_controller && !bound {
         let reason = "a controller needs at least one of these names in listeners";
@@ -270,6 +271,7 @@ fn check_roles(listeners: &Listeners, texts: &ListenerTexts<'_>, errors: &mut Ve
         let reason = "a node without the controller role must not have these names in listeners";
         errors.push(ConfigError::conflict("controller.listener.names", names, reason));
     }
+
     if !texts.is_controller && !listeners.advertised_controllers.is_empty() {
         let reason = "a node without the controller role must not advertise a controller listener";
         errors.push(ConfigError::conflict("advertised.listeners", texts.advertised.unwrap_or_default(), reason));

@@ -106,13 +106,14 @@ impl Properties {
     /// The same for the file of a node or a client. It drops stray lines that belong to a value, such as a PEM key.
     pub fn configuration(mut self) -> (Vec<(String, String)>, Vec<Warning>) {
         // Keys without a dot are few: `listeners`, `acks`, `retries`.
-        let is_key = |it: &Property| {
-            let is_word_with_value =
-                it.key.bytes().all(|byte| byte.is_ascii_lowercase()) && !it.value.trim_matches('=').is_empty();
-            it.key.contains('.') || base_key(&it.key).is_some() || is_word_with_value
+        let is_key = |property: &Property| {
+            let is_word_with_value = property.key.bytes().all(|byte| byte.is_ascii_lowercase())
+                && !property.value.trim_matches('=').is_empty();
+            property.key.contains('.') || base_key(&property.key).is_some() || is_word_with_value
         };
-        let stray = self.properties.extract_if(.., |it| !is_key(it));
-        let mut warnings: Vec<_> = stray.map(|it| Warning::Stray { file: self.file.clone(), line: it.line }).collect();
+        let stray = self.properties.extract_if(.., |property| !is_key(property));
+        let mut warnings: Vec<_> =
+            stray.map(|property| Warning::Stray { file: self.file.clone(), line: property.line }).collect();
         let (pairs, repeated) = self.effective();
         warnings.extend(repeated);
         (pairs, warnings)
@@ -142,6 +143,7 @@ fn logical_lines(text: &str) -> Vec<(usize, String)> {
         if open.is_none() && (natural.is_empty() || natural.starts_with(['#', '!'])) {
             continue;
         }
+
         let (line, mut logical) = open.take().unwrap_or((index + 1, String::new()));
         let backslashes = natural.bytes().rev().take_while(|byte| *byte == b'\\').count();
         if backslashes % 2 == 1 {
@@ -152,6 +154,7 @@ fn logical_lines(text: &str) -> Vec<(usize, String)> {
             lines.push((line, logical));
         }
     }
+
     lines.extend(open);
     lines.retain(|(_, logical)| !logical.is_empty());
     lines

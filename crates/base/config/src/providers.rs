@@ -69,6 +69,7 @@ pub fn resolve_variables(
         resolved.push_str(rest);
         *value = resolved;
     }
+
     if errors.is_empty() { Ok(warnings) } else { Err(errors) }
 }
 

@@ -62,9 +62,11 @@ impl Settings {
         if let Some(error) = advice::zookeeper_mode(&explicit) {
             return Err(vec![error]);
         }
+
         let mut errors = Vec::new();
         let mut warnings = advice::doubtful_values(&explicit);
         warnings.extend(explicit.iter().filter_map(|(name, value)| examine(name, value, &mut errors)));
+
         let mut values = BTreeMap::new();
         for key in keys(Scope::Broker) {
             match initial(key, &explicit) {
@@ -77,11 +79,13 @@ impl Settings {
         if !errors.is_empty() {
             return Err(errors);
         }
+
         let mut settings = Settings { explicit, values, listeners: Listeners::default(), store: None };
         match store::of_node(&settings.explicit, &mut warnings) {
             Ok(store) => settings.store = store.map(Box::new),
             Err(error) => errors.push(error),
         }
+
         checks::check(&settings, &mut errors);
         let resolved = listeners::resolve(&settings.listener_texts());
         match resolved {
@@ -306,7 +310,7 @@ impl Settings {
     /// The name under which other controllers reach this node's listener on `host`. For a listener that binds all interfaces,
     /// it is this node's entry in the static voter list, or the machine's name if the quorum spans machines.
     pub fn controller_host(&self, host: &str, machine_name: fn() -> Option<String>) -> String {
-        let is_wildcard = host.is_empty() || host.parse::<IpAddr>().is_ok_and(|it| it.is_unspecified());
+        let is_wildcard = host.is_empty() || host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified());
         if !is_wildcard {
             return host.to_owned();
         }

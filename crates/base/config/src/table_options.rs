@@ -59,7 +59,9 @@ impl DeclaredColumn {
         let columns: Vec<DeclaredColumn> = split(text, ',').into_iter().map(parse).collect::<Option<_>>()?;
 
         let overlaps = |(index, column): (usize, &DeclaredColumn)| {
-            columns[..index].iter().any(|it| it.path.starts_with(&column.path) || column.path.starts_with(&it.path))
+            columns[..index]
+                .iter()
+                .any(|earlier| earlier.path.starts_with(&column.path) || column.path.starts_with(&earlier.path))
         };
         (!columns.iter().enumerate().any(overlaps)).then_some(columns)
     }

@@ -28,7 +28,7 @@ fn converted(key: &str, value: &str) -> Option<String> {
         let ms = in_units(age, 1)?;
         return Some(format!("by_duration:PT{}.{:03}S", ms / 1000, ms % 1000));
     }
-    if !value.contains(|it: char| it.is_ascii_alphabetic()) {
+    if !value.contains(|character: char| character.is_ascii_alphabetic()) {
         return None;
     }
     match time_unit_ms(key) {
@@ -41,7 +41,8 @@ fn converted(key: &str, value: &str) -> Option<String> {
 /// The probable reason why `value` is not a number for `key`, if it is a common mistake.
 pub fn mistake(key: &str, value: &str) -> Option<&'static str> {
     let value = value.trim();
-    let has_unit = value.starts_with(|it: char| it.is_ascii_digit()) && value.ends_with(char::is_alphabetic);
+    let has_unit =
+        value.starts_with(|character: char| character.is_ascii_digit()) && value.ends_with(char::is_alphabetic);
     if has_comment(value) {
         Some(COMMENT_ADVICE)
     } else if without_separators(value).is_some() {
@@ -62,8 +63,10 @@ pub fn has_comment(value: &str) -> bool {
 
 /// The digits of a whole number with thousands separators: `1,234,567`, `1.234.567`, `1 234` or `1'234`.
 pub fn without_separators(text: &str) -> Option<String> {
-    let separator =
-        text.chars().find(|char| !char.is_ascii_digit()).filter(|it| ",._' \u{a0}\u{202f}’".contains(*it))?;
+    let separator = text
+        .chars()
+        .find(|char| !char.is_ascii_digit())
+        .filter(|character| ",._' \u{a0}\u{202f}’".contains(*character))?;
     let groups: Vec<&str> = text.split(separator).collect();
     let digits = groups.concat();
     let is_grouped = (1..=3).contains(&groups[0].len()) && groups[1..].iter().all(|group| group.len() == 3);
@@ -73,7 +76,8 @@ pub fn without_separators(text: &str) -> Option<String> {
 /// The bytes of `4096`, `64KiB` or `1.5 GB`. KB, MB, GB and TB are powers of 1000. KiB, Ki and K are 1024, as in Java.
 pub fn bytes(text: &str) -> Option<u64> {
     let text = text.trim();
-    let (number, unit) = text.split_at(text.find(|it: char| it.is_ascii_alphabetic()).unwrap_or(text.len()));
+    let (number, unit) =
+        text.split_at(text.find(|character: char| character.is_ascii_alphabetic()).unwrap_or(text.len()));
     let unit = unit.to_ascii_lowercase();
     let factor = match unit.as_bytes() {
         [] | [b'b'] => 1,
@@ -147,7 +151,7 @@ pub fn format_duration(ms: i64) -> String {
 
 fn duration_nanos(text: &str) -> Option<i128> {
     // `86,400s` and `86.400s` may have a thousands separator, which jiff reads as a decimal point.
-    let mut numbers = text.split(|it: char| !it.is_ascii_digit() && !matches!(it, ',' | '.'));
+    let mut numbers = text.split(|character: char| !character.is_ascii_digit() && !matches!(character, ',' | '.'));
     if !text.contains(['P', 'p', ':']) && numbers.any(|number| without_separators(number).is_some()) {
         return None;
     }
@@ -167,7 +171,7 @@ fn parse_signed_parts(text: &str) -> Option<i64> {
             continue;
         }
         let amount = part.strip_prefix(['-', '+']).unwrap_or(part);
-        let ms = duration_ms(&format!("{prefix}{}", Some(amount).filter(|it| !it.contains(['-', '+']))?))?;
+        let ms = duration_ms(&format!("{prefix}{}", Some(amount).filter(|amount| !amount.contains(['-', '+']))?))?;
         total = total.checked_add(if part.starts_with('-') { -ms } else { ms })?;
     }
     total.checked_mul(sign)

@@ -118,7 +118,9 @@ impl Authority {
             certificate: der.to_vec(),
             expires: own.validity().not_after.timestamp(),
             can_sign_all: own.is_ca() && has_usages,
-            has_root: parsed.iter().any(|(_, it)| it.subject().as_raw() == it.issuer().as_raw()),
+            has_root: parsed
+                .iter()
+                .any(|(_, certificate)| certificate.subject().as_raw() == certificate.issuer().as_raw()),
         })
     }
 

@@ -216,7 +216,7 @@ impl Library {
         };
         let code = u8::try_from(minor.cast_signed().wrapping_sub(ERROR_BASE)).ok();
         let details = Some(message(minor, STATUS_OF_MECHANISM))
-            .filter(|it| minor != 0 && !["", "Success"].contains(&it.as_str()));
+            .filter(|text| minor != 0 && !["", "Success"].contains(&text.as_str()));
         Err(GssError {
             code: code.or((major == CREDENTIALS_EXPIRED).then_some(TICKET_EXPIRED)),
             text: details.unwrap_or_else(|| message(major, STATUS_OF_GSS)),

@@ -36,7 +36,8 @@ fn memory_limit_from(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
             _ => continue,
         };
         // The limits of all ancestor cgroups apply too. A container may see its own cgroup as the root.
-        let groups = Path::new(group.trim_start_matches('/')).ancestors().map(|it| Path::new(root).join(it));
+        let groups =
+            Path::new(group.trim_start_matches('/')).ancestors().map(|ancestor| Path::new(root).join(ancestor));
         let files = groups.flat_map(|group| names.iter().map(move |name| group.join(name)));
         lowest = files.filter_map(|file| read(&file)?.trim().parse().ok()).fold(lowest, u64::min);
     }

@@ -67,7 +67,8 @@ pub fn unacknowledged_bytes(stream: &std::net::TcpStream) -> Option<usize> {
 /// covers at most two segments (RFC 5681 §4.2).
 pub fn may_await_delayed_ack(stream: &std::net::TcpStream) -> bool {
     let segment_bytes = socket2::SockRef::from(stream).tcp_mss().unwrap_or(0) as usize;
-    queued_bytes(stream, true) == Some(0) && unacknowledged_bytes(stream).is_some_and(|it| it <= 2 * segment_bytes)
+    queued_bytes(stream, true) == Some(0)
+        && unacknowledged_bytes(stream).is_some_and(|bytes| bytes <= 2 * segment_bytes)
 }
 
 #[allow(unsafe_code, reason = "neither the standard library nor rustix has SIOCOUTQ")]

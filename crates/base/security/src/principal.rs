@@ -97,7 +97,7 @@ impl Principal {
     /// The same principal with the groups of [`Principal::encode_groups`]. `None` if they are malformed or too many.
     pub fn with_encoded_groups(self, encoded: &[u8]) -> Option<Principal> {
         // Escapes can make the names longer than they were in the token.
-        let encoded = Some(encoded).filter(|it| it.len() <= 2 * crate::jwt::MAX_TOKEN_BYTES)?;
+        let encoded = Some(encoded).filter(|encoded| encoded.len() <= 2 * crate::jwt::MAX_TOKEN_BYTES)?;
         let names: Vec<String> = serde_json::from_slice(encoded).ok()?;
         (names.len() <= crate::jwt::MAX_GROUPS).then(|| self.with_groups(&names))
     }

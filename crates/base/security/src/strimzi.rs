@@ -135,7 +135,9 @@ impl<'a> Options<'a> {
             return Err(format!("{INTROSPECTION} is not supported: replace it with {JWKS}, and use JWTs"));
         }
         let is_unknown = |name: &&String| {
-            name.starts_with("oauth.") && !name.starts_with(EXTENSION_PREFIX) && option_names().all(|it| it != *name)
+            name.starts_with("oauth.")
+                && !name.starts_with(EXTENSION_PREFIX)
+                && option_names().all(|known| known != *name)
         };
         match self.0.keys().find(is_unknown) {
             Some(name) => Err(format!("{name} is not supported, and it may restrict access: correct or remove it")),

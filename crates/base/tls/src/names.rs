@@ -42,6 +42,7 @@ impl Choice {
         if versions.is_empty() {
             return Err(NamesError::Protocols(protocols.join(",")));
         }
+
         let mut provider = aws_lc_rs::default_provider();
         if !ciphers.is_empty() {
             let known = provider.cipher_suites.clone();
@@ -49,6 +50,7 @@ impl Choice {
             provider.cipher_suites = ciphers.iter().filter_map(named).collect();
             passed_over.extend(ciphers.iter().filter(|name| named(name).is_none()).cloned());
         }
+
         // A suite belongs to one protocol version; a version without a suite cannot be offered.
         let offered = |version: &&'static SupportedProtocolVersion| {
             provider.cipher_suites.iter().any(|suite| suite.version() == *version)

@@ -63,7 +63,7 @@ pub fn valid_until(certificate: &[u8]) -> Option<i64> {
 /// the certificates of the chain and of the trust store. All certificates are DER.
 pub fn first_expiring_issuer(certificate: &[u8], known: &[&[u8]]) -> Option<(String, i64)> {
     let parse = |der| x509_parser::parse_x509_certificate(der).ok().map(|(_, parsed)| parsed);
-    let end = |it: &X509Certificate<'_>| it.validity().not_after.timestamp();
+    let end = |certificate: &X509Certificate<'_>| certificate.validity().not_after.timestamp();
     let own = parse(certificate)?;
     let known: Vec<X509Certificate<'_>> = known.iter().copied().filter_map(parse).collect();
 
@@ -72,7 +72,11 @@ pub fn first_expiring_issuer(certificate: &[u8], known: &[&[u8]]) -> Option<(Str
     // The limit ends a cycle of CAs that have signed each other.
     while issuers.len() < known.len() && !is_issuer_of(current, current) {
         // While a CA is renewed, both of its certificates are known, and clients accept the later one.
-        let Some(issuer) = known.iter().filter(|it| is_issuer_of(it, current)).max_by_key(|it| end(it)) else { break };
+        let Some(issuer) =
+            known.iter().filter(|candidate| is_issuer_of(candidate, current)).max_by_key(|candidate| end(candidate))
+        else {
+            break;
+        };
         issuers.push(issuer);
         current = issuer;
     }
@@ -95,7 +99,8 @@ fn is_issuer_of(issuer: &X509Certificate<'_>, signed: &X509Certificate<'_>) -> b
 
 /// Checks that `time` is within the certificate's validity period.
 pub(crate) fn check_dates(certificate: &X509Certificate<'_>, time: UnixTime) -> Result<(), Error> {
-    let moment = |it: ASN1Time| UnixTime::since_unix_epoch(Duration::from_secs(it.timestamp().max(0).unsigned_abs()));
+    let moment =
+        |time: ASN1Time| UnixTime::since_unix_epoch(Duration::from_secs(time.timestamp().max(0).unsigned_abs()));
     let not_before = moment(certificate.validity().not_before);
     let not_after = moment(certificate.validity().not_after);
     if time < not_before {

@@ -52,7 +52,8 @@ impl<'a> Version1<'a> {
         });
         let signed = self.parsed.tbs_certificate.as_ref();
         let signature = self.parsed.signature_value.data.as_ref();
-        let algorithms = || supported.all.iter().filter(|it| it.signature_alg_id().as_ref() == self.signed_with);
+        let algorithms =
+            || supported.all.iter().filter(|algorithm| algorithm.signature_alg_id().as_ref() == self.signed_with);
         if algorithms().next().is_none() {
             return Err(Error::General(
                 "the certificate is signed with an unsupported algorithm, such as SHA-1".to_owned(),

@@ -132,7 +132,7 @@ impl MskLogin {
         let get = |name| option(options, name).map(str::to_owned);
         let region = get("awsStsRegion").filter(|region| region != "aws-global");
         // It becomes part of a host name, to which this process sends its credentials.
-        if let Some(region) = region.as_deref().filter(|it| region_in(it).as_deref() != Some(it)) {
+        if let Some(region) = region.as_deref().filter(|name| region_in(name).as_deref() != Some(name)) {
             return Err(format!("awsStsRegion is {region}: use a region, such as eu-central-1"));
         }
         if get("awsMskRegionProvider").is_some() {

@@ -27,7 +27,7 @@ impl Credentials {
     /// Temporary credentials from the fields of a response.
     pub(crate) fn temporary<'a>(field: impl Fn(&str) -> Option<&'a str>, token_field: &str) -> Option<Credentials> {
         let expires_ms =
-            field("Expiration").map(str::parse::<Timestamp>).transpose().ok()?.map(|it| it.as_millisecond());
+            field("Expiration").map(str::parse::<Timestamp>).transpose().ok()?.map(|time| time.as_millisecond());
         Some(Credentials {
             expires_ms,
             ..Credentials::new(field("AccessKeyId")?, field("SecretAccessKey")?, field(token_field))

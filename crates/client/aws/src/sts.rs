@@ -89,9 +89,9 @@ impl Role {
         // Further lines repeat the request.
         let line = element(&body, "Message").and_then(|message| message.lines().next()).unwrap_or_default();
         let cause = if code.is_empty() && line.is_empty() { String::new() } else { format!(", {code}: {line}") };
-        let cause: String = cause.chars().filter(|it| !it.is_control()).take(MAX_MESSAGE_CHARS).collect();
+        let cause: String = cause.chars().filter(|character| !character.is_control()).take(MAX_MESSAGE_CHARS).collect();
         let is_transient =
-            ["Throttling", "ExpiredToken", "IDPCommunicationError"].iter().any(|it| code.starts_with(it));
+            ["Throttling", "ExpiredToken", "IDPCommunicationError"].iter().any(|prefix| code.starts_with(prefix));
         Err(Error {
             message: format!("AWS STS did not grant the role {} (HTTP {}{cause})", self.arn, status.as_u16()),
             is_retriable: is_transient || status.is_server_error() || status.as_u16() == 429,

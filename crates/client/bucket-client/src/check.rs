@@ -108,8 +108,9 @@ impl Store {
 
 /// `version` is the id that a new object has got. `kept` is `None` if the bucket's settings are unknown.
 pub(crate) fn cost_warnings(config: &StoreConfig, version: Option<&str>, kept: Option<Kept>) -> Vec<&'static str> {
-    let option =
-        |name: &str| config.options.iter().find(|it| it.0.trim_start_matches("aws_") == name).map(|it| it.1.as_str());
+    let option = |name: &str| {
+        config.options.iter().find(|(key, _)| key.trim_start_matches("aws_") == name).map(|(_, value)| value.as_str())
+    };
     let uses_kms = option("server_side_encryption") == Some("aws:kms");
     let found = [
         (

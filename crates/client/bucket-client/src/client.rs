@@ -142,7 +142,7 @@ impl Client {
     /// The innermost directory that contains all names with this prefix.
     fn directory(&self, prefix: &str) -> Result<Path> {
         let full = format!("{}{prefix}", self.prefix);
-        Path::parse(full.rsplit_once('/').map_or("", |it| it.0)).map_err(|_| invalid_name(prefix))
+        Path::parse(full.rsplit_once('/').map_or("", |(directory, _)| directory)).map_err(|_| invalid_name(prefix))
     }
 
     fn name_of(&self, path: &Path) -> Option<String> {
@@ -227,8 +227,10 @@ impl Client {
                 Ok((page, entries))
             };
             let (page, rest) = self.start(Operation::List, prefix, request.boxed()).await?;
-            found
-                .extend(page.iter().filter_map(|it| Some(Object { name: self.name_of(&it.location)?, size: it.size })));
+            found.extend(
+                page.iter()
+                    .filter_map(|object| Some(Object { name: self.name_of(&object.location)?, size: object.size })),
+            );
             if page.len() < PAGE_OBJECTS {
                 found.sort_unstable();
                 return Ok(found);

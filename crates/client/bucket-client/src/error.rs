@@ -47,7 +47,7 @@ impl StoreError {
 
     /// Adds what the operator should do.
     pub fn with_remedy(self, remedy: &'static str) -> StoreError {
-        StoreError { remedy: Some(remedy).filter(|it| !it.is_empty()), ..self }
+        StoreError { remedy: Some(remedy).filter(|remedy| !remedy.is_empty()), ..self }
     }
 
     /// How a caller should react.

@@ -152,7 +152,7 @@ impl CredentialProvider for Federation {
         Box::pin(async move {
             let mut token = self.token.lock().await;
             let began = Instant::now();
-            if let Some((_, credential)) = token.as_ref().filter(|it| began < it.0) {
+            if let Some((_, credential)) = token.as_ref().filter(|(renew_at, _)| began < *renew_at) {
                 return Ok(credential.clone());
             }
             let failed =

@@ -136,7 +136,9 @@ impl Store {
     /// Like [`Store::put_parts`], with object tags. Only S3 and Azure keep them.
     pub async fn put_tagged(&self, name: &str, content: Vec<Bytes>, tags: &[(&str, String)]) -> Result<()> {
         let mut set = TagSet::default();
-        tags.iter().for_each(|(key, value)| set.push(key, value));
+        for (key, value) in tags.iter() {
+            set.push(key, value);
+        }
         self.write(name, content, set.into()).await
     }
 
@@ -149,7 +151,9 @@ impl Store {
     /// Like [`Store::create`], with the content and the tags of [`Store::put_tagged`].
     pub async fn create_tagged(&self, name: &str, content: Vec<Bytes>, tags: &[(&str, String)]) -> Result<()> {
         let mut options = PutOptions::from(PutMode::Create);
-        tags.iter().for_each(|(key, value)| options.tags.push(key, value));
+        for (key, value) in tags.iter() {
+            options.tags.push(key, value);
+        }
         self.write(name, content, options).await
     }
 

@@ -85,7 +85,7 @@ impl Monitor {
         use ErrorKind::{Denied, Misconfigured, Unavailable};
         let mut state = self.state.lock();
         state.stats.count(operation, bytes);
-        if let Some(error) = error.filter(|it| matches!(it.kind(), Denied | Misconfigured | Unavailable)) {
+        if let Some(error) = error.filter(|error| matches!(error.kind(), Denied | Misconfigured | Unavailable)) {
             state.stats.errors += 1;
             if state.recent().all(|known| known.kind() != error.kind()) {
                 tracing::warn!(%error, "object store requests are failing");

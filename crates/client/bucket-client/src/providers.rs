@@ -90,7 +90,7 @@ fn azure(config: &StoreConfig, client: ClientOptions, retry: RetryConfig) -> Res
     // The library chooses the URL of these itself.
     let is_special = [AzureConfigKey::UseEmulator, AzureConfigKey::UseFabricEndpoint]
         .into_iter()
-        .any(|key| value(key).is_some_and(|it| it != "false"));
+        .any(|key| value(key).is_some_and(|text| text != "false"));
     let settings = value(AzureConfigKey::AccountName).filter(|_| !is_special).map(|account| {
         let url = value(AzureConfigKey::Endpoint).unwrap_or_else(|| format!("https://{account}.blob.core.windows.net"));
         Settings::Azure { url, account, credentials: credentials.clone() }
@@ -147,7 +147,7 @@ fn configure<B, K: FromStr>(
         }
     }
     let keys = keys.iter().filter_map(|&(name, value)| Some((name, value.as_ref()?)));
-    let options = config.options.iter().map(|(name, value)| (name.as_str(), value)).filter(|it| it.0 != ACL);
+    let options = config.options.iter().map(|(name, value)| (name.as_str(), value)).filter(|(name, _)| *name != ACL);
     for (name, value) in keys.chain(options) {
         let key = name.parse().map_err(|_| invalid(config, format!("this provider has no option `{name}`")))?;
         builder = set(builder, key, value.clone());

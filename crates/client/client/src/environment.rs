@@ -65,15 +65,15 @@ fn current() -> Option<Environment> {
 
 /// The simulated network, if this thread runs a simulation.
 pub fn network() -> Option<Arc<dyn Network>> {
-    current().map(|it| it.network)
+    current().map(|environment| environment.network)
 }
 
 /// The wall clock.
 pub fn clock() -> Clock {
-    current().map_or_else(Clock::system, |it| it.clock)
+    current().map_or_else(Clock::system, |environment| environment.clock)
 }
 
 /// Random numbers that need not be secret.
 pub fn random() -> Random {
-    current().map_or_else(Random::system, |it| it.random)
+    current().map_or_else(Random::system, |environment| environment.random)
 }

@@ -101,7 +101,7 @@ impl FetchedRecords {
         };
         let batches = response.records.and_then(|records| records.as_bytes().cloned()).unwrap_or_default();
         let aborted = response.aborted_transactions.unwrap_or_default();
-        let aborted = aborted.iter().map(|it| (it.first_offset, it.producer_id)).collect();
+        let aborted = aborted.iter().map(|transaction| (transaction.first_offset, transaction.producer_id)).collect();
         let records = Fetched::new(partition, batches.clone(), offset, aborted, isolation, true);
         FetchedRecords { records, end_offset, batches, throttle_time: Duration::ZERO }
     }

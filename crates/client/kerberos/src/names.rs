@@ -54,7 +54,8 @@ impl NameRules {
         let (name, realm) = principal.split_once('@').ok_or_else(malformed)?;
         let parts: Vec<&str> = [realm].into_iter().chain(name.split('/')).collect();
         // Java and the library escape these characters differently, and Java's `.` does not match line separators.
-        let is_special = |it: char| it.is_control() || matches!(it, '\\' | '\u{2028}' | '\u{2029}');
+        let is_special =
+            |character: char| character.is_control() || matches!(character, '\\' | '\u{2028}' | '\u{2029}');
         if parts.len() > 3 || realm.contains(['/', '@']) || principal.contains(is_special) {
             return Err(malformed());
         }

@@ -31,7 +31,7 @@ impl AssertionAlgorithm {
     pub fn parse(name: &str) -> Option<AssertionAlgorithm> {
         [AssertionAlgorithm::Rs256, AssertionAlgorithm::Es256]
             .into_iter()
-            .find(|it| it.name().eq_ignore_ascii_case(name))
+            .find(|algorithm| algorithm.name().eq_ignore_ascii_case(name))
     }
 
     fn name(self) -> &'static str {

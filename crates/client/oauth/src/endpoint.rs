@@ -273,7 +273,8 @@ async fn body_of(mut response: Response) -> Result<Bytes, EndpointError> {
 /// The error code and description of RFC 6749 §5.2.
 fn reason(body: &[u8]) -> String {
     let json = serde_json::from_slice::<serde_json::Value>(body).unwrap_or_default();
-    let field = |name: &str| json.get(name).and_then(|value| value.as_str()).map(printable).filter(|it| !it.is_empty());
+    let field =
+        |name: &str| json.get(name).and_then(|value| value.as_str()).map(printable).filter(|text| !text.is_empty());
     match (field("error"), field("error_description")) {
         (Some(code), Some(description)) => format!("{code} ({description})"),
         (code, description) => code.or(description).unwrap_or_default(),
@@ -283,9 +284,9 @@ fn reason(body: &[u8]) -> String {
 /// The start of a provider's text, as one line of ASCII. It ends with a whole word, because a part of a quoted secret
 /// could not be recognized and hidden.
 pub(crate) fn printable(text: &str) -> String {
-    let ascii = text.chars().map(|it| match it {
-        '!'..='~' => it,
-        _ if it.is_ascii() => ' ',
+    let ascii = text.chars().map(|character| match character {
+        '!'..='~' => character,
+        _ if character.is_ascii() => ' ',
         _ => '?',
     });
     let mut line: String = ascii.take(MAX_ERROR_CHARS + 1).collect();

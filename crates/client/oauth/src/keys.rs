@@ -141,6 +141,7 @@ impl Keys {
         let mut backoff = Backoff::new(self.times.backoff, self.times.backoff_max);
         let mut last_error = None;
         let mut last_wanted: Option<Instant> = None;
+
         loop {
             let pause = match self.read().await {
                 Ok(()) => {
@@ -159,6 +160,7 @@ impl Keys {
                 }
             };
             self.failure.store(Arc::new(last_error.clone()));
+
             // This refresh also satisfies any pending request for one.
             tokio::select! {
                 biased;
@@ -166,6 +168,7 @@ impl Keys {
                 () = std::future::ready(()) => {}
             }
             self.attempts.send_modify(|count| *count += 1);
+
             let wanted_again = async {
                 if let Some(last) = last_wanted {
                     sleep_until(last + self.least_between).await;

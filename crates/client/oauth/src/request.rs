@@ -61,7 +61,8 @@ impl TokenRequest {
     }
 
     pub(crate) async fn form(&self, now_ms: i64) -> Result<Form, Unavailable> {
-        let mut secrets: Vec<String> = self.client.iter().flat_map(|it| [it.basic(), it.secret.clone()]).collect();
+        let mut secrets: Vec<String> =
+            self.client.iter().flat_map(|client| [client.basic(), client.secret.clone()]).collect();
         let mut pairs = Vec::new();
         for (name, field) in &self.fields {
             let value = field.value(now_ms).await?;

@@ -191,7 +191,8 @@ impl Tokens {
         if end_ms <= now_ms {
             return Err(self.none("the token has expired".to_owned(), false));
         }
-        let life_ms = self.max_lifetime.map_or(u64::MAX, |it| it.as_millis() as u64).min((end_ms - now_ms) as u64);
+        let life_ms =
+            self.max_lifetime.map_or(u64::MAX, |lifetime| lifetime.as_millis() as u64).min((end_ms - now_ms) as u64);
         Ok(Held { renew_ms: now_ms + self.times.use_for(life_ms, self.chance()), end_ms, token })
     }
 

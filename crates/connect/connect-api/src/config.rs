@@ -183,7 +183,8 @@ impl Key {
         if plain.parse::<i64>().is_ok_and(|number| range.contains(&number) && integers.contains(&number)) {
             return Ok(plain);
         }
-        let mistake = ::config::units::mistake(&self.name, &plain).map(|it| format!(": {it}")).unwrap_or_default();
+        let mistake =
+            ::config::units::mistake(&self.name, &plain).map(|mistake| format!(": {mistake}")).unwrap_or_default();
         Err(format!("`{value}` is not a whole number from {} to {}{mistake}", range.start(), range.end()))
     }
 }

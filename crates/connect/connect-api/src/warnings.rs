@@ -109,7 +109,9 @@ impl Warnings {
 
     /// Passes future warnings, retries and differences on, as from a configuration that is derived from `other`'s.
     pub fn pass_to(&self, other: &Warnings) {
-        other.observer().into_iter().for_each(|observer| self.observe(observer));
+        for observer in other.observer() {
+            self.observe(observer);
+        }
         let other = other.clone();
         self.forward(move |key, message| other.warn(key, message));
     }
@@ -126,7 +128,9 @@ impl Warnings {
     /// Passes the key and the message of each past and future warning to `listener`, which must not call this value.
     pub fn forward(&self, listener: impl Fn(&str, &str) + Send + 'static) {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        state.messages.iter().for_each(|(key, message)| listener(key, message));
+        for (key, message) in state.messages.iter() {
+            listener(key, message);
+        }
         state.listener = Some(Box::new(listener));
     }
 }

@@ -119,6 +119,7 @@ impl BatchBuilder {
             self.max_timestamp = timestamp_ms;
             self.bytes.resize(HEADER_LENGTH, 0);
         }
+
         self.max_timestamp = self.max_timestamp.max(timestamp_ms);
         let timestamp_delta = timestamp_ms.wrapping_sub(self.base_timestamp);
         let header_count = headers.clone().count();
@@ -127,6 +128,7 @@ impl BatchBuilder {
             self.overflow = true;
             return self;
         }
+
         let output = &mut self.bytes;
         output.reserve(length + 5);
         put_varint(output, length as i64);
@@ -140,6 +142,7 @@ impl BatchBuilder {
             put_field(output, Some(key));
             put_field(output, value);
         }
+
         self.count += 1;
         self.next_delta += 1;
         self

@@ -234,6 +234,7 @@ impl<'a> Frames<'a> {
                 if start == end {
                     return Ok(None);
                 }
+
                 let mut rest = &buffer[*start..*end];
                 let before = rest.len();
                 let length = take_varint(&mut rest).ok_or_else(|| invalid("its length is not a valid varint"))?;
@@ -243,6 +244,7 @@ impl<'a> Frames<'a> {
                 if *end - *start < size {
                     return Err(invalid("its length is wrong"));
                 }
+
                 let body = *start + size - length..*start + size;
                 *start += size;
                 Ok(Some(Frame { body: &buffer[body], size }))

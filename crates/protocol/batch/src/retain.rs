@@ -124,6 +124,7 @@ impl Retained {
         *self = Retained { records: std::mem::take(&mut self.records), ..Retained::default() };
         self.records.clear();
         self.max_timestamp = types::NO_TIMESTAMP;
+
         let mut position = 0;
         walk_keys(header, records, |record, encoding| {
             if keep(&record) {
@@ -223,6 +224,7 @@ fn rebase(records: &[u8], added: i64) -> Result<Vec<u8>, BatchError> {
         rest = after;
         let (&attributes, mut fields) = body.split_first().ok_or_else(invalid)?;
         let delta = take_varlong(&mut fields).ok_or_else(invalid)?;
+
         record.clear();
         record.push(attributes);
         put_varint(&mut record, delta.wrapping_add(added));

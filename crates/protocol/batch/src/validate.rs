@@ -240,6 +240,7 @@ fn check_header(header: &Header) -> Result<(), BatchError> {
     if header.base_offset() != 0 {
         return Err(BatchError::BaseOffset(header.base_offset()));
     }
+
     let count = header.count();
     let last_offset_delta = header.last_offset_delta();
     if count <= 0 || last_offset_delta != count - 1 {
@@ -248,6 +249,7 @@ fn check_header(header: &Header) -> Result<(), BatchError> {
     if header.is_control() {
         return Err(BatchError::ControlFromClient);
     }
+
     if header.has_producer_id() {
         let producer_id = header.producer_id();
         let epoch = header.producer_epoch();

@@ -79,7 +79,7 @@ static SECTIONS: LazyLock<Vec<Section>> = LazyLock::new(|| {
 
 /// The messages of a section by kind and number.
 fn message(section: &str, kind: Kind, number: i16) -> Option<&'static Message> {
-    let section = SECTIONS.iter().find(|it| it.title.contains(section))?;
+    let section = SECTIONS.iter().find(|candidate| candidate.title.contains(section))?;
     section.messages.iter().find(|message| message.kind == kind && message.number == Some(number))
 }
 

@@ -44,6 +44,7 @@ fn emit_read(out: &mut String, shape: &Shape<'_>) -> fmt::Result {
     let tagged: Vec<&Member<'_>> = shape.fields.iter().filter(|member| member.field.tag.is_some()).collect();
     let binding = if tagged.is_empty() { "Ok(" } else { "let mut value = " };
     writeln!(out, "fn read(r: &mut g::Reader, v: i16) -> g::Result<Self, g::DecodeError> {{\n{binding}Self {{")?;
+
     for member in &shape.fields {
         let default = default_of(member.field);
         let expression = if member.field.tag.is_some() {
@@ -56,12 +57,14 @@ fn emit_read(out: &mut String, shape: &Shape<'_>) -> fmt::Result {
         };
         writeln!(out, "{}: {expression},", member.name)?;
     }
+
     if tagged.is_empty() {
         if shape.is_flexible() {
             writeln!(out, "unknown_tags: r.unknown_tags()?,")?;
         }
         return writeln!(out, "}})\n}}");
     }
+
     writeln!(out, "unknown_tags: Default::default(),\n}};")?;
     writeln!(out, "value.unknown_tags = r.tagged_fields(&mut |tag, r| {{\nmatch tag {{")?;
     for member in tagged {
@@ -103,9 +106,11 @@ fn emit_write(out: &mut String, shape: &Shape<'_>) -> fmt::Result {
             (Some(_), _, _) => {}
         }
     }
+
     if !shape.is_flexible() {
         return writeln!(out, "Ok(())\n}}");
     }
+
     writeln!(out, "w.tagged_fields(v, &[")?;
     let mut tagged: Vec<&Member<'_>> = shape.fields.iter().filter(|member| member.field.tag.is_some()).collect();
     tagged.sort_by_key(|member| member.field.tag.map(|(number, _)| number));

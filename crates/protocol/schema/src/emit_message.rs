@@ -114,6 +114,7 @@ fn emit_module(out: &mut String, message: &Message, module: &str, target: &Targe
     writeln!(out, "/// `{name}` and the structs nested in it.")?;
     writeln!(out, "#[allow(unused_variables)]")?;
     writeln!(out, "pub mod {module} {{\n    use {} as g;", target.runtime)?;
+
     let mut shapes = Vec::new();
     let mut names = StructNames::of(message);
     collect(message, name.clone(), &message.fields, &message.private_tags, message.versions, &mut names, &mut shapes);
@@ -127,6 +128,7 @@ fn emit_module(out: &mut String, message: &Message, module: &str, target: &Targe
             emit_errors(out, shape)?;
         }
     }
+
     let flexible =
         if message.flexible.is_empty() { "None".to_owned() } else { format!("Some({})", message.flexible.first) };
     let Versions { first, last } = message.versions;

@@ -9,6 +9,7 @@ use crate::model::{Field, Type, Versions};
 pub(crate) fn emit_struct(out: &mut String, shape: &Shape<'_>) -> fmt::Result {
     let name = &shape.name;
     let plain = shape.fields.iter().all(|member| has_natural_default(member.field));
+
     writeln!(out, "/// `{name}`, versions {}.", words(shape.versions, shape))?;
     writeln!(out, "#[derive(Debug, Clone, PartialEq{})]", if plain { ", Default" } else { "" })?;
     writeln!(out, "pub struct {name} {{")?;
@@ -20,6 +21,7 @@ pub(crate) fn emit_struct(out: &mut String, shape: &Shape<'_>) -> fmt::Result {
         writeln!(out, "    pub unknown_tags: g::UnknownTags,")?;
     }
     writeln!(out, "}}")?;
+
     if !plain {
         writeln!(out, "impl Default for {name} {{\n    fn default() -> Self {{\n        Self {{")?;
         for member in &shape.fields {

@@ -41,6 +41,7 @@ pub(crate) fn parse_unclipped(text: &str) -> Result<Vec<Section>, ParseError> {
     let mut sections = vec![Section::default()];
     let mut current: Option<Item> = None;
     let mut comments = Vec::new();
+
     for (index, line) in text.lines().enumerate() {
         let at = |reason: String| ParseError { line: index + 1, reason };
         let content = line.trim();
@@ -48,10 +49,12 @@ pub(crate) fn parse_unclipped(text: &str) -> Result<Vec<Section>, ParseError> {
             comments.push(content[1..].trim());
             continue;
         }
+
         let comment = std::mem::take(&mut comments).join(" ");
         if content.is_empty() {
             continue;
         }
+
         if line.starts_with(' ') {
             let depth = (line.len() - line.trim_start().len()) / 2;
             match &mut current {
@@ -71,6 +74,7 @@ pub(crate) fn parse_unclipped(text: &str) -> Result<Vec<Section>, ParseError> {
             current = parse_message(content).map_err(at)?.map(Item::Message);
         }
     }
+
     finish(&mut sections, current);
     sections.retain(|section| !section.messages.is_empty() || !section.layouts.is_empty());
     Ok(sections)

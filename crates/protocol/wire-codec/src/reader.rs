@@ -268,10 +268,12 @@ impl Reader {
                 return Err(DecodeError::TagOrder(tag));
             }
             lowest_allowed = u64::from(tag) + 1;
+
             let size = self.unsigned_varint()? as usize;
             if size > self.remaining() {
                 return Err(DecodeError::Truncated);
             }
+
             let outer = self.end;
             let value_end = self.position + size;
             self.end = value_end;

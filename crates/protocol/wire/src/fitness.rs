@@ -136,11 +136,11 @@ pub type Reports = BTreeMap<NodeId, Report>;
 impl FitnessData {
     /// A message with these reports.
     pub fn of<'r>(reports: impl IntoIterator<Item = (&'r NodeId, &'r Report)>) -> FitnessData {
-        let problem = |it: &Problem| fitness_data::Problem {
-            cause: it.cause as i8,
-            stage: it.stage as i8,
-            directory: it.directory,
-            path: it.path.clone(),
+        let problem = |problem: &Problem| fitness_data::Problem {
+            cause: problem.cause as i8,
+            stage: problem.stage as i8,
+            directory: problem.directory,
+            path: problem.path.clone(),
             ..Default::default()
         };
         let nodes = reports.into_iter().map(|(&node_id, report)| fitness_data::Node {
@@ -155,13 +155,14 @@ impl FitnessData {
 
     /// The reports in the message, without the problems that only a later version knows.
     pub fn reports(&self) -> Reports {
-        let problem = |it: &fitness_data::Problem| {
-            let cause = Cause::ALL.into_iter().find(|&cause| cause as i8 == it.cause)?;
+        let problem = |stored: &fitness_data::Problem| {
+            let cause = Cause::ALL.into_iter().find(|&cause| cause as i8 == stored.cause)?;
             let stages = [Stage::Suspected, Stage::Confirmed, Stage::Recovering];
-            let stage = stages.into_iter().find(|&stage| stage as i8 == it.stage)?;
+            let stage = stages.into_iter().find(|&stage| stage as i8 == stored.stage)?;
             // A copy, so that a stored report does not keep the buffer of its request.
-            let path = Str::from(if it.path.len() <= MAX_PATH_BYTES { it.path.to_string() } else { String::new() });
-            Some(Problem { cause, stage, directory: it.directory, path })
+            let path =
+                Str::from(if stored.path.len() <= MAX_PATH_BYTES { stored.path.to_string() } else { String::new() });
+            Some(Problem { cause, stage, directory: stored.directory, path })
         };
         let reports = self.nodes.iter().map(|node| {
             let passed = Cause::ALL.into_iter().filter(|&cause| node.passed & (1 << cause as i32) != 0).collect();

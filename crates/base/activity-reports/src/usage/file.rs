@@ -59,7 +59,9 @@ impl UsageTracker {
             tracker.since_ms = since_ms.min(now_ms);
         } else {
             // A corrupt line may have had a use that another broker has handed over.
-            tracker.brokers.values_mut().for_each(|span| span.now.handed_over = None);
+            for span in tracker.brokers.values_mut() {
+                span.now.handed_over = None;
+            }
         }
         tracker
     }

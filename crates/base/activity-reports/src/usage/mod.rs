@@ -248,8 +248,8 @@ pub fn known_since(reports: &BTreeMap<NodeId, UsageReport>) -> Option<(Timestamp
     let start_of = |report: &UsageReport| report.started_ms.unwrap_or(report.since_ms);
     let mut since = (reports.values().map(start_of).min()?, Cause::Start);
     for (broker, span) in spans {
-        let handed_over = span.handed_over.filter(|it| it.epoch >= span.epoch);
-        let tracker_since_ms = reports.get(&broker).map(start_of).or(handed_over.map(|it| it.since_ms));
+        let handed_over = span.handed_over.filter(|handover| handover.epoch >= span.epoch);
+        let tracker_since_ms = reports.get(&broker).map(start_of).or(handed_over.map(|handover| handover.since_ms));
         match tracker_since_ms {
             None => since = since.max((span.last_ms, Cause::Absent(broker))),
             Some(start_ms) if start_ms > span.first_ms + START_SLACK_MS => {

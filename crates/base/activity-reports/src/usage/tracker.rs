@@ -188,7 +188,9 @@ impl UsageTracker {
         for (id, last) in &handover.topics {
             let topic = id.parse().ok().and_then(|id| self.topics.get_mut(&id));
             knows_all_topics &= topic.is_some();
-            topic.into_iter().for_each(|topic| topic.last.now.add(*last));
+            for topic in topic {
+                topic.last.now.add(*last);
+            }
         }
 
         let Some(complete) = handover.complete.filter(|_| knows_all_topics) else { return knows_all_topics };

@@ -116,8 +116,9 @@ fn secret_in_parameter(parameter: &str) -> Option<usize> {
 
 /// Whether the text looks generated. The name of a file does not.
 fn is_token(text: &str) -> bool {
-    let mut words = text.split(|it: char| !it.is_ascii_alphanumeric() && !"%+-_".contains(it));
-    let is_mixed = |word: &str| word.contains(|it: char| it.is_ascii_digit()) && word.contains(char::is_alphabetic);
+    let mut words = text.split(|character: char| !character.is_ascii_alphanumeric() && !"%+-_".contains(character));
+    let is_mixed =
+        |word: &str| word.contains(|character: char| character.is_ascii_digit()) && word.contains(char::is_alphabetic);
     !text.starts_with(['/', '$']) && words.any(|word| word.len() >= MIN_TOKEN_LENGTH && is_mixed(word))
 }
 
@@ -165,5 +166,5 @@ fn is_host_with_properties(text: &str) -> bool {
     let is_login = |name: &str| name.to_ascii_lowercase().starts_with("user") || is_secret_name(name);
     let mut with_at = properties.split(';').filter(|property| property.contains('@'));
     address.split_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_ok())
-        && with_at.all(|it| it.split_once('=').is_some_and(|(name, _)| is_login(name) && !name.contains('@')))
+        && with_at.all(|part| part.split_once('=').is_some_and(|(name, _)| is_login(name) && !name.contains('@')))
 }

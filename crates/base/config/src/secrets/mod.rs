@@ -32,7 +32,7 @@ pub fn is_sensitive(name: &str) -> bool {
 /// Whether the name of a key, URL parameter or header is that of a secret.
 pub fn is_secret_name(name: &str) -> bool {
     static PATTERN: LazyLock<Regex> = LazyLock::new(|| Regex::new(SECRET_NAME).expect("a constant pattern"));
-    PATTERN.is_match(&name.replace(|it: char| !it.is_ascii_alphanumeric(), "").to_ascii_lowercase())
+    PATTERN.is_match(&name.replace(|character: char| !character.is_ascii_alphanumeric(), "").to_ascii_lowercase())
 }
 
 /// Finds and masks the secrets of a configuration. The default knows no key's type.

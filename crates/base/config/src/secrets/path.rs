@@ -33,8 +33,9 @@ pub(super) fn secrets(key: &str, value: &str) -> Vec<Range<usize>> {
     let mut found = Vec::new();
     let mut next = 0;
     while let Some(separator) = value[next..].find("://") {
-        let scheme = value[next..next + separator].rsplit(|it: char| !it.is_ascii_alphanumeric() && !":+".contains(it));
-        let is_name = scheme.take(1).flat_map(|it| it.split(':')).any(names_data);
+        let scheme = value[next..next + separator]
+            .rsplit(|character: char| !character.is_ascii_alphanumeric() && !":+".contains(character));
+        let is_name = scheme.take(1).flat_map(|prefix| prefix.split(':')).any(names_data);
         let host = next + separator + "://".len();
         next = end_of(value, host, "/#?,;\"'");
         if is_name || !value[next..].starts_with(['/', '#']) {
@@ -52,7 +53,7 @@ pub(super) fn secrets(key: &str, value: &str) -> Vec<Range<usize>> {
 }
 
 fn names_data(scheme: &str) -> bool {
-    NAMING_SCHEMES.split(' ').any(|it| it.eq_ignore_ascii_case(scheme))
+    NAMING_SCHEMES.split(' ').any(|known| known.eq_ignore_ascii_case(scheme))
 }
 
 /// The position of the first blank or separator from `start` on that is not in a variable.
@@ -71,7 +72,7 @@ fn end_of(value: &str, start: usize, separators: &str) -> usize {
 /// The length of the leading segments that are plain. What follows a word such as `token` or `webhook` is not.
 fn plain_length(path: &str) -> usize {
     let mut length = 0;
-    while let Some(segment) = PLAIN_SEGMENT.captures(&path[length..]).and_then(|it| it.get(1)) {
+    while let Some(segment) = PLAIN_SEGMENT.captures(&path[length..]).and_then(|captures| captures.get(1)) {
         length += segment.len();
         let word = segment.as_str().trim_end_matches('s');
         if (is_secret_name(word) && !word.ends_with('}')) || word.ends_with("hook") || word == "/key" {

@@ -114,7 +114,8 @@ impl PlugIn<'_> {
 }
 
 fn has_plug_in(pairs: &Pairs) -> bool {
-    let is_enabled = value(pairs, "remote.log.storage.system.enable").is_some_and(|it| it.eq_ignore_ascii_case("true"));
+    let is_enabled =
+        value(pairs, "remote.log.storage.system.enable").is_some_and(|text| text.eq_ignore_ascii_case("true"));
     is_enabled && value(pairs, STORAGE_MANAGER).is_some()
 }
 

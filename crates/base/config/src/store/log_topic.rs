@@ -42,10 +42,10 @@ impl RemoteLogTopic {
             let number = text.parse::<i64>().ok().filter(|number| (min..=max).contains(number));
             number.map(Some).ok_or_else(|| invalid(&key, text, &format!("a number from {min} to {max}")))
         });
-        let default = RemoteLogTopic::with_replicas(replicas?.map_or(default_replicas, |it| it as i16));
+        let default = RemoteLogTopic::with_replicas(replicas?.map_or(default_replicas, |count| count as i16));
         Ok(RemoteLogTopic {
-            partitions: partitions?.map_or(default.partitions, |it| it as i32),
-            min_isr: min_isr?.map_or(default.min_isr, |it| it as i32),
+            partitions: partitions?.map_or(default.partitions, |count| count as i32),
+            min_isr: min_isr?.map_or(default.min_isr, |count| count as i32),
             retention_ms: retention_ms?.unwrap_or(default.retention_ms),
             ..default
         })

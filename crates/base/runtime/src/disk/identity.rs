@@ -44,8 +44,8 @@ impl Disk {
         let name = link.file_name()?;
 
         // The kernel creates this directory at the first mount, and does not reuse its inode number.
-        let directories = ["/sys/fs/ext4", "/sys/fs/xfs", "/sys/fs/f2fs"].map(|it| Path::new(it).join(name));
-        directories.iter().find_map(|directory| std::fs::metadata(directory).ok()).map(|it| it.ino())
+        let directories = ["/sys/fs/ext4", "/sys/fs/xfs", "/sys/fs/f2fs"].map(|root| Path::new(root).join(name));
+        directories.iter().find_map(|directory| std::fs::metadata(directory).ok()).map(|metadata| metadata.ino())
     }
 
     /// A number that is equal for two paths on one file system of this machine. It may change when the file system is
@@ -65,8 +65,8 @@ impl Disk {
             return if self.exists(path) { Ok(0) } else { Err(io::ErrorKind::NotFound.into()) };
         }
         let metadata = std::fs::metadata(path)?;
-        let created = metadata.created().ok().and_then(|it| it.duration_since(UNIX_EPOCH).ok());
-        Ok(created.filter(|it| !it.is_zero()).map_or(metadata.ino(), |it| it.as_nanos() as u64))
+        let created = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        Ok(created.filter(|created| !created.is_zero()).map_or(metadata.ino(), |created| created.as_nanos() as u64))
     }
 
     /// A file's change time (ctime) in nanoseconds since 1970. Unlike the modification time, a copy cannot preserve it.
@@ -85,7 +85,7 @@ impl Disk {
 fn mount_generation_on_macos(device: u64) -> Option<u64> {
     static PROCESS_GENERATION: OnceLock<u64> = OnceLock::new();
 
-    let is_on_device = |path: &&str| std::fs::metadata(path).is_ok_and(|it| it.dev() == device);
+    let is_on_device = |path: &&str| std::fs::metadata(path).is_ok_and(|metadata| metadata.dev() == device);
     let is_startup_disk = ["/", "/System/Volumes/Data"].iter().any(is_on_device);
     (!is_startup_disk).then(|| *PROCESS_GENERATION.get_or_init(|| u64::from_le_bytes(crate::random_bytes())))
 }

@@ -119,8 +119,8 @@ impl Disk {
 
     /// The call counters of the innermost watched directory that contains this path.
     pub fn calls(&self, path: &Path) -> Option<&Arc<Calls>> {
-        let containing = self.1.as_ref()?.iter().filter(|it| path.starts_with(it.root()));
-        containing.max_by_key(|it| it.root().as_os_str().len())
+        let containing = self.1.as_ref()?.iter().filter(|watch| path.starts_with(watch.root()));
+        containing.max_by_key(|watch| watch.root().as_os_str().len())
     }
 
     fn enter(&self, path: &Path, call: Call) -> Option<InFlight<'_>> {
@@ -318,7 +318,7 @@ impl Disk {
 
 /// Calls tokio's `block_in_place`. This function is not generic, so that tokio's code is compiled only once.
 fn block_in_place_dyn(work: &mut dyn FnMut()) {
-    match tokio::runtime::Handle::try_current().map(|it| it.runtime_flavor()) {
+    match tokio::runtime::Handle::try_current().map(|handle| handle.runtime_flavor()) {
         Ok(tokio::runtime::RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
         _ => work(),
     }

@@ -69,7 +69,7 @@ pub(super) fn build(mut builder: Builder, max_poll_time: Duration) -> io::Result
 fn epolls() -> io::Result<BTreeSet<RawFd>> {
     let files = std::fs::read_dir("/proc/self/fd")?.flatten();
     let epolls =
-        files.filter(|file| file.path().read_link().is_ok_and(|it| it.as_os_str() == "anon_inode:[eventpoll]"));
+        files.filter(|file| file.path().read_link().is_ok_and(|target| target.as_os_str() == "anon_inode:[eventpoll]"));
     Ok(epolls.filter_map(|file| file.file_name().to_str()?.parse().ok()).collect())
 }
 

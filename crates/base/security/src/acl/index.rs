@@ -253,7 +253,8 @@ impl AclIndex {
 
     /// The rules that apply to a principal: its own, those of its groups, and those for everyone.
     fn names_of<'a>(&'a self, principal: &Principal, kind: ResourceType) -> impl Iterator<Item = &'a Names<Rules>> {
-        let named = std::iter::once(principal).chain(principal.groups()).filter_map(|it| self.by_principal.get(it));
+        let named =
+            std::iter::once(principal).chain(principal.groups()).filter_map(|member| self.by_principal.get(member));
         let of_every_group = (!principal.groups().is_empty()).then_some(&self.every_group);
         named.chain(of_every_group).chain([&self.everyone]).filter_map(move |patterns| patterns.0.get(&kind))
     }
@@ -274,7 +275,7 @@ impl<T: Slot> Names<T> {
         update(&mut self.prefixed, prefix, change);
 
         let lengths = &mut self.prefix_lengths;
-        let index = lengths.binary_search_by_key(&prefix.len(), |it| it.0).unwrap_or_else(|index| {
+        let index = lengths.binary_search_by_key(&prefix.len(), |(length, _)| *length).unwrap_or_else(|index| {
             lengths.insert(index, (prefix.len(), 0));
             index
         });
@@ -291,8 +292,8 @@ impl<T: Slot> Names<T> {
     }
 
     fn prefixes_of<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a T> {
-        let fitting = self.prefix_lengths.iter().take_while(|it| it.0 <= name.len());
-        fitting.filter_map(|it| self.prefixed.get(name.get(..it.0)?))
+        let fitting = self.prefix_lengths.iter().take_while(|(length, _)| *length <= name.len());
+        fitting.filter_map(|(length, _)| self.prefixed.get(name.get(..*length)?))
     }
 }
 

@@ -60,13 +60,13 @@ impl Filter {
             filters
                 .iter()
                 .map(|filter| filter.evaluate(claims))
-                .find(|it| *it != Some(neutral))
+                .find(|result| *result != Some(neutral))
                 .unwrap_or(Some(neutral))
         };
         match self {
             Filter::Any(filters) => first_other_than(filters, false),
             Filter::All(filters) => first_other_than(filters, true),
-            Filter::Not(filter) => filter.evaluate(claims).map(|it| !it),
+            Filter::Not(filter) => filter.evaluate(claims).map(|holds| !holds),
             Filter::Exists(path) => Some(path.find_or_null(claims).is_some()),
             Filter::Compare(left, operator, right) => operator.apply(left.value(claims), right.value(claims)),
             Filter::Matches(operand, pattern) => Some(pattern.matches(operand.value(claims))),
@@ -92,7 +92,7 @@ impl<'a> Parser<'a> {
     }
 
     fn take_while(&mut self, belongs: impl Fn(char) -> bool) -> &'a str {
-        let (word, rest) = self.0.split_at(self.0.find(|it| !belongs(it)).unwrap_or(self.0.len()));
+        let (word, rest) = self.0.split_at(self.0.find(|character| !belongs(character)).unwrap_or(self.0.len()));
         self.0 = rest;
         word
     }
@@ -136,9 +136,9 @@ impl<'a> Parser<'a> {
     fn operator(&mut self) -> &'a str {
         self.0 = self.0.trim_start();
         if self.0.starts_with(OPERATOR_SIGNS) {
-            self.take_while(|it| OPERATOR_SIGNS.contains(&it))
+            self.take_while(|character| OPERATOR_SIGNS.contains(&character))
         } else {
-            self.take_while(|it| it.is_ascii_alphabetic())
+            self.take_while(|character| character.is_ascii_alphabetic())
         }
     }
 
@@ -166,7 +166,8 @@ impl<'a> Parser<'a> {
             self.0 = rest;
             return Some(string.into());
         }
-        let word = self.take_while(|it| it.is_ascii_alphanumeric() || it == '-' || it == '.');
+        let word =
+            self.take_while(|character| character.is_ascii_alphanumeric() || character == '-' || character == '.');
         word.parse::<i64>().map(Value::from).ok().or_else(|| serde_json::from_str(word).ok())
     }
 
@@ -183,7 +184,7 @@ impl<'a> Parser<'a> {
         };
 
         self.0 = &text[end + 1..];
-        let pattern = match self.take_while(|it| "imsux".contains(it)) {
+        let pattern = match self.take_while(|flag| "imsux".contains(flag)) {
             "" => text[..end].to_owned(),
             flags => format!("(?{flags}){}", &text[..end]),
         };

@@ -91,9 +91,9 @@ impl Operator {
 
         let mut found = left.as_array()?.iter().map(|item| has(right, item));
         Some(match self {
-            Operator::SubsetOf => found.all(|it| it),
-            Operator::AnyOf => found.any(|it| it),
-            _ => !found.any(|it| it),
+            Operator::SubsetOf => found.all(|is_found| is_found),
+            Operator::AnyOf => found.any(|is_found| is_found),
+            _ => !found.any(|is_found| is_found),
         })
     }
 }

@@ -61,13 +61,14 @@ fn member(text: &str) -> Option<(&str, &str)> {
         let (name, rest) = quoted(inside)?;
         return Some((name, rest.strip_prefix(']')?));
     }
-    let end = text.find(|it: char| !it.is_alphanumeric() && !"_-:".contains(it)).unwrap_or(text.len());
+    let end =
+        text.find(|character: char| !character.is_alphanumeric() && !"_-:".contains(character)).unwrap_or(text.len());
     (end > 0).then(|| text.split_at(end))
 }
 
 /// The string literal at the start of a text, and the rest. Escapes are not supported.
 pub(super) fn quoted(text: &str) -> Option<(&str, &str)> {
-    let quote = text.chars().next().filter(|it| matches!(it, '\'' | '"'))?;
+    let quote = text.chars().next().filter(|character| matches!(character, '\'' | '"'))?;
     text[1..].split_once(quote).filter(|(inside, _)| !inside.contains('\\'))
 }
 

@@ -33,8 +33,9 @@ impl UnsecuredRules {
     /// Reads the rules from a login module's `unsecuredValidator…` options.
     pub fn of(options: &BTreeMap<String, String>) -> Result<UnsecuredRules, UnsecuredOption> {
         let option = |name: &str| options.get(&format!("unsecuredValidator{name}")).map(|value| value.trim());
-        let claim = |name: &str, default: &str| option(name).filter(|it| !it.is_empty()).unwrap_or(default).to_owned();
-        let skew = option("AllowableClockSkewMs").filter(|it| !it.is_empty()).unwrap_or("0").parse();
+        let claim =
+            |name: &str, default: &str| option(name).filter(|value| !value.is_empty()).unwrap_or(default).to_owned();
+        let skew = option("AllowableClockSkewMs").filter(|value| !value.is_empty()).unwrap_or("0").parse();
         Ok(UnsecuredRules {
             subject_claim: claim("PrincipalClaimName", "sub"),
             scope_claim: claim("ScopeClaimName", "scope"),
@@ -80,16 +81,19 @@ pub fn unsecured_token(options: &BTreeMap<String, String>, now_ms: i64) -> Resul
         }
         claims.insert(claim.to_owned(), value);
     }
+
     let lifetime = "unsecuredLoginLifetimeSeconds";
     let seconds = options.get(lifetime).map_or(Ok(DEFAULT_LIFETIME_SECONDS), |text| text.trim().parse());
     let now = now_ms as f64 / 1_000.0;
     claims.insert("iat".to_owned(), now.into());
     claims.insert("exp".to_owned(), (now + f64::from(seconds.map_err(|_| invalid(lifetime))?)).into());
+
     let subject = "unsecuredLoginPrincipalClaimName";
     let claim = options.get(subject).map_or("sub", |name| name.trim());
     if claims.get(claim).and_then(Value::as_str).is_none_or(|name| name.trim().is_empty()) {
         return Err(invalid(&format!("unsecuredLoginStringClaim_{claim}")));
     }
+
     let encode = |part: Value| URL_SAFE_NO_PAD.encode(part.to_string());
     Ok(format!("{}.{}.", encode(json!({ "alg": "none" })), encode(Value::Object(claims))))
 }

@@ -25,7 +25,7 @@ impl PlainUsers {
             module.options.iter().filter_map(|(option, password)| Some((option.strip_prefix(USER_OPTION)?, password)));
         let digests = users.map(|(name, password)| {
             let alternate = module.options.get(&format!("{ALTERNATE_OPTION}{name}")).unwrap_or(password);
-            (name.to_owned(), [password, alternate].map(|it| digest_of(it.as_bytes())))
+            (name.to_owned(), [password, alternate].map(|secret| digest_of(secret.as_bytes())))
         });
         PlainUsers(digests.collect())
     }

@@ -212,7 +212,9 @@ pub fn may_reuse_connections(config: &ClientConfig) -> bool {
 }
 
 pub(super) fn reload() {
-    CLIENTS.all().iter().for_each(|stores| stores.loaded.reload());
+    for stores in CLIENTS.all().iter() {
+        stores.loaded.reload();
+    }
 }
 
 pub(super) fn certificates() -> Vec<Expiry> {

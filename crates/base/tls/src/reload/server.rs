@@ -39,7 +39,9 @@ impl fmt::Debug for ReloadingServer {
 }
 
 pub(super) fn reload() {
-    SERVERS.all().iter().for_each(|server| server.reload());
+    for server in SERVERS.all().iter() {
+        server.reload();
+    }
 }
 
 pub(super) fn certificates() -> Vec<Expiry> {

@@ -147,6 +147,8 @@ pub(crate) fn check(
 
 pub(crate) fn reload() {
     // A list may have arrived before the CA that has signed it.
-    FILES.all().iter().for_each(|file| file.lists.reload_or_retry());
+    for file in FILES.all().iter() {
+        file.lists.reload_or_retry();
+    }
     connections::close_revoked();
 }

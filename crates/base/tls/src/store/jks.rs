@@ -33,18 +33,22 @@ pub(super) fn read(bytes: &[u8], password: Option<&str>, key_password: Option<&s
         let expected = sha1(&[&utf16(password), WHITENER, content]);
         verify_slices_are_equal(&expected, sum).map_err(|_| StoreError::Password)?;
     }
+
     let mut reader = Reader(content.get(MAGIC.len()..).ok_or(MALFORMED)?);
     let version = reader.number()?;
     if !matches!(version, 1 | 2) {
         return Err(MALFORMED);
     }
+
     let mut entries = Entries::default();
     let mut certificates = 0;
     for _ in 0..reader.number()? {
         let tag = reader.number()?;
+        // The entry's alias and its time of creation are not needed.
         reader.text()?;
         reader.take(8)?;
         match tag {
+            // A private key with its chain.
             1 => {
                 let protected = reader.block()?;
                 let mut chain = Vec::new();
@@ -63,6 +67,7 @@ pub(super) fn read(bytes: &[u8], password: Option<&str>, key_password: Option<&s
                     entries.keys.push(Identity { chain, key });
                 }
             }
+            // A trusted certificate.
             2 => {
                 certificates += 1;
                 if certificates > MAX_CERTIFICATES {
@@ -141,7 +146,9 @@ fn utf16(password: &str) -> Vec<u8> {
 
 fn sha1(parts: &[&[u8]]) -> [u8; SHA1_OUTPUT_LEN] {
     let mut context = Context::new(&SHA1_FOR_LEGACY_USE_ONLY);
-    parts.iter().for_each(|part| context.update(part));
+    for part in parts.iter() {
+        context.update(part);
+    }
     let mut sum = [0; SHA1_OUTPUT_LEN];
     sum.copy_from_slice(context.finish().as_ref());
     sum

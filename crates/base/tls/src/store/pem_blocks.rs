@@ -30,6 +30,7 @@ pub(crate) fn normalized(bytes: &[u8], wanted: &str) -> Result<String, StoreErro
     let mut open: Option<Open<'_>> = None;
     let mut line_start = 0;
     let mut scanned = 0;
+
     for captures in MARKER.captures_iter(&text) {
         let marker = captures.get_match();
         let (_, [kind, label]) = captures.extract();
@@ -37,6 +38,7 @@ pub(crate) fn normalized(bytes: &[u8], wanted: &str) -> Result<String, StoreErro
         line_start = line_end.map_or(line_start, |index| scanned + index + 1);
         scanned = marker.start();
         let before = &text[line_start..marker.start()];
+
         if let Some(block) = open.take() {
             let is_end = kind == "END" && label.trim() == block.label;
             match base64_of(&text[block.body_start..marker.start()]) {
@@ -45,6 +47,7 @@ pub(crate) fn normalized(bytes: &[u8], wanted: &str) -> Result<String, StoreErro
                 _ => {}
             }
         }
+
         if kind == "BEGIN" && label.trim().ends_with(wanted) && !before.trim_start().starts_with('#') {
             open = Some(Open { label: label.trim(), body_start: marker.end(), starts_line: before.is_empty() });
         }

@@ -101,9 +101,9 @@ impl Admin {
                 }
                 let found = response.resources.iter().flat_map(|resource| {
                     let entries = resource.acls.iter();
-                    let entry = |it: &wire::describe_acls_response::Acl| {
-                        let codes = [resource.resource_type, resource.pattern_type, it.operation, it.permission_type];
-                        acl(codes, &resource.resource_name, &it.principal, &it.host)
+                    let entry = |acl: &wire::describe_acls_response::Acl| {
+                        let codes = [resource.resource_type, resource.pattern_type, acl.operation, acl.permission_type];
+                        acl(codes, &resource.resource_name, &acl.principal, &acl.host)
                     };
                     entries.filter_map(entry).collect::<Vec<_>>()
                 });
@@ -165,9 +165,9 @@ impl Admin {
             let call = Call::new("delete_acls", is_controller_retry);
             self.rounds(call, Route::Any, filters, build, |filters, response| {
                 let outcomes = response.filter_results.into_iter().map(|result| {
-                    let deleted = result.matching_acls.iter().filter_map(|it| {
-                        let codes = [it.resource_type, it.pattern_type, it.operation, it.permission_type];
-                        acl(codes, &it.resource_name, &it.principal, &it.host)
+                    let deleted = result.matching_acls.iter().filter_map(|acl| {
+                        let codes = [acl.resource_type, acl.pattern_type, acl.operation, acl.permission_type];
+                        acl(codes, &acl.resource_name, &acl.principal, &acl.host)
                     });
                     let deleted = deleted.collect();
                     // If one ACL could not be deleted, the whole filter fails with its error.

@@ -396,7 +396,7 @@ impl Admin {
 
             let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
                 let listed = response.config_resources.iter();
-                let listed = listed.filter_map(|it| resource(it.resource_type, &it.resource_name)).collect();
+                let listed = listed.filter_map(|entry| resource(entry.resource_type, &entry.resource_name)).collect();
                 vec![((), key_result(response.error_code, None, listed))]
             });
             only(CALL, outcome.await)

@@ -54,10 +54,10 @@ impl Admin {
         let call = Call::new("epoch_ends", is_retriable);
         self.rounds(call, Route::Leader(TopicPartition::clone), epochs.keys().cloned(), build, |_, response| {
             let ends = response.topics.into_iter().flat_map(|topic| {
-                topic.partitions.into_iter().map(move |it| {
-                    let is_known = it.leader_epoch >= 0 && it.end_offset >= 0;
-                    let end = is_known.then_some(EpochEnd { epoch: it.leader_epoch, offset: it.end_offset });
-                    (key(&topic.topic, it.partition), key_result(it.error_code, None, end))
+                topic.partitions.into_iter().map(move |result| {
+                    let is_known = result.leader_epoch >= 0 && result.end_offset >= 0;
+                    let end = is_known.then_some(EpochEnd { epoch: result.leader_epoch, offset: result.end_offset });
+                    (key(&topic.topic, result.partition), key_result(result.error_code, None, end))
                 })
             });
             ends.collect()

@@ -73,6 +73,7 @@ impl Admin {
                     let groups = vec![Group { group_id, topics, ..Group::default() }];
                     return Ok(OffsetFetchRequest { groups, require_stable, ..OffsetFetchRequest::default() });
                 }
+
                 let topics = topics.map(|topics| {
                     let topics = topics.into_iter();
                     topics
@@ -96,26 +97,43 @@ impl Admin {
                         metadata: metadata.map(Into::into).unwrap_or_default(),
                     };
 
-                    let outcome = key_result(code, None, Some(committed).filter(|it| it.offset >= 0));
+                    let outcome = key_result(code, None, Some(committed).filter(|committed| committed.offset >= 0));
                     found.insert(key(topic, partition), outcome.map_err(response_error));
                 };
+
                 for topic in &response.topics {
-                    for it in &topic.partitions {
-                        let offset = it.committed_offset;
-                        let epoch = it.committed_leader_epoch;
-                        add(&topic.name, it.partition_index, offset, epoch, it.metadata.clone(), it.error_code);
+                    for partition in &topic.partitions {
+                        let offset = partition.committed_offset;
+                        let epoch = partition.committed_leader_epoch;
+                        add(
+                            &topic.name,
+                            partition.partition_index,
+                            offset,
+                            epoch,
+                            partition.metadata.clone(),
+                            partition.error_code,
+                        );
                     }
                 }
+
                 for group in &response.groups {
                     group_error = group_error.or(error_of(group.error_code, None));
                     for topic in &group.topics {
-                        for it in &topic.partitions {
-                            let offset = it.committed_offset;
-                            let epoch = it.committed_leader_epoch;
-                            add(&topic.name, it.partition_index, offset, epoch, it.metadata.clone(), it.error_code);
+                        for partition in &topic.partitions {
+                            let offset = partition.committed_offset;
+                            let epoch = partition.committed_leader_epoch;
+                            add(
+                                &topic.name,
+                                partition.partition_index,
+                                offset,
+                                epoch,
+                                partition.metadata.clone(),
+                                partition.error_code,
+                            );
                         }
                     }
                 }
+
                 match group_error {
                     Some(rejection) => Err(rejection),
                     None => Ok(found),
@@ -151,12 +169,12 @@ impl Admin {
                 for group in &response.groups {
                     let mut offsets: BTreeMap<TopicPartition, Offset> = BTreeMap::new();
                     for topic in &group.topics {
-                        for it in topic
+                        for partition in topic
                             .partitions
                             .iter()
                             .filter(|partition| partition.error_code == 0 && partition.committed_offset >= 0)
                         {
-                            offsets.insert(key(&topic.name, it.partition_index), it.committed_offset);
+                            offsets.insert(key(&topic.name, partition.partition_index), partition.committed_offset);
                         }
                     }
                     found.push((group.group_id.as_str().to_owned(), key_result(group.error_code, None, offsets)));

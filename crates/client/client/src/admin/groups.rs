@@ -200,13 +200,17 @@ impl Admin {
             let streams = missing(&described);
             if !streams.is_empty() {
                 described.extend(
-                    self.describe_streams_as_groups(streams).await.into_iter().filter(|(_, it)| !is_missing(it)),
+                    self.describe_streams_as_groups(streams)
+                        .await
+                        .into_iter()
+                        .filter(|(_, result)| !is_missing(result)),
                 );
             }
             let shares = missing(&described);
             if !shares.is_empty() {
-                described
-                    .extend(self.describe_share_groups(&shares).await.into_iter().filter(|(_, it)| !is_missing(it)));
+                described.extend(
+                    self.describe_share_groups(&shares).await.into_iter().filter(|(_, result)| !is_missing(result)),
+                );
             }
             for (group, outcome) in &mut described {
                 if let Ok(description) = outcome {
@@ -265,7 +269,7 @@ impl Admin {
                 build,
                 |_, response| {
                     let deleted = response.results.into_iter();
-                    deleted.map(|it| (it.group_id.into(), key_result(it.error_code, None, ()))).collect()
+                    deleted.map(|result| (result.group_id.into(), key_result(result.error_code, None, ()))).collect()
                 },
             )
             .await

@@ -79,7 +79,9 @@ impl Admin {
                 return Ok((open, failed));
             }
             let tracked = self.tracked_by_coordinators(&open).await?;
-            open.retain(|it| !tracked.contains(&(it.producer.producer_id, it.partition.clone())));
+            open.retain(|transaction| {
+                !tracked.contains(&(transaction.producer.producer_id, transaction.partition.clone()))
+            });
             Ok((open, failed))
         })
     }
@@ -89,14 +91,14 @@ impl Admin {
         &self,
         open: &[OpenTransaction],
     ) -> Result<BTreeSet<(i64, TopicPartition)>, AdminError> {
-        let producers: BTreeSet<i64> = open.iter().map(|it| it.producer.producer_id).collect();
+        let producers: BTreeSet<i64> = open.iter().map(|transaction| transaction.producer.producer_id).collect();
         let filter = TransactionFilter { producer_ids: producers.into_iter().collect(), ..Default::default() };
         let listed = self.list_transactions(&filter).await?;
         // An unreachable coordinator might track these transactions, so none can be reported as hanging.
         if let Some(error) = listed.failed.into_values().next() {
             return Err(error);
         }
-        let ids = listed.found.into_iter().map(|it| it.transactional_id);
+        let ids = listed.found.into_iter().map(|listing| listing.transactional_id);
         let mut known = BTreeSet::new();
         for outcome in self.describe_transactions(ids).await.into_values() {
             match outcome {
@@ -142,8 +144,9 @@ impl Admin {
                     let topics = response.markers.into_iter().flat_map(|marker| marker.topics);
                     let results = topics.flat_map(|topic| {
                         let partitions = topic.partitions.into_iter();
-                        partitions
-                            .map(move |it| (key(&topic.name, it.partition_index), key_result(it.error_code, None, ())))
+                        partitions.map(move |result| {
+                            (key(&topic.name, result.partition_index), key_result(result.error_code, None, ()))
+                        })
                     });
                     results.collect()
                 })

@@ -70,7 +70,8 @@ impl Admin {
         Box::pin(async move {
             let mut committed = self.list_group_offsets(&group.group_id, None).await?;
             let owners = group.members.iter().enumerate();
-            let owners = owners.flat_map(|(index, member)| member.assignment.iter().map(move |it| (it.clone(), index)));
+            let owners = owners
+                .flat_map(|(index, member)| member.assignment.iter().map(move |partition| (partition.clone(), index)));
             let owners: BTreeMap<TopicPartition, usize> = owners.collect_map();
             let keys: BTreeSet<TopicPartition> = committed.keys().chain(owners.keys()).cloned().collect();
             let specs = keys.iter().map(|key| (key.clone(), OffsetSpec::Latest));

@@ -139,9 +139,9 @@ impl Admin {
             self.rounds(call, route, moves.keys().cloned(), build, |replicas, response| {
                 let broker = replicas.first().map_or(types::NO_NODE, |replica| replica.broker);
                 let moved = response.results.into_iter().flat_map(|topic| {
-                    topic.partitions.into_iter().map(move |it| {
-                        let partition = key(&topic.topic_name, it.partition_index);
-                        (TopicPartitionReplica { partition, broker }, key_result(it.error_code, None, ()))
+                    topic.partitions.into_iter().map(move |result| {
+                        let partition = key(&topic.topic_name, result.partition_index);
+                        (TopicPartitionReplica { partition, broker }, key_result(result.error_code, None, ()))
                     })
                 });
                 moved.collect()
@@ -155,10 +155,10 @@ fn directory(result: wire::describe_log_dirs_response::Result) -> (String, Resul
     let bytes = |count: i64| u64::try_from(count).ok();
     let replicas = result.topics.iter().flat_map(|topic| {
         let name: &Str = &topic.name;
-        topic.partitions.iter().map(move |it| {
-            let size = it.partition_size;
-            let offset_lag = it.offset_lag;
-            (key(name, it.partition_index), LogDirReplica { size, offset_lag, is_future: it.is_future_key })
+        topic.partitions.iter().map(move |replica| {
+            let size = replica.partition_size;
+            let offset_lag = replica.offset_lag;
+            (key(name, replica.partition_index), LogDirReplica { size, offset_lag, is_future: replica.is_future_key })
         })
     });
     let directory = LogDir {

@@ -24,6 +24,7 @@ pub fn propose_reassignment(
     if with_rack != 0 && with_rack != brokers.len() {
         return Err(AdminError::Invalid("not all brokers have a rack".to_owned()));
     }
+
     let ring = ring(brokers);
     let mut proposed = BTreeMap::new();
     let current: Vec<_> = current.iter().collect();
@@ -36,6 +37,7 @@ pub fn propose_reassignment(
                 "{topic} has {replicas} replicas, but there are only {count} brokers"
             )));
         }
+
         let start = random() as usize;
         let shift = random() as usize;
         for (number, &(key, _)) in partitions.iter().enumerate() {
@@ -50,7 +52,9 @@ pub fn propose_reassignment(
 /// Orders the brokers so that their racks alternate.
 fn ring(brokers: &[Node]) -> Vec<&Node> {
     let mut racks: BTreeMap<Option<&str>, Vec<&Node>> = BTreeMap::new();
-    brokers.iter().for_each(|broker| racks.entry(broker.rack.as_deref()).or_default().push(broker));
+    for broker in brokers.iter() {
+        racks.entry(broker.rack.as_deref()).or_default().push(broker);
+    }
     let longest = racks.values().map(Vec::len).max().unwrap_or(0);
     (0..longest).flat_map(|index| racks.values().filter_map(move |rack| rack.get(index).copied())).collect()
 }
@@ -62,13 +66,13 @@ fn choose_replicas(ring: &[&Node], leader: usize, shift: usize, replicas: usize)
     let mut chosen: Vec<&Node> = Vec::new();
     // Choose one broker from each rack first, then add the remaining brokers.
     for broker in &order {
-        let is_new_rack = broker.rack.is_none() || chosen.iter().all(|it| it.rack != broker.rack);
+        let is_new_rack = broker.rack.is_none() || chosen.iter().all(|other| other.rack != broker.rack);
         if chosen.len() < replicas && is_new_rack {
             chosen.push(broker);
         }
     }
     for broker in &order {
-        if chosen.len() < replicas && chosen.iter().all(|it| it.id != broker.id) {
+        if chosen.len() < replicas && chosen.iter().all(|other| other.id != broker.id) {
             chosen.push(broker);
         }
     }

@@ -74,12 +74,12 @@ impl Admin {
                 }
                 let nodes: Vec<QuorumNode> = response.nodes.into_iter().map(node).collect();
                 let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
-                let described = partition.map(|it| {
+                let described = partition.map(|partition| {
                     let description = QuorumDescription {
-                        leader: it.leader_id,
-                        leader_epoch: it.leader_epoch,
-                        high_watermark: it.high_watermark,
-                        voters: it
+                        leader: partition.leader_id,
+                        leader_epoch: partition.leader_epoch,
+                        high_watermark: partition.high_watermark,
+                        voters: partition
                             .current_voters
                             .into_iter()
                             .map(|v| {
@@ -90,7 +90,7 @@ impl Admin {
                                 )
                             })
                             .collect(),
-                        observers: it
+                        observers: partition
                             .observers
                             .into_iter()
                             .map(|o| {
@@ -103,7 +103,7 @@ impl Admin {
                             .collect(),
                         nodes,
                     };
-                    ((), key_result(it.error_code, it.error_message.as_ref(), description))
+                    ((), key_result(partition.error_code, partition.error_message.as_ref(), description))
                 });
                 described.into_iter().collect()
             });

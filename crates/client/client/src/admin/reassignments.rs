@@ -208,10 +208,11 @@ impl Admin {
             let call = Call::new(CALL, is_controller_retry);
             let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| {
                 let elected = response.replica_election_results.iter().flat_map(|topic| {
-                    topic.partition_result.iter().map(|it| {
+                    topic.partition_result.iter().map(|result| {
                         let rejection = |(code, message)| AdminError::Refused { code, message };
-                        let outcome = key_result(it.error_code, it.error_message.as_ref(), ()).map_err(rejection);
-                        (key(&topic.topic, it.partition_id), outcome)
+                        let outcome =
+                            key_result(result.error_code, result.error_message.as_ref(), ()).map_err(rejection);
+                        (key(&topic.topic, result.partition_id), outcome)
                     })
                 });
                 vec![((), key_result(response.error_code, None, elected.collect_map()))]

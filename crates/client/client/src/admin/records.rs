@@ -129,13 +129,13 @@ impl Admin {
         let call = Call::new("list_offsets", is_retriable);
         self.rounds(call, Route::Leader(TopicPartition::clone), specs.keys().cloned(), build, |_, response| {
             let listed = response.topics.into_iter().flat_map(|topic| {
-                topic.partitions.into_iter().map(move |it| {
+                topic.partitions.into_iter().map(move |result| {
                     let found = ListedOffset {
-                        offset: Some(it.offset).filter(|offset| *offset >= 0),
-                        timestamp_ms: Some(it.timestamp).filter(|timestamp| *timestamp >= 0),
-                        leader_epoch: Some(it.leader_epoch).filter(|epoch| *epoch >= 0),
+                        offset: Some(result.offset).filter(|offset| *offset >= 0),
+                        timestamp_ms: Some(result.timestamp).filter(|timestamp| *timestamp >= 0),
+                        leader_epoch: Some(result.leader_epoch).filter(|epoch| *epoch >= 0),
                     };
-                    (key(&topic.name, it.partition_index), key_result(it.error_code, None, found))
+                    (key(&topic.name, result.partition_index), key_result(result.error_code, None, found))
                 })
             });
             listed.collect()
@@ -177,8 +177,11 @@ impl Admin {
             let call = Call::new("delete_records", is_retriable);
             self.rounds(call, Route::Leader(TopicPartition::clone), before.keys().cloned(), build, |_, response| {
                 let deleted = response.topics.into_iter().flat_map(|topic| {
-                    topic.partitions.into_iter().map(move |it| {
-                        (key(&topic.name, it.partition_index), key_result(it.error_code, None, it.low_watermark))
+                    topic.partitions.into_iter().map(move |result| {
+                        (
+                            key(&topic.name, result.partition_index),
+                            key_result(result.error_code, None, result.low_watermark),
+                        )
                     })
                 });
                 deleted.collect()

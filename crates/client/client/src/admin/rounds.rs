@@ -209,16 +209,19 @@ impl Admin {
             let mut pending: Vec<usize> = (0..count).collect();
             let mut rounds = 0;
             let mut retried = Vec::new();
+
             while !pending.is_empty() {
                 let destinations = self.destinations(&targets, &pending, rounds, deadline).await;
                 let (groups, mut unrouted) = group(pending, destinations, call.keys_per_request);
                 if Instant::now() >= deadline {
                     restore_causes(&mut unrouted, &retried);
                 }
+
                 let attempts = groups.into_iter().map(|(broker, keys)| -> Boxed<'_, Failures<Failure>> {
                     Box::pin(self.attempt(call, broker, keys, deadline, exchange))
                 });
                 let round_failures = join_all(attempts.collect()).await;
+
                 retried.clear();
                 for (key, failure) in unrouted.into_iter().chain(round_failures.into_iter().flatten()) {
                     match failure {
@@ -233,12 +236,14 @@ impl Admin {
                     failed.extend(retried.into_iter().map(|(key, last)| (key, self.timed_out(call.name, last))));
                     break;
                 }
+
                 pending = sorted(retried.iter().map(|(key, _)| *key).collect());
                 if let Some((_, cause)) = retried.first() {
                     long_wait::report(start, "complete a request", &format_args!("{}: {cause}", call.name));
                     tokio::time::sleep_until(next).await;
                 }
             }
+
             self.record_failures(call, &targets, &failed);
             failed
         });

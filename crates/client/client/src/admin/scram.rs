@@ -147,7 +147,9 @@ impl Admin {
     fn alter_scram_credentials_boxed(&self, changes: Vec<(String, ScramChange)>) -> Boxed<'_, Each<String, ()>> {
         Box::pin(async move {
             let mut remaining: BTreeMap<String, VecDeque<ScramChange>> = BTreeMap::new();
-            changes.into_iter().for_each(|(user, change)| remaining.entry(user).or_default().push_back(change));
+            for (user, change) in changes {
+                remaining.entry(user).or_default().push_back(change);
+            }
             let mut outcomes: Each<String, ()> = remaining.keys().map(|user| (user.clone(), Ok(()))).collect_map();
             // A request may contain only one change for each user.
             while !remaining.is_empty() {
@@ -190,7 +192,9 @@ impl Admin {
         let call = Call::new("alter_scram_credentials", is_controller_retry);
         self.rounds(call, Route::Any, changes.keys().cloned(), build, |_, response| {
             let altered = response.results.into_iter();
-            altered.map(|it| (it.user.into(), key_result(it.error_code, it.error_message.as_ref(), ()))).collect()
+            altered
+                .map(|result| (result.user.into(), key_result(result.error_code, result.error_message.as_ref(), ())))
+                .collect()
         })
         .await
     }

@@ -93,8 +93,10 @@ impl Admin {
                 Ok(DescribeShareGroupOffsetsRequest { groups: groups.collect(), ..Default::default() })
             };
 
-            self.rounds(call, COORDINATOR, groups.to_vec(), build, |_, it| it.groups.iter().map(offsets).collect())
-                .await
+            self.rounds(call, COORDINATOR, groups.to_vec(), build, |_, response| {
+                response.groups.iter().map(offsets).collect()
+            })
+            .await
         })
     }
 
@@ -118,9 +120,11 @@ impl Admin {
             let mut current = if is_relative { self.list_share_group_offsets(group).await? } else { Each::new() };
             let mut planned = Each::new();
             targets.retain(|partition, target| {
-                let start = current.remove(partition).map_or(Ok(None), |found| found.map(|it| it.start_offset));
+                let start = current.remove(partition).map_or(Ok(None), |found| found.map(|offset| offset.start_offset));
                 let absolute = match *target {
-                    OffsetTarget::Current => start.map(|it| it.map_or(OffsetTarget::Latest, OffsetTarget::Offset)),
+                    OffsetTarget::Current => {
+                        start.map(|offset| offset.map_or(OffsetTarget::Latest, OffsetTarget::Offset))
+                    }
                     OffsetTarget::ShiftBy(by) => start.and_then(|start| match start {
                         Some(start) => Ok(OffsetTarget::Offset(start.saturating_add(by))),
                         None => Err(AdminError::Invalid("the group has no start offset to shift from".to_owned())),
@@ -174,9 +178,9 @@ impl Admin {
             self.for_group(call, group, build, |response: wire::AlterShareGroupOffsetsResponse| {
                 let mut results = initial_results(call, offsets.keys());
                 for topic in &response.responses {
-                    for it in &topic.partitions {
-                        let result = partition_result(it.error_code, it.error_message.as_ref(), ())?;
-                        results.insert(key(&topic.topic_name, it.partition_index), result);
+                    for partition in &topic.partitions {
+                        let result = partition_result(partition.error_code, partition.error_message.as_ref(), ())?;
+                        results.insert(key(&topic.topic_name, partition.partition_index), result);
                     }
                 }
                 key_result(response.error_code, response.error_message.as_ref(), results)
@@ -212,9 +216,10 @@ impl Admin {
 
             self.for_group(call, group, build, |response: wire::DeleteShareGroupOffsetsResponse| {
                 let mut results = initial_results(call, topics.iter());
-                for it in &response.responses {
-                    let result = key_result(it.error_code, it.error_message.as_ref(), ()).map_err(response_error);
-                    results.insert(it.topic_name.to_string(), result);
+                for deleted in &response.responses {
+                    let result =
+                        key_result(deleted.error_code, deleted.error_message.as_ref(), ()).map_err(response_error);
+                    results.insert(deleted.topic_name.to_string(), result);
                 }
                 key_result(response.error_code, response.error_message.as_ref(), results)
             })
@@ -238,14 +243,15 @@ fn partition_result<V>(code: i16, message: Option<&Str>, value: V) -> KeyResult<
 fn offsets(group: &listed::Group) -> (String, KeyResult<Each<TopicPartition, ShareOffset>>) {
     let mut found = Each::new();
     for topic in &group.topics {
-        for it in &topic.partitions {
+        for partition in &topic.partitions {
             let offset = ShareOffset {
-                start_offset: (it.start_offset >= 0).then_some(it.start_offset),
-                leader_epoch: (it.leader_epoch >= 0).then_some(it.leader_epoch),
-                lag: (it.lag >= 0).then_some(it.lag),
+                start_offset: (partition.start_offset >= 0).then_some(partition.start_offset),
+                leader_epoch: (partition.leader_epoch >= 0).then_some(partition.leader_epoch),
+                lag: (partition.lag >= 0).then_some(partition.lag),
             };
-            let result = key_result(it.error_code, it.error_message.as_ref(), offset).map_err(response_error);
-            found.insert(key(&topic.topic_name, it.partition_index), result);
+            let result =
+                key_result(partition.error_code, partition.error_message.as_ref(), offset).map_err(response_error);
+            found.insert(key(&topic.topic_name, partition.partition_index), result);
         }
     }
     (group.group_id.to_string(), key_result(group.error_code, group.error_message.as_ref(), found))

@@ -109,7 +109,8 @@ impl Admin {
         };
 
         let route = Route::Coordinator(CoordinatorKind::Group, String::clone);
-        let described = self.rounds(call, route, groups, build, |_, it| it.groups.into_iter().map(group).collect());
+        let described =
+            self.rounds(call, route, groups, build, |_, response| response.groups.into_iter().map(group).collect());
         let mut described = described.await;
         for description in described.values_mut().flatten() {
             description.coordinator = self.cluster().cached_coordinator(CoordinatorKind::Group, &description.group_id);
@@ -123,7 +124,7 @@ impl Admin {
         let described = self.request_streams_groups(groups).await;
         let running = described.values().flatten().filter(|group| !group.members.is_empty());
         let topics: BTreeSet<&String> =
-            running.flat_map(|it| &it.subtopologies).flat_map(StreamsSubtopology::inputs).collect();
+            running.flat_map(|description| &description.subtopologies).flat_map(StreamsSubtopology::inputs).collect();
         // A subtopology's task count is the highest partition count of its input topics, so a task's partition may not
         // exist in every input topic.
         let topics = self.describe_topics(topics).await;
@@ -205,12 +206,16 @@ macro_rules! tasks {
 fn group(group: response::Group) -> (String, KeyResult<StreamsGroupDescription>) {
     let names = |names: Vec<Str>| names.into_iter().map(Into::into).collect();
     let topology = group.topology.unwrap_or_default();
-    let subtopologies = topology.subtopologies.into_iter().flatten().map(|it| StreamsSubtopology {
-        id: it.subtopology_id.into(),
-        source_topics: names(it.source_topics),
-        repartition_source_topics: it.repartition_source_topics.into_iter().map(|topic| topic.name.into()).collect(),
-        repartition_sink_topics: names(it.repartition_sink_topics),
-        changelog_topics: it.state_changelog_topics.into_iter().map(|topic| topic.name.into()).collect(),
+    let subtopologies = topology.subtopologies.into_iter().flatten().map(|subtopology| StreamsSubtopology {
+        id: subtopology.subtopology_id.into(),
+        source_topics: names(subtopology.source_topics),
+        repartition_source_topics: subtopology
+            .repartition_source_topics
+            .into_iter()
+            .map(|topic| topic.name.into())
+            .collect(),
+        repartition_sink_topics: names(subtopology.repartition_sink_topics),
+        changelog_topics: subtopology.state_changelog_topics.into_iter().map(|topic| topic.name.into()).collect(),
     });
     let members = group.members.into_iter().map(|member| StreamsGroupMember {
         member_id: member.member_id.into(),

@@ -32,7 +32,8 @@ impl Admin {
             };
 
             let route = Route::Coordinator(CoordinatorKind::Group, String::clone);
-            self.rounds(call, route, groups, build, |_, it| it.groups.into_iter().map(result).collect()).await
+            self.rounds(call, route, groups, build, |_, response| response.groups.into_iter().map(result).collect())
+                .await
         })
     }
 }
@@ -42,7 +43,7 @@ fn result(mut group: Group) -> (String, KeyResult<Option<String>>) {
         group.error_code = ErrorCode::UnknownServerError.code();
         group.error_message = Some(Str::from_static("the broker cannot read the topology description; see its log"));
     }
-    let text = group.topology_description.as_ref().map(|it| text(it).concat());
+    let text = group.topology_description.as_ref().map(|description| text(description).concat());
     (group.group_id.into(), key_result(group.error_code, group.error_message.as_ref(), text))
 }
 
@@ -93,7 +94,7 @@ fn subtopology(title: &str, nodes: &[Node<'_>]) -> String {
             text += &format!("      --> {}\n", list(node.successors, "none"));
         }
         if node.kind != SOURCE {
-            let predecessors = nodes.iter().filter(|it| it.successors.contains(node.name)).map(|node| node.name);
+            let predecessors = nodes.iter().filter(|other| other.successors.contains(node.name)).map(|node| node.name);
             text += &format!("      <-- {}\n", list(predecessors, "none"));
         }
     }

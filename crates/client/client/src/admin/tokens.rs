@@ -98,18 +98,21 @@ impl Admin {
                 })
             };
 
-            let outcome = self.rounds(Call::new(CALL, is_controller_retry), Route::Any, [()], build, |_, it| {
+            let outcome = self.rounds(Call::new(CALL, is_controller_retry), Route::Any, [()], build, |_, response| {
                 let created = DelegationToken {
-                    id: it.token_id.into(),
-                    hmac: it.hmac.to_vec(),
-                    owner: format!("{}:{}", it.principal_type, it.principal_name),
-                    requester: requester(&it.token_requester_principal_type, &it.token_requester_principal_name),
+                    id: response.token_id.into(),
+                    hmac: response.hmac.to_vec(),
+                    owner: format!("{}:{}", response.principal_type, response.principal_name),
+                    requester: requester(
+                        &response.token_requester_principal_type,
+                        &response.token_requester_principal_name,
+                    ),
                     renewers: token.renewers.clone(),
-                    issued_ms: it.issue_timestamp_ms,
-                    expires_ms: it.expiry_timestamp_ms,
-                    last_ms: it.max_timestamp_ms,
+                    issued_ms: response.issue_timestamp_ms,
+                    expires_ms: response.expiry_timestamp_ms,
+                    last_ms: response.max_timestamp_ms,
                 };
-                vec![((), key_result(it.error_code, None, created))]
+                vec![((), key_result(response.error_code, None, created))]
             });
             only(CALL, outcome.await)
         })

@@ -247,7 +247,9 @@ impl Admin {
             let call = Call::new("delete_topics_by_id", is_controller_retry);
             self.rounds(call, Route::Controller, ids, build, |_, response| {
                 let deleted = response.responses.into_iter();
-                deleted.map(|it| (it.topic_id, key_result(it.error_code, it.error_message.as_ref(), ()))).collect()
+                deleted
+                    .map(|result| (result.topic_id, key_result(result.error_code, result.error_message.as_ref(), ())))
+                    .collect()
             })
             .await
         })
@@ -400,7 +402,9 @@ impl Admin {
                     return found;
                 }
             };
-            topics.into_iter().for_each(|topic| add_page(&mut found, topic));
+            for topic in topics {
+                add_page(&mut found, topic);
+            }
             match next {
                 // The topics before the cursor are complete.
                 Some((topic, partition)) if Some((&topic, partition)) > cursor.as_ref().map(|(t, p)| (t, *p)) => {
@@ -521,14 +525,14 @@ fn new_topic(new: &NewTopic) -> Topic {
 fn add_page(found: &mut Each<String, TopicDescription>, topic: TopicPage) {
     let Some(name) = topic.name else { return };
     let name: String = name.into();
-    let partitions = topic.partitions.into_iter().map(|it| PartitionDescription {
-        partition: it.partition_index,
-        leader: Some(it.leader_id).filter(|leader| *leader >= 0),
-        replicas: it.replica_nodes,
-        isr: it.isr_nodes,
-        offline: it.offline_replicas,
-        eligible_leader_replicas: it.eligible_leader_replicas,
-        last_known_elr: it.last_known_elr,
+    let partitions = topic.partitions.into_iter().map(|partition| PartitionDescription {
+        partition: partition.partition_index,
+        leader: Some(partition.leader_id).filter(|leader| *leader >= 0),
+        replicas: partition.replica_nodes,
+        isr: partition.isr_nodes,
+        offline: partition.offline_replicas,
+        eligible_leader_replicas: partition.eligible_leader_replicas,
+        last_known_elr: partition.last_known_elr,
     });
     if let Some(Ok(earlier)) = found.get_mut(&name) {
         earlier.partitions.extend(partitions);
@@ -548,12 +552,12 @@ fn metadata_description(topic: MetadataResponseTopic) -> KeyResult<TopicDescript
     let mut partitions: Vec<PartitionDescription> = topic
         .partitions
         .into_iter()
-        .map(|it| PartitionDescription {
-            partition: it.partition_index,
-            leader: Some(it.leader_id).filter(|leader| *leader >= 0),
-            replicas: it.replica_nodes,
-            isr: it.isr_nodes,
-            offline: it.offline_replicas,
+        .map(|partition| PartitionDescription {
+            partition: partition.partition_index,
+            leader: Some(partition.leader_id).filter(|leader| *leader >= 0),
+            replicas: partition.replica_nodes,
+            isr: partition.isr_nodes,
+            offline: partition.offline_replicas,
             eligible_leader_replicas: None,
             last_known_elr: None,
         })

@@ -101,8 +101,8 @@ impl Admin {
 
             self.rounds(call, Route::Leader(TopicPartition::clone), partitions, build, |_, response| {
                 let described = response.topics.into_iter().flat_map(|topic| {
-                    topic.partitions.into_iter().map(move |it| {
-                        let producers = it.active_producers.iter().map(|producer| ActiveProducer {
+                    topic.partitions.into_iter().map(move |result| {
+                        let producers = result.active_producers.iter().map(|producer| ActiveProducer {
                             producer_id: producer.producer_id,
                             producer_epoch: producer.producer_epoch,
                             last_sequence: producer.last_sequence,
@@ -111,8 +111,8 @@ impl Admin {
                             transaction_start_offset: Some(producer.current_txn_start_offset)
                                 .filter(|offset| *offset >= 0),
                         });
-                        let outcome = key_result(it.error_code, it.error_message.as_ref(), producers.collect());
-                        (key(&topic.name, it.partition_index), outcome)
+                        let outcome = key_result(result.error_code, result.error_message.as_ref(), producers.collect());
+                        (key(&topic.name, result.partition_index), outcome)
                     })
                 });
                 described.collect()
@@ -155,10 +155,10 @@ impl Admin {
 
             let nodes = self.nodes().await?.into_iter().map(|node| node.id);
             let outcomes = self.rounds(call, Route::Node(|node| Some(*node)), nodes, build, |nodes, response| {
-                let listed = response.transaction_states.into_iter().map(|it| TransactionListing {
-                    transactional_id: it.transactional_id.into(),
-                    producer_id: it.producer_id,
-                    state: it.transaction_state.into(),
+                let listed = response.transaction_states.into_iter().map(|state| TransactionListing {
+                    transactional_id: state.transactional_id.into(),
+                    producer_id: state.producer_id,
+                    state: state.transaction_state.into(),
                 });
                 let listed: Vec<TransactionListing> = listed.collect();
                 nodes.iter().map(|node| (*node, key_result(response.error_code, None, listed.clone()))).collect()
@@ -226,23 +226,23 @@ impl Admin {
             let ids = transactional_ids;
             let route = Route::Coordinator(CoordinatorKind::Transaction, String::clone);
             self.rounds(call, route, ids, build, |_, response| {
-                let described = response.transaction_states.into_iter().map(|it| {
-                    let transactional_id: String = it.transactional_id.into();
-                    let partitions = it
+                let described = response.transaction_states.into_iter().map(|state| {
+                    let transactional_id: String = state.transactional_id.into();
+                    let partitions = state
                         .topics
                         .iter()
                         .flat_map(|topic| topic.partitions.iter().map(|partition| key(&topic.topic, *partition)));
                     let description = TransactionDescription {
                         transactional_id: transactional_id.clone(),
-                        state: it.transaction_state.into(),
+                        state: state.transaction_state.into(),
                         coordinator: self.cluster().cached_coordinator(CoordinatorKind::Transaction, &transactional_id),
-                        producer_id: it.producer_id,
-                        producer_epoch: it.producer_epoch,
-                        timeout_ms: it.transaction_timeout_ms,
-                        start_time_ms: Some(it.transaction_start_time_ms).filter(|start| *start >= 0),
+                        producer_id: state.producer_id,
+                        producer_epoch: state.producer_epoch,
+                        timeout_ms: state.transaction_timeout_ms,
+                        start_time_ms: Some(state.transaction_start_time_ms).filter(|start| *start >= 0),
                         partitions: partitions.collect(),
                     };
-                    (transactional_id, key_result(it.error_code, None, description))
+                    (transactional_id, key_result(state.error_code, None, description))
                 });
                 described.collect()
             })

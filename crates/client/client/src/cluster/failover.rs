@@ -90,7 +90,9 @@ impl NodeCheck {
     async fn run_once(&self, cluster: &Cluster, since: Instant, is_connected: bool) -> bool {
         let mut metadata = cluster.metadata_changes();
         // The node list is empty while the client rebootstraps.
-        let is_unlisted = |it: &std::sync::Arc<Metadata>| !it.nodes.is_empty() && !it.nodes.contains_key(&self.node);
+        let is_unlisted = |metadata: &std::sync::Arc<Metadata>| {
+            !metadata.nodes.is_empty() && !metadata.nodes.contains_key(&self.node)
+        };
         tokio::select! {
             biased;
             true = async { metadata.wait_for(is_unlisted).await.is_ok() } => true,
@@ -128,7 +130,7 @@ impl NodeCheck {
         let is_idle = |broker: &Broker| broker.ready().is_some_and(|connection| connection.in_flight() == 0);
         let idle = cluster.broker(self.node, Purpose::Data).ok().filter(is_idle);
         let Some(broker) = idle.or_else(|| cluster.broker(self.node, Purpose::Probe).ok()) else { return false };
-        let setup_time = cluster.broker(self.node, self.purpose).map_or(Duration::ZERO, |it| it.setup_time());
+        let setup_time = cluster.broker(self.node, self.purpose).map_or(Duration::ZERO, |broker| broker.setup_time());
         let limit = (setup_time * 2).clamp(MIN_PROBE_TIMEOUT, MAX_PROBE_TIMEOUT);
         matches!(timeout(limit, hedge::probe(broker)).await, Ok(Ok(_)))
     }

@@ -67,12 +67,15 @@ impl Cluster {
             return least_loaded;
         }
         let bootstrap = self.shared().bootstrap_nodes.lock().clone();
-        let working: Vec<String> =
-            bootstrap.iter().filter(|it| it.ready().is_some()).map(|it| it.peer().address).collect();
+        let working: Vec<String> = bootstrap
+            .iter()
+            .filter(|candidate| candidate.ready().is_some())
+            .map(|candidate| candidate.peer().address)
+            .collect();
         let metadata = self.metadata();
         let node = metadata.nodes.values().find(|node| working.contains(&node.address()));
         let broker = node.and_then(|node| self.broker(node.id, Purpose::Data).ok());
-        broker.filter(|it| it.backoff_until().is_none()).unwrap_or(least_loaded)
+        broker.filter(|broker| broker.backoff_until().is_none()).unwrap_or(least_loaded)
     }
 
     /// Returns a broker that has just responded: `first`, or another broker if `first` does not respond. The caller's

@@ -288,7 +288,13 @@ impl Cluster {
     /// The error of the last metadata request, if authentication has failed at all bootstrap addresses for
     /// `request.timeout.ms`. A shorter failure may be caused by a broker that lacks a new signing key or password.
     pub(crate) fn authentication_failure(&self) -> Option<RequestError> {
-        self.shared().last_failure.borrow().as_ref().filter(|it| it.is_persistent)?.authentication_failure().cloned()
+        self.shared()
+            .last_failure
+            .borrow()
+            .as_ref()
+            .filter(|failure| failure.is_persistent)?
+            .authentication_failure()
+            .cloned()
     }
 
     /// Calls `notify` whenever authentication has failed at all bootstrap addresses. It does not wait for the failure

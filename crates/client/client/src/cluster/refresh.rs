@@ -75,6 +75,7 @@ pub(super) async fn refresh_loop(shared: Arc<Shared>) {
                         shared.rebootstrap();
                         progress.reset();
                     }
+
                     let is_unreachable = progress.is_unreachable(&shared);
                     let limit = config.bootstrap_connect_timeout;
                     let gives_up = is_unreachable && !limit.is_zero() && first_attempt.elapsed() >= limit;
@@ -84,6 +85,7 @@ pub(super) async fn refresh_loop(shared: Arc<Shared>) {
                         rejected_since =
                             error.is_authentication_failure().then(|| rejected_since.unwrap_or_else(Instant::now));
                     }
+
                     shared.last_failure.send_replace(Some(MetadataFailure {
                         error: last.unwrap_or(error),
                         is_final,
@@ -96,6 +98,7 @@ pub(super) async fn refresh_loop(shared: Arc<Shared>) {
                     }
                 }
             }
+
             if progress.untried(&shared).is_none() {
                 // The first pass over the bootstrap addresses counts as one failure.
                 let skipped = progress.tried.len().saturating_sub(1) as u32;

@@ -223,7 +223,7 @@ impl ConsumerConfig {
         let given: Vec<String> = given.map(|(key, _)| key.as_ref().to_owned()).collect();
         let mut config = ConsumerConfig::default();
         let warnings = fill(&mut config, pairs)?;
-        config.reject_foreign_keys(|key| given.iter().any(|it| it == key))?;
+        config.reject_foreign_keys(|key| given.iter().any(|name| name == key))?;
         config.check()?;
         Ok((config, warnings))
     }

@@ -60,7 +60,7 @@ impl ProcessLogin {
 /// Whether `server` is listed in `allowed`, either as `host:port` or as `host`.
 #[doc(hidden)]
 pub fn is_listed_server(server: &str, allowed: &[String]) -> bool {
-    let is_listed = |name: &str| allowed.iter().any(|it| it.eq_ignore_ascii_case(name));
+    let is_listed = |name: &str| allowed.iter().any(|entry| entry.eq_ignore_ascii_case(name));
     is_listed(server) || server.rsplit_once(':').is_some_and(|(host, _)| is_listed(host))
 }
 

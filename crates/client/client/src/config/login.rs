@@ -194,6 +194,7 @@ fn grant(config: &ClientConfig, options: &BTreeMap<String, String>) -> Result<Gr
     })?;
     let location =
         Location::parse(url).map_err(|error| format!("`{TOKEN_ENDPOINT_KEY}` is {}: {error}", shown(url)))?;
+
     let times = EndpointTimes { connect: config.sasl_login_connect_timeout, read: config.sasl_login_read_timeout };
     let jaas_error = |error: String| format!("`sasl.jaas.config`: {error}");
     let uri = match &location {
@@ -205,6 +206,7 @@ fn grant(config: &ClientConfig, options: &BTreeMap<String, String>) -> Result<Gr
     if location.is_open() {
         tracing::warn!(from = %location, "the token endpoint is not encrypted, so the client secret and tokens can be intercepted; use https");
     }
+
     let option = |name: &str| options.get(name).map(|value| value.trim().to_owned()).filter(|value| !value.is_empty());
     let endpoint = || Endpoint::new(uri, options, &Disk::os(), times).map_err(jaas_error);
     let client_id = config.sasl_client_id.clone().or_else(|| option("clientId"));
@@ -213,6 +215,7 @@ fn grant(config: &ClientConfig, options: &BTreeMap<String, String>) -> Result<Gr
     if let Some(request) = super::assertion::request(&login, client_id.as_deref(), scope.as_deref())? {
         return Ok(Grant::Request(endpoint()?, request));
     }
+
     let required = |set: Option<String>, key: &str, name: &str| {
         set.or_else(|| option(name)).ok_or_else(|| {
             if login.assertion_key_file.is_some() {
@@ -221,6 +224,7 @@ fn grant(config: &ClientConfig, options: &BTreeMap<String, String>) -> Result<Gr
             format!("neither `sasl.oauthbearer.client.credentials.{key}` nor the login module option {name} is set")
         })
     };
+
     let secret = config.sasl_client_secret.as_ref().and_then(Secret::own_text).map(str::to_owned);
     let credentials = ClientCredentials {
         id: required(client_id, "client.id", "clientId")?,

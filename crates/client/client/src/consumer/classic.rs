@@ -106,24 +106,28 @@ impl ClassicTask {
         // Send the first heartbeat at once: a coordinator that delays its response can then report a rebalance
         // immediately.
         let mut next = Instant::now();
+
         loop {
             tokio::select! {
                 biased;
                 command = commands.recv() => return command.map(LoopExit::Command),
                 () = tokio::time::sleep_until(next) => {}
             }
+
             if self.membership.poll_interval_exceeded() {
                 self.leave("the consumer was not polled within max.poll.interval.ms").await;
                 self.membership
                     .notify(Notice::Lost("the consumer was not polled within `max.poll.interval.ms`".to_owned()));
                 return Some(LoopExit::Left);
             }
+
             next = Instant::now() + self.membership.config.heartbeat_interval;
             let result = tokio::select! {
                 biased;
                 command = commands.recv() => return command.map(LoopExit::Command),
                 result = self.member.heartbeat() => result,
             };
+
             match result {
                 Ok(()) => {}
                 Err(MemberError::Rebalance) => {

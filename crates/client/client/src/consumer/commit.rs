@@ -194,7 +194,7 @@ impl Committer {
             connection.request_version(version, &request, self.cluster.config().request_timeout).await
         };
         let response = exchange.await.map_err(|error| self.request_failed(&member.group_id, error))?;
-        let codes = response.topics.iter().flat_map(|topic| &topic.partitions).map(|it| it.error_code);
+        let codes = response.topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.error_code);
         for code in codes.map(ErrorCode::from_code) {
             self.check_code(&member.group_id, code)?;
         }
@@ -329,18 +329,32 @@ fn read_offsets(response: &OffsetFetchResponse) -> (Vec<ErrorCode>, Offsets) {
     };
 
     for topic in &response.topics {
-        for it in &topic.partitions {
-            let offset = it.committed_offset;
-            let epoch = it.committed_leader_epoch;
-            add(&topic.name, it.partition_index, it.error_code, offset, epoch, it.metadata.as_ref());
+        for partition in &topic.partitions {
+            let offset = partition.committed_offset;
+            let epoch = partition.committed_leader_epoch;
+            add(
+                &topic.name,
+                partition.partition_index,
+                partition.error_code,
+                offset,
+                epoch,
+                partition.metadata.as_ref(),
+            );
         }
     }
 
     for topic in response.groups.iter().flat_map(|group| &group.topics) {
-        for it in &topic.partitions {
-            let offset = it.committed_offset;
-            let epoch = it.committed_leader_epoch;
-            add(&topic.name, it.partition_index, it.error_code, offset, epoch, it.metadata.as_ref());
+        for partition in &topic.partitions {
+            let offset = partition.committed_offset;
+            let epoch = partition.committed_leader_epoch;
+            add(
+                &topic.name,
+                partition.partition_index,
+                partition.error_code,
+                offset,
+                epoch,
+                partition.metadata.as_ref(),
+            );
         }
     }
     codes.extend(response.groups.iter().map(|group| ErrorCode::from_code(group.error_code)));

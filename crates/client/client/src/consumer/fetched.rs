@@ -147,6 +147,7 @@ impl Fetched {
             {
                 return Err(self.discard_remaining(&error));
             }
+
             let header = *view.header();
             let batch_bytes = self.rest.slice(..size);
             let is_skipped = self.should_skip(&header, &batch_bytes);
@@ -156,6 +157,7 @@ impl Fetched {
                 self.skip_to(header.next_offset(), epoch);
                 continue;
             }
+
             let limit = self.decompression_limit.unwrap_or_else(|| DecompressionLimit::for_stored(size));
             let records = Records::with_limit(&batch_bytes, limit).map_err(|error| {
                 self.failed_batch_end = Some(header.next_offset());

@@ -297,6 +297,7 @@ impl Fetcher {
         let broker = self.brokers.entry(node).or_default();
         broker.connecting = false;
         let auth_failures = broker.auth_failures.take();
+
         match outcome {
             Ok(connection) => {
                 if self.frees_buffers {
@@ -313,6 +314,7 @@ impl Fetcher {
                     state.preferred.take_if(|(preferred, _)| *preferred == node);
                 }
                 self.cluster.refresh();
+
                 // Older connections may still work, so other requests may never report an authentication failure.
                 let error = RequestError::from(error);
                 if error.is_authentication_failure() {

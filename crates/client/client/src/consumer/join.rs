@@ -51,6 +51,7 @@ impl ClassicTask {
                 }
             }
         };
+
         self.reset_membership(true);
         self.membership.notify(Notice::Failed(self.membership.group_error(code, message)));
         false

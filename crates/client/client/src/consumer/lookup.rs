@@ -53,7 +53,9 @@ impl Consumer {
             }
             by_leader.entry(leader).or_default().push(requested);
         }
-        by_leader.into_values().for_each(|requested| self.request_offsets(requested));
+        for requested in by_leader.into_values() {
+            self.request_offsets(requested);
+        }
     }
 
     fn look_up_committed(&mut self, requested: Requested) {
@@ -157,6 +159,7 @@ impl Consumer {
             if state.serial != *serial {
                 continue;
             }
+
             match outcomes.remove(partition) {
                 Some(Ok(ListedOffset { offset: Some(offset), leader_epoch, .. })) => {
                     state.reset_to(offset, leader_epoch);

@@ -29,7 +29,9 @@ impl Consumer {
         // The fetcher holds a sender, so the channel stays open.
         let Some((tag, outcome)) = self.responses.recv().await else { return false };
         let errors = self.fetcher.handle_response(tag, outcome, &mut self.states);
-        errors.into_iter().for_each(|error| self.pending_errors.add(error));
+        for error in errors {
+            self.pending_errors.add(error);
+        }
         self.fetcher.due = true;
         true
     }

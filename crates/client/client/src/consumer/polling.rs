@@ -106,25 +106,28 @@ impl Consumer {
                 index += 1;
                 continue;
             }
-            let mut ended = false;
+
+            let mut is_exhausted = false;
             while records.len() < max_records {
                 match fetched.next() {
                     Some(Ok(record)) => records.push(record),
                     Some(Err(error)) => self.pending_errors.add(error),
                     None => {
-                        ended = true;
+                        is_exhausted = true;
                         break;
                     }
                 }
             }
+
             if state.offset() != Some(fetched.next_offset()) {
                 state.position = Position::At { offset: fetched.next_offset(), epoch: fetched.leader_epoch() };
             }
-            if ended {
+            if is_exhausted {
                 self.fetcher.ready.remove(index);
                 self.fetcher.due = true;
             }
         }
+
         if !records.is_empty() {
             self.last_poll_size = records.len();
         }
@@ -162,7 +165,9 @@ impl Consumer {
         self.fetcher.due |= self.timer.is_elapsed();
         while let Poll::Ready(Some((tag, outcome))) = self.responses.poll_recv(context) {
             let errors = self.fetcher.handle_response(tag, outcome, &mut self.states);
-            errors.into_iter().for_each(|error| self.pending_errors.add(error));
+            for error in errors {
+                self.pending_errors.add(error);
+            }
             self.fetcher.due = true;
         }
 

@@ -104,7 +104,9 @@ fn by_topic(partitions: &[TopicPartition]) -> BTreeMap<Str, Vec<i32>> {
     for partition in partitions {
         topics.entry(Str::from(&partition.topic)).or_default().push(partition.partition);
     }
-    topics.values_mut().for_each(|partitions| partitions.sort_unstable());
+    for partitions in topics.values_mut() {
+        partitions.sort_unstable();
+    }
     topics
 }
 
@@ -118,7 +120,9 @@ pub(crate) fn sticky_to_bytes(owned: &[TopicPartition], generation: i32) -> Byte
         bytes.put_i16(topic.len() as i16);
         bytes.put_slice(topic.as_bytes());
         bytes.put_i32(partitions.len() as i32);
-        partitions.into_iter().for_each(|partition| bytes.put_i32(partition));
+        for partition in partitions {
+            bytes.put_i32(partition);
+        }
     }
     bytes.put_i32(generation);
     bytes.freeze()

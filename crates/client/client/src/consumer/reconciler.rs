@@ -119,6 +119,7 @@ impl Reconciler {
         let mut metadata = self.membership.cluster.metadata_changes();
         let mut heartbeat: Option<Boxed<'static, Heartbeat>> = None;
         let mut next = Instant::now();
+
         loop {
             tokio::select! {
                 // The order matters: a heartbeat is sent before the request that completes it, and queued commands
@@ -442,7 +443,9 @@ fn by_topic(assignment: Assignment) -> Partitions {
         partitions.entry(topic.topic_id).or_default().extend(topic.partitions);
     }
     partitions.retain(|_, numbers| !numbers.is_empty());
-    partitions.values_mut().for_each(|numbers| numbers.sort_unstable());
+    for numbers in partitions.values_mut() {
+        numbers.sort_unstable();
+    }
     partitions
 }
 

@@ -37,7 +37,9 @@ impl Consumer {
         let validations = self.fetcher.fetch(&mut self.states, matches!(self.phase, super::Phase::Revoking { .. }));
         // Query each leader separately, so that an unresponsive one does not delay the others.
         let mut by_leader: BTreeMap<NodeId, Vec<Validation>> = BTreeMap::new();
-        validations.into_iter().for_each(|validation| by_leader.entry(validation.leader).or_default().push(validation));
+        for validation in validations {
+            by_leader.entry(validation.leader).or_default().push(validation);
+        }
         for validations in by_leader.into_values() {
             let admin = self.admin.clone();
             let events = self.sender.clone();

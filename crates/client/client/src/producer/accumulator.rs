@@ -370,7 +370,9 @@ impl Accumulator {
     /// Fails all incomplete batches.
     pub(super) fn fail_all(&self, error: &super::SendError) {
         let all = std::mem::take(&mut *self.incomplete.lock());
-        all.into_values().for_each(|completion| completion.complete(BatchOutcome::Failed(error.clone())));
+        for completion in all.into_values() {
+            completion.complete(BatchOutcome::Failed(error.clone()));
+        }
     }
 
     fn wake_for(&self, queue: &PartitionQueue) {

@@ -306,7 +306,8 @@ impl Transactions {
         self.state.lock().is_started = true;
         let first_error = |response: &wire::AddPartitionsToTxnResponse| {
             let results = response.results_by_topic_v3_and_below.iter();
-            let mut codes = results.flat_map(|topic| &topic.results_by_partition).map(|it| it.partition_error_code);
+            let mut codes =
+                results.flat_map(|topic| &topic.results_by_partition).map(|result| result.partition_error_code);
             // OPERATION_NOT_ATTEMPTED only means that another partition failed. Report that partition's code.
             codes.find(|code| ![0, ErrorCode::OperationNotAttempted.code()].contains(code)).unwrap_or(0)
         };
@@ -355,7 +356,8 @@ impl Transactions {
 
         let at_most = if implicit { OFFSETS_BY_NAME } else { OFFSETS_EXPLICIT };
         let first_error = |response: &wire::TxnOffsetCommitResponse| {
-            let mut codes = response.topics.iter().flat_map(|topic| &topic.partitions).map(|it| it.error_code);
+            let mut codes =
+                response.topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.error_code);
             codes.find(|code| *code != 0).unwrap_or(0)
         };
 

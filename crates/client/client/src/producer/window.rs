@@ -173,7 +173,9 @@ impl Window {
     pub(super) fn acknowledge(&mut self, serial: u64, base_offset: Option<i64>) -> Option<SentBatch> {
         let index = self.batches.iter().position(|batch| batch.serial == serial)?;
         let batch = self.batches.remove(index)?;
-        self.batches.range_mut(..index).for_each(|earlier| earlier.later_batches_acked += 1);
+        for earlier in self.batches.range_mut(..index) {
+            earlier.later_batches_acked += 1;
+        }
         if self.identity != Identity::NONE && batch.later_batches_acked == 0 {
             self.last_acked_sequence = Some(increment_sequence(batch.base_sequence, batch.count - 1));
         }

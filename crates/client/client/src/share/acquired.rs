@@ -19,6 +19,8 @@ pub(super) struct Acquired {
     pub(super) error: Option<ConsumerError>,
 }
 
+/// Decodes the records in the acquired ranges. An acquired offset without a record is listed in `missing`, with the
+/// acknowledgement that the broker must get for it.
 pub(super) fn read(
     partition: &TopicPartition,
     batches: Bytes,
@@ -32,6 +34,7 @@ pub(super) fn read(
     let isolation = IsolationLevel::ReadUncommitted;
     let mut fetched = Fetched::new(partition.clone(), batches, next, Vec::new(), isolation, check_crcs);
     let mut peeked: Option<ConsumerRecord> = None;
+
     for range in ranges {
         next = next.max(range.first_offset);
         let end = range.last_offset.saturating_add(1);
@@ -55,6 +58,7 @@ pub(super) fn read(
             next = until;
         }
     }
+
     acquired
 }
 

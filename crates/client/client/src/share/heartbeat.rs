@@ -85,7 +85,7 @@ impl Heartbeats {
                 if is_fenced {
                     self.reset();
                 } else if !is_retriable(&error) {
-                    self.assignment.send_modify(|it| *it = Err(error));
+                    self.assignment.send_modify(|assignment| *assignment = Err(error));
                 }
                 self.failures = self.failures.saturating_add(1);
                 return self.member.cluster.retry_backoff(self.failures);
@@ -95,7 +95,7 @@ impl Heartbeats {
         if response.assignment.is_some() || self.assignment.borrow().is_err() {
             let assigned = response.assignment.unwrap_or_default().topic_partitions.into_iter();
             let assigned = assigned.map(|topic| (topic.topic_id, topic.partitions)).collect();
-            self.assignment.send_modify(|it| *it = Ok(assigned));
+            self.assignment.send_modify(|assignment| *assignment = Ok(assigned));
         }
 
         self.epoch = response.member_epoch;
@@ -122,7 +122,7 @@ impl Heartbeats {
     fn reset(&mut self) {
         self.epoch = JOIN_EPOCH;
         self.confirmed = None;
-        self.assignment.send_modify(|it| *it = Ok(BTreeMap::new()));
+        self.assignment.send_modify(|assignment| *assignment = Ok(BTreeMap::new()));
     }
 
     async fn send(&self, epoch: i32, topics: Option<&Topics>) -> Result<ShareGroupHeartbeatResponse, ConsumerError> {

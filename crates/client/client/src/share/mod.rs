@@ -268,6 +268,7 @@ impl ShareConsumer {
         if let Some(error) = self.error.take() {
             return Err(error);
         }
+
         if self.rotation.deadline.is_none() && self.results.is_empty() {
             let mut leaders = self.partitions_by_leader()?;
             leaders.retain(|node, _| !self.sessions.get(node).is_some_and(|session| session.is_fetching));
@@ -280,10 +281,12 @@ impl ShareConsumer {
                 self.rotation.deadline = Some(now + max_wait + SLOW_LEADER_TIMEOUT);
             }
         }
+
         let deadline = self.rotation.deadline.unwrap_or(now + max_wait);
         let result = tokio::time::timeout_at(deadline, self.results.recv()).await;
         self.rotation.deadline = None;
         let Ok(Some(result)) = result else { return Ok(Vec::new()) };
+
         self.sessions.entry(result.node).and_modify(|session| session.is_fetching = false);
         self.rotation.empty = if result.records.is_empty() { self.rotation.empty.saturating_add(1) } else { 0 };
         self.error = result.error;
@@ -344,6 +347,7 @@ impl ShareConsumer {
         if topics.is_empty() {
             return Err(ConsumerError::WrongUse("the share consumer has no topics: subscribe first".to_owned()));
         }
+
         let assignment = assignment.as_ref().map_err(ConsumerError::clone)?;
         let mut partitions = Partitions::new();
         for name in topics.iter() {
@@ -356,6 +360,7 @@ impl ShareConsumer {
                 partitions.insert((topic.id, index), TopicPartition::new(name.clone(), index));
             }
         }
+
         if partitions.len() < assignment.values().map(Vec::len).sum::<usize>() {
             self.member.cluster.refresh();
         }

@@ -168,8 +168,8 @@ impl Session {
         match response {
             Ok(response) => {
                 for topic in &response.responses {
-                    for it in &topic.partitions {
-                        sent.complete((topic.topic_id, it.partition_index), it.error_code, &self.member);
+                    for partition in &topic.partitions {
+                        sent.complete((topic.topic_id, partition.partition_index), partition.error_code, &self.member);
                     }
                 }
                 sent.fail(ErrorCode::InvalidRecordState, &self.member);
@@ -229,7 +229,7 @@ impl Session {
     }
 
     async fn connection(&mut self) -> Result<Connection, RequestError> {
-        if let Some(connection) = self.state.connection.as_ref().filter(|it| !it.is_closed()) {
+        if let Some(connection) = self.state.connection.as_ref().filter(|connection| !connection.is_closed()) {
             return Ok(connection.clone());
         }
         self.reset(None);
@@ -288,29 +288,34 @@ impl Session {
             port: endpoint.port,
             rack: endpoint.rack.as_ref().map(Str::to_string),
         });
+
         for topic in response.responses {
-            for it in topic.partitions {
-                let id = (topic.topic_id, it.partition_index);
-                sent.complete(id, it.acknowledge_error_code, &self.member);
+            for result in topic.partitions {
+                let id = (topic.topic_id, result.partition_index);
+                sent.complete(id, result.acknowledge_error_code, &self.member);
                 let Some(partition) = fetch.partitions.get(&id).cloned() else { continue };
-                let code = ErrorCode::from_code(it.error_code);
+
+                let code = ErrorCode::from_code(result.error_code);
                 if matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch) {
-                    let leader = it.current_leader.leader_id;
-                    let epoch = it.current_leader.leader_epoch;
+                    let leader = result.current_leader.leader_id;
+                    let epoch = result.current_leader.leader_epoch;
                     self.member.cluster.leader_moved(&partition.topic, id.1, leader, epoch, endpoints.clone());
                 }
                 if code != ErrorCode::None {
                     errors.push(ConsumerError::Partition { partition, code });
                     continue;
                 }
-                let batches = it.records.and_then(|records| records.as_bytes().cloned()).unwrap_or_default();
-                let found = acquired::read(&partition, batches, it.acquired_records, self.member.config.check_crcs);
+
+                let batches = result.records.and_then(|records| records.as_bytes().cloned()).unwrap_or_default();
+                let found = acquired::read(&partition, batches, result.acquired_records, self.member.config.check_crcs);
 
                 let serial = self.fetches;
                 let inbox = fetch.inbox.clone();
                 let acquisition = Arc::new(Acquisition { id, partition, serial, lock_timeout, inbox });
                 errors.extend(found.error);
-                found.missing.into_iter().for_each(|range| self.state.pending.add(&acquisition, range));
+                for range in found.missing {
+                    self.state.pending.add(&acquisition, range);
+                }
                 for (record, delivery_count) in found.records {
                     self.state.unacknowledged.insert((id, record.offset), serial);
                     let acquisition = acquisition.clone();
@@ -319,6 +324,7 @@ impl Session {
                 }
             }
         }
+
         // The result is unknown for a partition that the response omits.
         sent.fail(ErrorCode::InvalidRecordState, &self.member);
         self.state.partitions = fetch.partitions;

@@ -68,6 +68,7 @@ fn has_valid_end(block: &[u8]) -> Option<bool> {
         }
         Some(length)
     };
+
     let mut at = 0;
     let mut last_match = LAST_MATCH_MARGIN;
     loop {

@@ -33,7 +33,8 @@ pub(super) fn pack(input: &[u8]) -> io::Result<Vec<u8>> {
 /// second header, and Java and kafka-python check the versions.
 pub(super) fn is_portable(input: &[u8]) -> bool {
     let Some(rest) = input.strip_prefix(&MAGIC) else { return true };
-    let blocks = rest.strip_prefix(&VERSION.to_be_bytes()).and_then(|it| it.strip_prefix(&LOWEST_READER.to_be_bytes()));
+    let blocks =
+        rest.strip_prefix(&VERSION.to_be_bytes()).and_then(|rest| rest.strip_prefix(&LOWEST_READER.to_be_bytes()));
     let Some(mut rest) = blocks else { return false };
     while let Some((length, after)) = rest.split_first_chunk::<4>() {
         // A second header reads as a length above 2 GiB. A block starts with its decompressed length.

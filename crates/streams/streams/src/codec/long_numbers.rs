@@ -105,12 +105,13 @@ fn long_and_tiny_numbers(text: &str) -> (Vec<Number>, Vec<Number>) {
             && token.parse::<u64>().is_err()
             && let Ok(float) = token.parse::<f64>()
         {
-            let is_kept = keeps_digits_with(token, float, |it| serde_json::Value::from(it).to_string())
+            let is_kept = keeps_digits_with(token, float, |number| serde_json::Value::from(number).to_string())
                 || is_printed_float(token, float);
             if !is_kept || is_long_integer(token) {
                 long.push((at..at + token.len(), float));
             }
-            let is_nonzero = token.trim_start_matches(['-', '0', '.']).starts_with(|it: char| it.is_ascii_digit());
+            let is_nonzero =
+                token.trim_start_matches(['-', '0', '.']).starts_with(|character: char| character.is_ascii_digit());
             if is_nonzero && float as f32 == 0.0 {
                 tiny.push((at..at + token.len(), float));
             }
@@ -136,5 +137,6 @@ pub fn is_printed_float(number: &str, float: f64) -> bool {
 
 /// Such an integer is written with other digits even if a float holds it exactly.
 fn is_long_integer(number: &str) -> bool {
-    !number.contains('.') && parts(number).is_some_and(|(_, it, _)| it.trim_end_matches('0').len() > MAX_FLOAT_DIGITS)
+    !number.contains('.')
+        && parts(number).is_some_and(|(_, digits, _)| digits.trim_end_matches('0').len() > MAX_FLOAT_DIGITS)
 }

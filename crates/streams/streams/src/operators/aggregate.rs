@@ -150,6 +150,7 @@ impl<K: Data, V: Data, A: Data> Input<K, A> for StreamInput<K, V, A> {
             stream.topology.add_parent(*late_node, node);
             port.clone()
         });
+
         let add = self.add.clone();
         let codec = aggregator.drops_null_values().then(|| self.stream.value.clone());
         stream.connect(move |cx, key, value| {
@@ -162,6 +163,7 @@ impl<K: Data, V: Data, A: Data> Input<K, A> for StreamInput<K, V, A> {
                     Ok(None) => return cx.drop_record(),
                     Err(error) => return cx.fail_encoding(error),
                 }
+
                 let failure = OnceCell::new();
                 let was_added = Cell::new(false);
                 let fold = |row: &mut Option<Arc<A>>| {
@@ -180,6 +182,7 @@ impl<K: Data, V: Data, A: Data> Input<K, A> for StreamInput<K, V, A> {
                     was_added.set(true);
                     true
                 };
+
                 let is_in_time = aggregator.add(cx, key, buffer, &fold)?;
                 match failure.into_inner() {
                     Some(error) if was_added.get() => return Err(cx.fatal(FailureKind::Process, error)),
@@ -187,6 +190,7 @@ impl<K: Data, V: Data, A: Data> Input<K, A> for StreamInput<K, V, A> {
                     None if is_in_time => return Ok(()),
                     None => {}
                 }
+
                 cx.drop_late_record()?;
                 late.as_ref().map_or(Ok(()), |late| late.send(cx, key, value))
             })
@@ -213,7 +217,9 @@ impl<K: Data, A: Data> Aggregation<K, A> {
     }
 
     pub fn connect(&self, node: NodeId, key: &Serde<K>, aggregator: Arc<dyn Aggregator<K, A>>) {
-        self.inputs.iter().for_each(|input| input.connect(node, key.clone(), self.initial.clone(), aggregator.clone()));
+        for input in self.inputs.iter() {
+            input.connect(node, key.clone(), self.initial.clone(), aggregator.clone());
+        }
     }
 
     /// Builds the aggregation without windows.

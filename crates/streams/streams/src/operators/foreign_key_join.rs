@@ -168,10 +168,12 @@ impl<K: Data, V: Data, K2: Data, R: Data, O: Data> LeftSide<K, V, K2, R, O> {
         let Some((primary_key, mut response)) = record.key.zip(record.value.and_then(Response::decode)) else {
             return cx.fail(FailureKind::Decode, "not a response of a foreign-key join".into());
         };
+
         let key = self.left.key.decode(primary_key)?;
         let row = self.view.get(cx, &key, i64::MAX)?;
         let left = row.as_ref().map(|row| &*row.value);
         let (pending, is_repeated) = cx.state(self.pending).rows.get(&hash(primary_key)).copied().unzip();
+
         if left.is_some() && pending.is_some() && pending == response.hash {
             self.set_pending(cx, primary_key, None);
         } else if self.row_hash(left)? != response.hash {
@@ -192,6 +194,7 @@ impl<K: Data, V: Data, K2: Data, R: Data, O: Data> LeftSide<K, V, K2, R, O> {
                 return self.send(cx, primary_key, foreign_key.as_deref(), AlwaysRespond, sent);
             }
         }
+
         let right = self.right.value.decode_option(primary_key, response.value)?;
         let left = left.filter(|_| self.is_left_join || right.is_some());
         let joined = cx.or_stop(left.map_or(Ok(None), |left| (self.join)(left, right.as_ref())))?;

@@ -115,6 +115,7 @@ pub(super) fn hash(bytes: &[u8]) -> Hash {
         h = (h ^ h >> 33).wrapping_mul(0xc4ce_b9fe_1a85_ec53);
         h ^ h >> 33
     };
+
     let (blocks, tail) = bytes.as_chunks();
     let mut h1 = SEED;
     let mut h2 = SEED;
@@ -122,9 +123,11 @@ pub(super) fn hash(bytes: &[u8]) -> Hash {
         h1 = (h1 ^ k1).rotate_left(27).wrapping_add(h2).wrapping_mul(5).wrapping_add(0x52dc_e729);
         h2 = (h2 ^ k2).rotate_left(31).wrapping_add(h1).wrapping_mul(5).wrapping_add(0x3849_5ab5);
     }
+
     let mut last = [0; 16];
     last[..tail.len()].copy_from_slice(tail);
     let (k1, k2) = mix(last);
+
     let length = bytes.len() as u64;
     h1 = h1 ^ k1 ^ length;
     h2 = h2 ^ k2 ^ length;

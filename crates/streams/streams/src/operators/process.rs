@@ -298,7 +298,9 @@ impl<K, V, T: Processor<K, V>> Operator<K, V, T> {
         // The timers have already fired up to the stream time that the task restored.
         let restored = cx.stream_time;
         let timers = cx.state(self.instance).1.scheduled.iter_mut();
-        timers.filter(|timer| timer.schedule.event == Hook::StreamTime).for_each(|timer| timer.skip_past(restored));
+        for timer in timers.filter(|timer| timer.schedule.event == Hook::StreamTime) {
+            timer.skip_past(restored);
+        }
         Ok(())
     }
 
@@ -350,7 +352,9 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         let topology = &self.topology;
         let output = self.child("process");
         let (node, stores): (_, Vec<_>) = (output.node, stores.iter().map(|store| store.handle().0).collect());
-        stores.iter().for_each(|store| topology.connect_store(node, *store));
+        for store in stores.iter() {
+            topology.connect_store(node, *store);
+        }
         let operator = Arc::new(Operator {
             create: Box::new(create),
             instance: topology.slot(),

@@ -34,6 +34,7 @@ impl<K: Data, A: Data> Aggregator<K, A> for SessionAggregator<K, A> {
         if end < close_time {
             return Ok(false);
         }
+
         let values = sessions.iter().map(|session| writer.rows.value.decode_row(key_bytes, &session.value));
         let values = values.collect::<Result<Vec<_>, _>>()?;
         let mut window = Windowed { key: key.clone(), start, end };
@@ -45,6 +46,7 @@ impl<K: Data, A: Data> Aggregator<K, A> for SessionAggregator<K, A> {
             put_session_suffix(key_bytes, start, end);
             cx.at(end, |cx| writer.write(cx, key_bytes, Some(&window), new, old))
         };
+
         let mut aggregate = (self.initial)();
         let mut replaced = None;
         let merge = |value: &A| self.merge.as_ref().map_or(Ok(()), |merge| merge(&mut aggregate, key, value));
@@ -53,6 +55,7 @@ impl<K: Data, A: Data> Aggregator<K, A> for SessionAggregator<K, A> {
             merged.or_else(|error| cx.fail(FailureKind::Process, error))?;
             return self.state.emit_closed(cx, close_time).map(|()| true);
         }
+
         for (session, value) in sessions.iter().zip(values) {
             // A session of one millisecond that keeps its bounds is updated. Every other one is deleted first.
             if start == end {
@@ -61,6 +64,7 @@ impl<K: Data, A: Data> Aggregator<K, A> for SessionAggregator<K, A> {
                 write(cx, (session.discriminator, session.time), None, Some(&value))?;
             }
         }
+
         write(cx, (start, end), aggregate.as_deref(), replaced.as_ref())?;
         self.state.emit_closed(cx, close_time)?;
         Ok(true)

@@ -170,6 +170,7 @@ impl<K: Data, L: Data, R: Data, O: Data> Join<K, L, R, O> {
             (None, Some(_)) if is_outer => return emit(cx, None),
             _ => return cx.drop_record(),
         };
+
         let (before, after) = self.windows.reach(side);
         let partners =
             cx.store(self.stores[side.other() as usize])?.fetch(key, timestamp - before, timestamp + after)?;
@@ -179,6 +180,7 @@ impl<K: Data, L: Data, R: Data, O: Data> Join<K, L, R, O> {
             }
             cx.at(timestamp.max(partner.time), |cx| emit(cx, Some(&partner.value)))?;
         }
+
         if let Some(unmatched) = self.unmatched.as_ref().filter(|_| is_outer && partners.is_empty()) {
             if timestamp + after < stream_time { emit(cx, None)? } else { unmatched.add(cx, side, key, value)? }
         }
@@ -186,6 +188,7 @@ impl<K: Data, L: Data, R: Data, O: Data> Join<K, L, R, O> {
         if !is_outer && partners.is_empty() && timestamp < cx.store(self.stores[side as usize])?.first_visible() {
             cx.drop_late_record()?;
         }
+
         let mut store_key = key.to_vec();
         put_window_suffix(&mut store_key, timestamp, cx.next_sequence(self.sequences[side as usize]));
         cx.put(self.stores[side as usize], &store_key, Some(value))
@@ -279,8 +282,11 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         let other = other.partitioned(&format!("{name}-right"), key.clone(), right.clone());
         if topology.owns(&other.topology) {
             let outer_inputs = [other.node, this.node].into_iter().zip(is_outer).filter(|(_, is_outer)| *is_outer);
-            outer_inputs.for_each(|(node, _)| topology.keep_null_keys(node));
+            for (node, _) in outer_inputs {
+                topology.keep_null_keys(node);
+            }
         }
+
         let node = topology.add_join("stream-join", &[this.node, other.node]);
         let [left_name, right_name, unmatched_name] =
             store_names.unwrap_or_else(|| default_store_names(&name, is_outer));
@@ -289,6 +295,7 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         for store in names {
             topology.define(store, "windows", &format!("{} ms before, {} ms after", windows.before, windows.after));
         }
+
         let output = Stream::of(topology, node);
         let join = Arc::new(Join {
             left: topology.store_codecs(&left_name, key.clone(), left),
@@ -305,6 +312,7 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
             join,
             next: output.port.clone(),
         });
+
         let shared = join.clone();
         this.connect(move |cx, key, value| shared.on_left(cx, key, value));
         other.connect(move |cx, key, value| join.on_right(cx, key, value));

@@ -30,7 +30,9 @@ impl<K: Data, V: Data> Table<K, V> {
     ) -> Table<K, V2> {
         let node = self.topology.add_node("table-transform-values", &[self.node]);
         let stores: Vec<_> = stores.iter().map(|store| store.handle().0).collect();
-        stores.iter().for_each(|store| self.topology.connect_store(node, *store));
+        for store in stores.iter() {
+            self.topology.connect_store(node, *store);
+        }
         let table = self.derive(node, Arc::new(NoStore), None);
         let next = table.port.clone();
         let unused = Port::new();

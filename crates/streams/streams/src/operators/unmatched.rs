@@ -51,7 +51,9 @@ impl Unmatched {
         let mut values = stored.as_deref().map_or(Some(Vec::new()), decode_list).ok_or_else(|| store.info.corrupt())?;
         values.push(value);
         let mut list = [&[VARIABLE_SIZE_LIST][..], &(values.len() as i32).to_be_bytes()].concat();
-        values.iter().for_each(|value| put_sized(&mut list, Some(&[&[side as u8], *value].concat())));
+        for value in values.iter() {
+            put_sized(&mut list, Some(&[&[side as u8], *value].concat()));
+        }
         cx.put(self.store, &key, Some(&list))
     }
 

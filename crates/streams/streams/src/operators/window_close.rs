@@ -72,6 +72,7 @@ impl<K: Data, A: Data> WindowState<K, A> {
         if !self.spec.emits_on_close || close_time <= previous {
             return Ok(());
         }
+
         *cx.clock(self.emitted) = close_time;
         let after = previous - self.spec.span();
         let until = close_time - self.spec.span();
@@ -80,6 +81,7 @@ impl<K: Data, A: Data> WindowState<K, A> {
         {
             return Ok(());
         }
+
         self.writer.flush(cx)?;
         let mut cursor = ByteStore::times(after + 1, until);
         while let Some(page) = cx.store(self.store)?.next_timed(&mut cursor)? {
@@ -100,6 +102,7 @@ impl<K: Data, A: Data> WindowState<K, A> {
             *cx.state(self.idle) = None;
             return Ok(());
         }
+
         let Some(caught_up_since) = cx.caught_up_since else { return Ok(()) };
         let start = *cx.state(self.idle).get_or_insert(IdleStart { wall_clock, stream_time });
         let idle_time = wall_clock - start.wall_clock;
@@ -110,6 +113,7 @@ impl<K: Data, A: Data> WindowState<K, A> {
         if idle_time < timeout || !is_confirmed || advanced <= stream_time {
             return Ok(());
         }
+
         *cx.clock(self.stream_time) = advanced;
         let close_time = advanced - self.spec.close_delay();
         cx.with_record(&mut RecordContext::punctuation(advanced), |cx| self.emit_closed(cx, close_time))

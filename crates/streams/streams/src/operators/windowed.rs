@@ -198,12 +198,14 @@ impl<K: Data, A: Data> Aggregation<K, A> {
         if let Some(problem) = spec.problem() {
             topology.reject(format!("the windows of store {} are invalid: {problem}", options.name));
         }
+
         let node = self.add_node("windowed-aggregate", &options.name);
         let codecs = topology.store_codecs(&options.name, self.key.clone(), value);
         let (layout, keys) = formats(spec.shape, &self.key);
         let [key, store_key] = keys.map(|codec| codec.bound(codecs.key.field.clone()));
         let retention = topology.window_retention(&options, spec.minimum_retention());
         let store = topology.add_store(Some(node), &options, layout, retention, Some(codecs.erased()));
+
         let is_unlimited = matches!(spec.shape, Shape::Unlimited { .. });
         let is_cacheable = is_unlimited || matches!(spec.shape, Shape::Hopping { .. });
         let rows = Rows::new(topology, &store, store_key, codecs.value.clone(), is_cacheable);
@@ -211,6 +213,7 @@ impl<K: Data, A: Data> Aggregation<K, A> {
         let writer =
             RowWriter::new(topology, node, &options, rows.clone(), (!spec.emits_on_close).then(|| port.clone()));
         let state = WindowState::new(topology, node, &store, spec, codecs.key.clone(), writer, port.clone());
+
         let aggregator: Arc<dyn Aggregator<K, A>> = match spec.shape {
             Shape::Hopping { size, advance } => Arc::new(TimeAggregator { state, size, advance }),
             Shape::Unlimited { start } => Arc::new(UnlimitedAggregator { state, start }),
@@ -218,6 +221,7 @@ impl<K: Data, A: Data> Aggregation<K, A> {
             Shape::Session { gap } => Arc::new(SessionAggregator { state, gap, initial: self.initial.clone(), merge }),
         };
         self.connect(node, &codecs.key, aggregator);
+
         let view: Arc<dyn View<Windowed<K>, A>> = if spec.emits_on_close { Arc::new(FinalResults(rows)) } else { rows };
         let topology = topology.clone();
         let close_delay = (!is_unlimited).then(|| spec.close_delay());

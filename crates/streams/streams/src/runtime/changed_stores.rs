@@ -20,22 +20,25 @@ pub(super) fn check_application(instance: &Instance, commits: &Commits) -> Resul
     let current: Vec<_> = instance.plan.subtopologies.iter().flat_map(|subtopology| &subtopology.definitions).collect();
     let mark =
         |metadata: &str, store: &str| instance.any_saved_mark(metadata, &format!("{}-{store}-changelog", instance.id));
+
     let mut empty = BTreeSet::new();
     let mut saved = BTreeSet::new();
     for &text in &metadata {
         for definition in Definition::read(text) {
-            match mark(text, &definition.store).is_some_and(|it| it.end == 0) {
+            match mark(text, &definition.store).is_some_and(|mark| mark.end == 0) {
                 true => empty.insert(definition.of_empty_store()),
                 false => saved.insert(definition),
             };
         }
     }
-    let old_names: BTreeSet<&str> = saved.iter().map(|it| it.store.as_str()).collect();
-    let new_names: BTreeSet<&str> = current.iter().map(|it| it.store.as_str()).collect();
+
+    let old_names: BTreeSet<&str> = saved.iter().map(|definition| definition.store.as_str()).collect();
+    let new_names: BTreeSet<&str> = current.iter().map(|definition| definition.store.as_str()).collect();
     // A commit from version 0.1, or one without space for a store's definition, still has its mark.
-    let is_new = |store: &&str| !old_names.contains(*store) && metadata.iter().all(|it| mark(it, store).is_none());
+    let is_new = |store: &&str| !old_names.contains(*store) && metadata.iter().all(|text| mark(text, store).is_none());
     let removed = Vec::from_iter(old_names.difference(&new_names).copied()).join(", ");
     let added = Vec::from_iter(new_names.iter().copied().filter(is_new)).join(", ");
+
     let mut problems = changes(&(&saved | &empty), &current);
     match (removed.is_empty(), added.is_empty()) {
         (false, false) => problems.push(format!("store {removed} is gone, and store {added} would start empty")),
@@ -43,8 +46,11 @@ pub(super) fn check_application(instance: &Instance, commits: &Commits) -> Resul
         (true, false) if !saved.is_empty() => tracing::warn!("store {added} is new, and lacks the earlier input"),
         (true, _) => {}
     }
+
     if instance.config.accepts_changed_stores {
-        problems.iter().for_each(|problem| tracing::warn!("{problem}; continuing as `state.changed.action` allows"));
+        for problem in problems.iter() {
+            tracing::warn!("{problem}; continuing as `state.changed.action` allows");
+        }
     }
     for warning in doubts(&saved, &current) {
         tracing::warn!("{warning}. Its rows stay as they are; `{}` computes them again", reset_command(instance));
@@ -63,7 +69,7 @@ pub(super) fn check_task(instance: &Instance, subtopology: usize, saved: &BTreeS
 fn last_metadata<'a>(instance: &Instance, commits: &'a Commits) -> Vec<&'a str> {
     let sources = instance.subtopologies.iter().flat_map(|subtopology| &subtopology.source_topics);
     let mut pending: Vec<&str> = sources.map(String::as_str).collect();
-    let mut unseen: BTreeSet<&str> = commits.keys().map(|it| &*it.topic).collect();
+    let mut unseen: BTreeSet<&str> = commits.keys().map(|input| &*input.topic).collect();
     let mut found = Vec::new();
     while let Some(topic) = pending.pop() {
         unseen.remove(topic);

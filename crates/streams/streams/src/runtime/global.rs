@@ -77,6 +77,7 @@ impl Globals {
             (0..topic.partitions).map(|number| TopicPartition::new(name.clone(), number)).collect();
         let starts = self.consumer.beginning_offsets(partitions.clone()).await?;
         let mut ends = self.consumer.end_offsets(partitions.clone()).await?;
+
         let mut backend = storage.open(store, 0, topic.id, false)?;
         for ((partition, start), end) in starts.iter().zip(ends.values()) {
             if backend.offset(partition.partition)?.is_some_and(|saved| !(*start..=*end).contains(&saved)) {
@@ -84,6 +85,7 @@ impl Globals {
                 backend = storage.open(store, 0, topic.id, true)?;
             }
         }
+
         self.ends.append(&mut ends);
         self.consumer.assign(self.ends.keys().cloned())?;
         for partition in partitions {
@@ -101,6 +103,7 @@ impl Globals {
                     Arc::new(MemoryBackend::default()) as Arc<dyn Backend>
                 })
             })?;
+
             let mut hosted = Hosted::new(task, TaskState::Restoring, [Some(partition.clone())].into_iter());
             hosted.start(clock, &Waker::from(self.wakeup.clone()))?;
             match backend.offset(partition.partition)? {
@@ -109,6 +112,7 @@ impl Globals {
             }
             self.tasks.insert(partition, hosted);
         }
+
         storage.globals.insert(store.id, backend);
         Ok(())
     }
@@ -127,7 +131,7 @@ impl Globals {
 
     fn is_loaded(&self) -> bool {
         let positions = self.consumer.positions();
-        self.ends.iter().all(|(partition, end)| positions.get(partition).map_or(0, |it| it.offset) >= *end)
+        self.ends.iter().all(|(partition, end)| positions.get(partition).map_or(0, |position| position.offset) >= *end)
             && self.tasks.values().all(|hosted| hosted.task.buffered(0).0 == 0)
     }
 
@@ -157,11 +161,14 @@ impl Globals {
         if let Err(error @ (ConsumerError::OffsetOutOfRange { .. } | ConsumerError::Truncated { .. })) = &polled {
             return Err(Fault::Reload(error.to_string()));
         }
+
         self.check_topics().await?;
         match polled.map_err(Fault::from) {
             Ok(records) => {
                 for (partition, records) in by_partition(&records) {
-                    self.tasks.get_mut(partition).into_iter().for_each(|hosted| hosted.add_records(0, records));
+                    for hosted in self.tasks.get_mut(partition) {
+                        hosted.add_records(0, records);
+                    }
                 }
             }
             Err(Fault::Retry(reason)) => {
@@ -170,6 +177,7 @@ impl Globals {
             }
             Err(fault) => return Err(fault),
         }
+
         let clock = &self.instance.clock;
         let waker = Waker::from(self.wakeup.clone());
         let mut metrics = Metrics::default();
@@ -186,6 +194,7 @@ impl Globals {
                 hosted.task.committed(&|_| None)?;
             }
         }
+
         self.instance.report(self.instance.threads(), state, &mut metrics);
         // The supervisor shares this thread.
         tokio::task::yield_now().await;

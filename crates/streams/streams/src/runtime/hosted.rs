@@ -125,7 +125,9 @@ impl Hosted {
 
     /// Ends the restoration.
     pub fn start(&mut self, clock: &Clock, waker: &Waker) -> Result<(), Fault> {
-        self.start_offsets.iter().for_each(|offset| self.task.resume(offset));
+        for offset in self.start_offsets.iter() {
+            self.task.resume(offset);
+        }
         self.state = TaskState::Running;
         self.lag = None;
         Ok(self.task.start(clock.now_ms(), waker.clone())?)
@@ -133,7 +135,9 @@ impl Hosted {
 
     /// Makes the stores available to queries until the task is dropped.
     pub fn publish(&mut self, stores: &Stores, partition: i32) {
-        self.task.stores().for_each(|(store, backend)| stores.set(store.id, partition, Some(backend.clone())));
+        for (store, backend) in self.task.stores() {
+            stores.set(store.id, partition, Some(backend.clone()));
+        }
         self.published = Some((stores.clone(), partition));
     }
 
@@ -198,7 +202,9 @@ impl Hosted {
 impl Drop for Hosted {
     fn drop(&mut self) {
         if let Some((stores, partition)) = &self.published {
-            self.task.stores().for_each(|(store, _)| stores.set(store.id, *partition, None));
+            for (store, _) in self.task.stores() {
+                stores.set(store.id, *partition, None);
+            }
         }
     }
 }

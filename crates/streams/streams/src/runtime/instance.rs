@@ -112,10 +112,12 @@ impl Instance {
         let directory = StateDirectory::lock(config.state_dir.join(&id))?;
         let instance = Instance::new(id, directory.process_id.clone(), plan, config, environment::clock());
         instance.warn_of_keys();
+
         let mut all = INSTANCES.lock();
         all.retain(|other| other.strong_count() > 0);
         all.push(Arc::downgrade(&instance));
         drop(all);
+
         let supervised = instance.clone();
         if is_simulated() {
             tokio::task::spawn_local(async move {
@@ -143,11 +145,17 @@ impl Instance {
     }
 
     fn warn_of_keys(&self) {
-        self.config.warnings.iter().for_each(|warning| self.warn(warning.clone(), ""));
+        for warning in self.config.warnings.iter() {
+            self.warn(warning.clone(), "");
+        }
         for (key, value) in &self.config.topic_configs {
-            key_warnings::of_topic(key).into_iter().for_each(|warning| self.warn(warning, ""));
+            for warning in key_warnings::of_topic(key) {
+                self.warn(warning, "");
+            }
             let internal = self.plan.topics.iter().filter(|topic| topic.kind != TopicKind::External);
-            let kept = internal.clone().filter(|it| it.fixed_keys.contains(key) && it.configs.get(key) != Some(value));
+            let kept = internal
+                .clone()
+                .filter(|topic| topic.fixed_keys.contains(key) && topic.configs.get(key) != Some(value));
             let kept: Vec<_> = kept.map(|topic| &*topic.name).collect();
             if kept.len() == internal.count() {
                 self.warn(KeyWarning::WithoutEffect(format!("topic.{key}")), ": no internal topic takes it");
@@ -167,7 +175,7 @@ impl Instance {
     }
 
     pub fn mark(&self, topic: &str, id: [u8; 16]) -> TopicMark {
-        TopicMark::new(self.origin.get().map_or("", |it| it.cluster_id.as_str()), topic, id)
+        TopicMark::new(self.origin.get().map_or("", |origin| origin.cluster_id.as_str()), topic, id)
     }
 
     /// Returns the mark of `topic` in the metadata of a committed offset.
@@ -178,7 +186,8 @@ impl Instance {
 
     /// Returns the origin of a commit that was made in another cluster.
     pub fn moved_from(&self, metadata: &str) -> Option<Origin> {
-        Origin::read(metadata).filter(|saved| self.origin.get().is_some_and(|it| it.cluster_id != saved.cluster_id))
+        Origin::read(metadata)
+            .filter(|saved| self.origin.get().is_some_and(|origin| origin.cluster_id != saved.cluster_id))
     }
 
     /// Like [`Instance::saved_mark`], for a commit of any cluster.
@@ -219,14 +228,17 @@ impl Instance {
         reports[thread].1.add(&std::mem::take(added));
         if std::mem::replace(&mut reports[thread].0, state) != state {
             let mut states = [State::Restoring, State::Rebalancing].into_iter();
-            let state = states.find(|state| reports.iter().any(|(it, _)| it == state)).unwrap_or(State::Running);
+            let state =
+                states.find(|state| reports.iter().any(|(reported, _)| reported == state)).unwrap_or(State::Running);
             self.status.send_if_modified(|status| std::mem::replace(&mut status.state, state) != state);
         }
     }
 
     pub fn metrics(&self) -> Metrics {
         let mut sum = Metrics::default();
-        self.reports.lock().iter().for_each(|(_, metrics)| sum.add(metrics));
+        for (_, metrics) in self.reports.lock().iter() {
+            sum.add(metrics);
+        }
         sum.tasks.sort_by_key(|task| (task.subtopology, task.partition));
         sum
     }
@@ -386,6 +398,7 @@ impl<'a> Supervisor<'a> {
         let admin = Admin::new(AdminConfig::new(instance.config.consumer.client.clone()))?;
         let planned = warn_if_slow(topics::plan(&admin, &instance.subtopologies)).await?;
         topics::warn_of_missing_outputs(&admin, &instance.plan).await;
+
         let describer = SupervisorAdmin::new(AdminConfig::new(instance.config.consumer.client.clone()))?;
         let cluster = describer.describe_cluster(false).await?;
         monitor::read_configs(instance, &describer).await;
@@ -393,17 +406,21 @@ impl<'a> Supervisor<'a> {
         changed_stores::check_application(instance, &commits)?;
         rollback::create_changelogs(instance, &describer, &planned.missing_topics).await;
         instance.routes.lock().task_counts = planned.tasks.iter().map(|tasks| tasks.count).collect();
+
         for preparation in instance.plan.prepare_codecs() {
             preparation.await.map_err(|error| TaskError::Codec(CodecError::Invalid(error)))?;
         }
+
         let mut storage = Storage::new(self.disk.clone().map(|disk| disk as _));
         let mut globals = Globals::open(instance, &admin, &mut storage).await?;
         instance.status.send_modify(|status| status.has_started = true);
         globals.load().await?;
+
         let storage = Arc::new(storage);
         for thread in 0..instance.threads() {
             self.start_thread(thread, storage.clone(), ended.clone())?;
         }
+
         tokio::try_join!(
             globals.follow(),
             monitor::watch_topics(instance, &admin, &storage),

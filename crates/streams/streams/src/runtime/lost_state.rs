@@ -201,12 +201,14 @@ impl<'a> Survey<'a> {
         let action = instance.config.lost_state;
         let is_standby = commits.is_none();
         let inputs = topics::task_inputs(instance, self.topics, task);
-        let is_doubtful = |it: &Evidence<'_>| {
-            it.has_diverged
-                || it.loss(History::Continued).is_some()
-                || (!it.expires && it.range.start > 0)
-                || it.lacks_head()
+
+        let is_doubtful = |store: &Evidence<'_>| {
+            store.has_diverged
+                || store.loss(History::Continued).is_some()
+                || (!store.expires && store.range.start > 0)
+                || store.lacks_head()
         };
+
         let fetched;
         let commits = match commits {
             Some(commits) => commits,
@@ -220,16 +222,18 @@ impl<'a> Survey<'a> {
                 &fetched
             }
         };
+
         let own = || inputs.iter().filter_map(|input| commits.get(input)).map(|commit| &commit.metadata);
         let saved = |topic: &str| own().find_map(|metadata| instance.saved_mark(metadata, topic));
         if !is_standby {
             changed_stores::check_task(instance, task.subtopology, &saved_definitions(&stores, own())?)?;
         }
-        for it in &mut stores {
-            it.mark = own().find_map(|metadata| instance.any_saved_mark(metadata, &it.changelog.topic));
-            it.has_moved = it.mark.is_some() && saved(&it.changelog.topic).is_none();
-            it.is_rewritten = it.mark.is_some_and(|mark| claim.rewritten.contains(&mark));
+        for store in &mut stores {
+            store.mark = own().find_map(|metadata| instance.any_saved_mark(metadata, &store.changelog.topic));
+            store.has_moved = store.mark.is_some() && saved(&store.changelog.topic).is_none();
+            store.is_rewritten = store.mark.is_some_and(|mark| claim.rewritten.contains(&mark));
         }
+
         let mut history = if own().all(String::is_empty) { History::None } else { History::Continued };
         if history == History::None && !stores.is_empty() {
             history = self.upstream_history(task).await?;
@@ -243,12 +247,13 @@ impl<'a> Survey<'a> {
             outputs.iter().find(|output| saved(output).is_some_and(|mark| !mark.has_id(self.topics[*output].id)));
         let lost_output = lost_output
             .map(|topic| format!("repartition topic {topic} was deleted, and may have had unprocessed records"));
+
         let remedies =
             stores.iter().map(|store| store.loss(history).map(|loss| (loss, store.remedy(loss, action, is_standby))));
         let remedies: Vec<_> = remedies.collect();
-        let blocker = stores.iter().zip(&remedies).find_map(|(it, remedy)| match (*remedy)? {
-            (loss, Remedy::Wait) => Some(Fault::Retry(it.explain(loss))),
-            (loss, Remedy::Stop) => Some(it.error(instance, loss)),
+        let blocker = stores.iter().zip(&remedies).find_map(|(store, remedy)| match (*remedy)? {
+            (loss, Remedy::Wait) => Some(Fault::Retry(store.explain(loss))),
+            (loss, Remedy::Stop) => Some(store.error(instance, loss)),
             _ => None,
         });
         let blocker = blocker.or(lost_output.as_ref().filter(|_| action == LostState::Stop).map(|problem| {
@@ -257,14 +262,16 @@ impl<'a> Survey<'a> {
                 &format!("{problem}. If changelogs were deleted too, `state.lost.action=rewrite` keeps their stores"),
             )
         }));
+
         if let Some(fault) = blocker {
-            for (it, remedy) in stores.iter().zip(remedies) {
-                if it.store.in_memory && matches!(remedy, Some((_, Remedy::Rewrite))) {
-                    rewrite(instance, it).await?;
+            for (store, remedy) in stores.iter().zip(remedies) {
+                if store.store.in_memory && matches!(remedy, Some((_, Remedy::Rewrite))) {
+                    rewrite(instance, store).await?;
                 }
             }
             return Err(fault);
         }
+
         for (it, _) in stores.iter().zip(&remedies).filter(|(_, remedy)| !is_standby && remedy.is_none()) {
             if let Some(position) = last_position(commits, &inputs, it) {
                 self.check_position(it, position, &inputs).await?;
@@ -278,11 +285,15 @@ impl<'a> Survey<'a> {
                 );
             }
         }
-        lost_output.iter().for_each(|problem| tracing::warn!("{problem}"));
-        let stream_time = own().filter_map(|it| CommitMetadata::decode(it)).map(|it| it.partition_time).max();
+
+        for problem in lost_output.iter() {
+            tracing::warn!("{problem}");
+        }
+        let stream_time =
+            own().filter_map(|metadata| CommitMetadata::decode(metadata)).map(|decoded| decoded.partition_time).max();
         let mut marks = Vec::new();
-        for (it, remedy) in stores.iter().zip(remedies) {
-            marks.push((TopicUse::Changelog(it.store.id), self.prepare(claim, it, remedy, stream_time).await?));
+        for (store, remedy) in stores.iter().zip(remedies) {
+            marks.push((TopicUse::Changelog(store.store.id), self.prepare(claim, store, remedy, stream_time).await?));
         }
         marks.extend(outputs.iter().map(|topic| (TopicUse::RepartitionOutput, self.new_mark(topic))));
         for (index, (topic, _)) in instance.plan.subtopologies[task.subtopology].sources.iter().enumerate() {
@@ -316,42 +327,45 @@ impl<'a> Survey<'a> {
     async fn prepare(
         &mut self,
         claim: &mut Claim,
-        it: &Evidence<'_>,
+        evidence: &Evidence<'_>,
         remedy: Option<(Loss, Remedy)>,
         stream_time: Option<i64>,
     ) -> Result<TopicMark, Fault> {
-        let mut mark = self.new_mark(&it.changelog.topic);
-        mark.start = it.range.start;
-        mark.end = it.range.end;
+        let mut mark = self.new_mark(&evidence.changelog.topic);
+        mark.start = evidence.range.start;
+        mark.end = evidence.range.end;
         match remedy {
             Some((loss, Remedy::Rewrite)) => {
-                tracing::warn!("{}; writing the store to it again", it.explain(loss));
-                mark.end = rewrite(self.instance, it).await?;
-                claim.adopt(self.storage, it.store, it.id, mark.end)?;
-                self.ranges.insert(it.changelog.clone(), mark.start..mark.end);
+                tracing::warn!("{}; writing the store to it again", evidence.explain(loss));
+                mark.end = rewrite(self.instance, evidence).await?;
+                claim.adopt(self.storage, evidence.store, evidence.id, mark.end)?;
+                self.ranges.insert(evidence.changelog.clone(), mark.start..mark.end);
                 claim.rewritten.retain(|earlier| earlier.topic != mark.topic);
-                claim.rewritten.extend(it.mark);
+                claim.rewritten.extend(evidence.mark);
                 self.has_rewritten = true;
             }
             Some((loss, _)) => {
-                tracing::warn!("{}; continuing with what the changelog has", it.explain(loss));
-                claim.stale.insert(it.store.id);
+                tracing::warn!("{}; continuing with what the changelog has", evidence.explain(loss));
+                claim.stale.insert(evidence.store.id);
             }
-            None if it.has_diverged => {
-                mark.end = it.mark.map_or(mark.end, |saved| saved.end);
-                claim.stale.insert(it.store.id);
+            None if evidence.has_diverged => {
+                mark.end = evidence.mark.map_or(mark.end, |saved| saved.end);
+                claim.stale.insert(evidence.store.id);
             }
             None => {
-                mark.end = it.mark.filter(|saved| saved.has_id(it.id)).map_or(mark.end, |saved| saved.end);
+                mark.end = evidence.mark.filter(|saved| saved.has_id(evidence.id)).map_or(mark.end, |saved| saved.end);
                 // Retention has passed the offset of an idle store. A rebuild would only lose rows.
-                let is_complete = it.is_current() && (it.mark.is_some() || it.range.is_empty());
-                if is_complete && it.own_position().is_some_and(|position| position < mark.start) {
-                    claim.adopt(self.storage, it.store, it.id, mark.start)?;
-                } else if it.expires && it.lacks_head() && !self.has_expired_head(it, stream_time).await {
+                let is_complete = evidence.is_current() && (evidence.mark.is_some() || evidence.range.is_empty());
+                if is_complete && evidence.own_position().is_some_and(|position| position < mark.start) {
+                    claim.adopt(self.storage, evidence.store, evidence.id, mark.start)?;
+                } else if evidence.expires
+                    && evidence.lacks_head()
+                    && !self.has_expired_head(evidence, stream_time).await
+                {
                     tracing::warn!(
                         "{}; restoring the store without them, although they may not have expired. Check the topic's \
                          `retention.ms` and `retention.bytes`, and reset the application to compute them again",
-                        it.explain(Loss::Head)
+                        evidence.explain(Loss::Head)
                     );
                 }
             }
@@ -411,13 +425,16 @@ impl<'a> Survey<'a> {
         let mut seen = BTreeSet::new();
         while let Some(topic) = pending.pop() {
             let (topic, is_new) = (&topic.name, seen.insert(&topic.name));
-            for writer in all.iter().filter(|it| is_new && it.repartition_sink_topics.contains(topic)) {
+            for writer in all.iter().filter(|subtopology| is_new && subtopology.repartition_sink_topics.contains(topic))
+            {
                 pending.extend(&writer.repartition_source_topics);
                 let partitions = |name: &'a String| {
                     (0..self.topics[name].partitions).map(|number| TopicPartition::new(name.as_str(), number))
                 };
                 let inputs: Vec<_> = topics::inputs(writer).flat_map(partitions).collect();
-                for commit in self.consumer.committed(&inputs).await?.values().filter(|it| !it.metadata.is_empty()) {
+                for commit in
+                    self.consumer.committed(&inputs).await?.values().filter(|commit| !commit.metadata.is_empty())
+                {
                     history = history.max(match self.instance.saved_mark(&commit.metadata, topic) {
                         Some(mark) if mark.has_id(self.topics[topic].id) => History::None,
                         Some(_) => History::Broken,
@@ -435,19 +452,24 @@ fn saved_definitions<'a>(
     stores: &[Evidence<'_>],
     metadata: impl Iterator<Item = &'a String>,
 ) -> Result<BTreeSet<Definition>, Fault> {
-    let mut saved: BTreeSet<Definition> = metadata.flat_map(|it| Definition::read(it)).collect();
+    let mut saved: BTreeSet<Definition> = metadata.flat_map(|text| Definition::read(text)).collect();
     if saved.is_empty() {
-        for it in stores.iter().filter(|store| store.own_position() > Some(0)) {
+        for evidence in stores.iter().filter(|store| store.own_position() > Some(0)) {
             let mut text = Vec::new();
-            if it.backend.get(DEFINITION_KEY, &mut text)? {
+            if evidence.backend.get(DEFINITION_KEY, &mut text)? {
                 saved.extend(Definition::parse(&String::from_utf8_lossy(&text)));
             }
         }
     }
     let is_empty = |store: &str| {
-        stores.iter().any(|it| it.store.name == store && it.range.end == 0 && it.position.unwrap_or(0) == 0)
+        stores.iter().any(|evidence| {
+            evidence.store.name == store && evidence.range.end == 0 && evidence.position.unwrap_or(0) == 0
+        })
     };
-    Ok(saved.into_iter().map(|it| if is_empty(&it.store) { it.of_empty_store() } else { it }).collect())
+    Ok(saved
+        .into_iter()
+        .map(|definition| if is_empty(&definition.store) { definition.of_empty_store() } else { definition })
+        .collect())
 }
 
 /// The position of a store in the last commit of its task, unless another program has moved the offsets since.

@@ -83,6 +83,7 @@ pub(super) async fn read_configs(instance: &Instance, admin: &SupervisorAdmin) {
             .iter()
             .filter_map(|ConfigEntry { name, value, .. }| Some((name.as_str(), value.as_deref()?)))
             .collect();
+
         // The topic's limit applies after compression.
         let max_bytes =
             values.get("max.message.bytes").filter(|_| config.producer.compression == CompressionType::None);
@@ -91,9 +92,10 @@ pub(super) async fn read_configs(instance: &Instance, admin: &SupervisorAdmin) {
         instance.compaction_lags.lock().insert(topic.name.to_string(), is_compacted.then_some(lag));
         instance.limits.set(
             TopicId(index),
-            max_bytes.and_then(|it| it.parse().ok()).unwrap_or(usize::MAX),
+            max_bytes.and_then(|bytes| bytes.parse().ok()).unwrap_or(usize::MAX),
             is_compacted,
         );
+
         for (key, wanted) in config.topic_configs.iter().filter(|_| topic.kind != TopicKind::External) {
             let Some(found) = values.get(key.as_str()).filter(|_| !topic.fixed_keys.contains(key)) else { continue };
             if found.replace(' ', "") != wanted.replace(' ', "") {
@@ -139,7 +141,8 @@ async fn is_in_changelog(
     let origin = disk.origin(store, *partition)?.filter(|origin| *origin != NO_ORIGIN);
     let Some((origin, position)) = origin.zip(disk.offset(store, *partition)?) else { return Ok(true) };
     let name = format!("{}-{store}-changelog", instance.id);
-    if topics::look_up(admin, [name.clone()].into(), |_| false).await?.get(&name).is_none_or(|it| it.id != origin) {
+    if topics::look_up(admin, [name.clone()].into(), |_| false).await?.get(&name).is_none_or(|topic| topic.id != origin)
+    {
         return Ok(false);
     }
     let expires = topics::has_retention(&instance.subtopologies, &name);

@@ -37,22 +37,26 @@ pub(super) async fn check(
         instance.origin.get_or_init(|| Origin { cluster_id, ..Origin::default() });
         return Ok(Commits::new());
     }
+
     let commits = group_offsets(instance, describer).await?;
     let loss_id = loss_id(instance, describer).await;
     let inputs: BTreeSet<&str> = instance.subtopologies.iter().flat_map(topics::inputs).map(String::as_str).collect();
     let own = || commits.iter().filter(|(input, _)| inputs.contains(&*input.topic));
     let origins: Vec<Origin> = own().filter_map(|(_, commit)| Origin::read(&commit.metadata)).collect();
+
     // The loss id distinguishes the local stores of a rehearsal from those of a later failover to the same cluster.
     let step = 1 + loss_id.as_ref().map_or(0, |id| i64::from(murmur2(id.as_bytes())));
     let moves = origins
         .iter()
         .map(|origin| origin.moves.saturating_add(if origin.cluster_id == cluster_id { 0 } else { step }))
         .max();
+
     // A commit in this cluster shows that an instance has passed these checks.
     let has_moved = !origins.is_empty() && origins.iter().all(|origin| origin.cluster_id != cluster_id);
     let is_exact = loss_id.as_ref().is_some_and(|id| origins.iter().all(|origin| origin.loss_id == *id));
     let origin = Origin { cluster_id, loss_id: loss_id.unwrap_or_default(), moves: moves.unwrap_or(0) };
     instance.origin.get_or_init(|| origin);
+
     let is_unverifiable = |(input, commit): (&TopicPartition, &CommittedOffset)| {
         TopicMark::read(&commit.metadata).next().is_some()
             && instance.any_saved_mark(&commit.metadata, &input.topic).is_none()
@@ -63,6 +67,7 @@ pub(super) async fn check(
              after a restore or a failover, reset the application if its state must be exact"
         );
     }
+
     if has_moved {
         if is_exact || !roll_back(instance).await? {
             check_repartition_topics(instance, admin, describer, &commits, is_exact).await?;
@@ -127,14 +132,17 @@ async fn check_repartition_topics(
     let read = instance.subtopologies.iter().flat_map(|subtopology| &subtopology.repartition_source_topics);
     let names: BTreeSet<String> = read.map(|topic| topic.name.clone()).collect();
     let found = topics::look_up(admin, names.clone(), |_| true).await?;
+
     let was_written =
         |name: &str| commits.values().any(|commit| instance.any_saved_mark(&commit.metadata, name).is_some());
     let missing = names.iter().filter(|name| !found.contains_key(*name) && was_written(name));
     let mut problems: Vec<_> = missing.map(|name| format!("repartition topic {name} is missing")).collect();
+
     let mut partitions = Vec::new();
     for (name, topic) in &found {
         partitions.extend((0..topic.partitions).map(|number| TopicPartition::new(name.as_str(), number)));
     }
+
     let mut rewound = Vec::new();
     for (partition, range) in topics::ranges(admin, partitions).await? {
         let offset = commits.get(&partition).map_or(range.start, |commit| commit.offset);
@@ -149,13 +157,15 @@ async fn check_repartition_topics(
             problems.push(format!("repartition topic {partition} has records that may be newer than the offsets"));
         }
     }
+
     let Some(problem) = problems.first() else { return Ok(()) };
     if instance.config.lost_state == LostState::Stop {
         // The records may be those of an instance that has started at the same time.
-        let is_here =
-            |it: &CommittedOffset| Origin::read(&it.metadata).is_some() && instance.moved_from(&it.metadata).is_none();
+        let is_here = |commit: &CommittedOffset| {
+            Origin::read(&commit.metadata).is_some() && instance.moved_from(&commit.metadata).is_none()
+        };
         let latest = group_offsets(instance, describer).await?;
-        if latest.iter().any(|(input, it)| is_here(it) && commits.get(input) != Some(it)) {
+        if latest.iter().any(|(input, commit)| is_here(commit) && commits.get(input) != Some(commit)) {
             return Ok(());
         }
         return Err(stop(instance, &format!("the offsets come from another cluster, and {problem}")));
@@ -178,6 +188,7 @@ pub(super) async fn committed_records(
     if range.is_empty() {
         return Ok((0, None));
     }
+
     let config = reader_config(instance).isolation_level(IsolationLevel::ReadCommitted);
     let mut consumer = Consumer::new(config.offset_reset(OffsetReset::Earliest))?;
     // The last stable offset, so that a zombie's open transaction does not block the thread.
@@ -185,10 +196,11 @@ pub(super) async fn committed_records(
     let end = stable.get(partition).map_or(range.end, |stable| range.end.min(*stable));
     consumer.assign([partition.clone()])?;
     consumer.seek(partition, range.start)?;
+
     let deadline = Instant::now() + instance.config.task_timeout;
     let mut count = 0;
     let mut last = None;
-    while count < limit && consumer.positions().get(partition).map_or(range.start, |it| it.offset) < end {
+    while count < limit && consumer.positions().get(partition).map_or(range.start, |position| position.offset) < end {
         if Instant::now() >= deadline {
             return Err(Fault::Retry(format!("cannot read {partition} within `task.timeout.ms`")));
         }

@@ -127,6 +127,7 @@ impl Output {
         let headers = task.output().flat_map(|(_, record)| record.headers);
         let headers: Vec<_> = headers.map(|(key, value)| (str::from_utf8(key).unwrap_or("\u{fffd}"), value)).collect();
         let mut unused_headers = &headers[..];
+
         let mut counts = Vec::new();
         // The hasher is fixed, so that a simulation sends the runs in the same order each time.
         let mut runs = std::collections::HashMap::<(TopicId, i32), Vec<ProducerRecord<'_>>, FixedState>::default();
@@ -138,6 +139,7 @@ impl Output {
                 counts.resize(counts.len().max(id.0 + 1), 0);
                 counts[id.0] = self.partition_count(topic).await?;
             }
+
             let any = || (self.turn % counts[id.0].cast_unsigned()).cast_signed();
             let partition = destination.route.partition(counts[id.0]).unwrap_or_else(any);
             let (headers, rest) = unused_headers.split_at(record.headers.count());
@@ -151,6 +153,7 @@ impl Output {
                 headers,
             });
         }
+
         let count = runs.values().map(|records| records.len() as u64).sum();
         for (partition, run) in runs {
             let stamp = task.stamp(partition.0).map(Stamp::to_bytes);
@@ -162,6 +165,7 @@ impl Output {
             let deliveries = self.producer.send_all(&records).await?;
             self.pending.push_back((partition, Box::pin(deliveries.written())));
         }
+
         self.settle(MAX_PENDING_SENDS).await?;
         Ok(count)
     }

@@ -108,6 +108,7 @@ fn read(pairs: Vec<(&str, &str)>) -> Result<(StreamsConfig, Vec<KeyWarning>), Co
     let mut of_consumer = Vec::new();
     let mut of_producer = Vec::new();
     let mut of_clients = Vec::new();
+
     for (key, value) in pairs {
         if config.set(&mut errors, key, value)? {
             continue;
@@ -126,17 +127,20 @@ fn read(pairs: Vec<(&str, &str)>) -> Result<(StreamsConfig, Vec<KeyWarning>), Co
             }
         }
     }
+
     let (consumer, consumer_warnings) =
         ConsumerConfig::from_properties([&CONSUMER_DEFAULTS[..], &shared[..], &of_consumer[..]].concat())?;
     let (producer, producer_warnings) =
         ProducerConfig::from_properties([&PRODUCER_DEFAULTS[..], &shared[..], &of_producer[..]].concat())?;
+
     for (key, value) in of_clients {
         let (prefix, name) = key_warnings::split_prefix(key);
         let java_names = with_java_names([(name, value)]);
-        let is_about_key =
-            |it: &&KeyWarning| key_of(it) == name || java_names.iter().any(|(name, _)| key_of(it) == name);
+        let is_about_key = |warning: &&KeyWarning| {
+            key_of(warning) == name || java_names.iter().any(|(name, _)| key_of(warning) == name)
+        };
         let [of_consumer, of_producer] =
-            [&consumer_warnings, &producer_warnings].map(|it| it.iter().find(is_about_key));
+            [&consumer_warnings, &producer_warnings].map(|raised| raised.iter().find(is_about_key));
         let warning = match prefix {
             // A key without a prefix is ignored only if both clients ignore it.
             "" => of_producer.and(of_consumer),
@@ -148,6 +152,7 @@ fn read(pairs: Vec<(&str, &str)>) -> Result<(StreamsConfig, Vec<KeyWarning>), Co
             warnings.push(KeyWarning::WithoutEffect(key.to_owned()));
         }
     }
+
     config.warnings.clone_from(&warnings);
     Ok((StreamsConfig { consumer, producer, error_handler: errors.into_handler(), ..config }, warnings))
 }

@@ -166,9 +166,14 @@ impl Tasks {
             }
         }
         let config = &self.instance.config;
-        let stateful = self.hosted.values().filter(|it| it.state == TaskState::Running && it.task.stores().count() > 0);
+        let stateful = self
+            .hosted
+            .values()
+            .filter(|hosted| hosted.state == TaskState::Running && hosted.task.stores().count() > 0);
         let cache_bytes = config.cache_bytes / config.threads / stateful.count().max(1);
-        self.running().for_each(|(_, hosted)| hosted.task.set_cache_limit(cache_bytes));
+        for (_, hosted) in self.running() {
+            hosted.task.set_cache_limit(cache_bytes);
+        }
         self.consumer.assign(self.inputs.keys().cloned())?;
         Ok(self.restorer.assign(self.changelogs.keys().cloned())?)
     }
@@ -185,18 +190,21 @@ impl Tasks {
         if ids.is_empty() {
             return Ok(());
         }
+
         let instance = self.instance.clone();
         let names = topics::all_names(&instance);
         let topics = topics::look_up(self.consumer.admin(), names.clone(), |_| true).await?;
         if let Some(missing) = names.iter().find(|name| !topics.contains_key(*name)) {
             return Err(Fault::Retry(format!("topic {missing} does not exist")));
         }
+
         let active = ids.iter().filter(|id| self.assigned.active.contains(id));
         let inputs = active.flat_map(|id| topics::task_inputs(&instance, &topics, *id)).collect();
         let commits = self.fetch_start_offsets(inputs, &topics).await?;
         let changelogs =
             ids.iter().flat_map(|id| topics::changelogs(&instance.subtopologies[id.subtopology], id.partition));
         let ranges = topics::ranges(self.consumer.admin(), changelogs.collect()).await?;
+
         let storage = &*self.storage;
         let consumer = &self.consumer;
         let mut survey =
@@ -210,9 +218,11 @@ impl Tasks {
                 Err(_) => {}
             }
         }
+
         // A task that has rewritten its changelog commits first. The next call then reports the other tasks.
         let Survey { ranges, has_rewritten, .. } = survey;
         failure.filter(|_| !has_rewritten).map_or(Ok(()), Err)?;
+
         let mut positions = Vec::new();
         for (id, marks) in checked {
             let mut hosted = self.create(id, &topics, &commits, &ranges)?;
@@ -221,6 +231,7 @@ impl Tasks {
                 .extend(hosted.changelogs.iter().map(|changelog| (changelog.partition.clone(), changelog.position)));
             self.hosted.insert(id, hosted);
         }
+
         self.assign_partitions()?;
         for (partition, position) in positions {
             match position {
@@ -251,6 +262,7 @@ impl Tasks {
         let subtopology = &plan.subtopologies[id.subtopology];
         let info = |topic: TopicId| topics.get(&*plan.topics[topic.0].name);
         let partition = |topic: TopicId| TopicPartition::new(plan.topics[topic.0].name.clone(), id.partition);
+
         let max_idle_ms = config.max_task_idle.map_or(-1, millis);
         let is_internal = |topic: &TopicId| plan.topics[topic.0].kind != TopicKind::External;
         let hashed = subtopology
@@ -272,18 +284,21 @@ impl Tasks {
             saves_positions: config.is_exactly_once(),
             compaction_lag_ms: self.instance.compaction_lag_ms(id.subtopology),
         };
+
         let claim = self.claims.get_mut(&id).expect("the task is claimed");
         let storage = &self.storage;
         let mut task = Task::new(plan, subtopology, id.partition, options, &mut |store| {
             claim.backend(storage, store, store.changelog.and_then(info).map_or(NO_ORIGIN, |topic| topic.id))
         })?;
         task.set_overflow(self.overflow.clone());
+
         let mut changelogs = Vec::new();
         for (store, backend) in task.stores() {
             let Some(topic) = store.changelog else { continue };
             if let Some(origin) = self.instance.origin.get() {
                 let definition = subtopology.definitions.iter().find(|definition| definition.store == store.name);
-                let definition = (DEFINITION_KEY.to_vec(), definition.map(|it| it.entry().0.into_bytes()));
+                let definition =
+                    (DEFINITION_KEY.to_vec(), definition.map(|definition| definition.entry().0.into_bytes()));
                 backend.write([(CLUSTER_KEY.to_vec(), Some(origin.tag())), definition].into(), None)?;
             }
             let position = backend.offset(id.partition)?;
@@ -299,6 +314,7 @@ impl Tasks {
                 known: start..range.end,
             });
         }
+
         let has_partition = |topic| info(topic).is_some_and(|topic| id.partition < topic.partitions);
         let inputs = subtopology.sources.iter().map(|(topic, _)| has_partition(*topic).then(|| partition(*topic)));
         let state = if self.assigned.active.contains(&id) { TaskState::Restoring } else { TaskState::Standby };
@@ -313,6 +329,7 @@ impl Tasks {
                 });
             }
         }
+
         let described = &subtopologies[id.subtopology];
         let names = topics::names(described).chain(described.repartition_sink_topics.iter().cloned());
         hosted.topic_ids = names.filter_map(|name| topics.get(&name).map(|topic| (name, topic.id))).collect();
@@ -323,6 +340,7 @@ impl Tasks {
         if partitions.is_empty() {
             return Ok(Commits::new());
         }
+
         let mut committed = self.consumer.committed(&partitions).await?;
         let starts = self.consumer.beginning_offsets(committed.keys().cloned().collect::<Vec<_>>()).await?;
         for ((input, commit), start) in committed.iter_mut().zip(starts.into_values()) {
@@ -334,6 +352,7 @@ impl Tasks {
                 commit.offset = start;
             }
         }
+
         let uncommitted: Vec<_> =
             partitions.into_iter().filter(|partition| !committed.contains_key(partition)).collect();
         if !uncommitted.is_empty() {
@@ -347,8 +366,11 @@ impl Tasks {
     /// tasks may have written to it already.
     async fn reset_offsets(&self, partitions: Vec<TopicPartition>) -> Result<BTreeMap<TopicPartition, i64>, Fault> {
         let Instance { config, clock, subtopologies, .. } = &*self.instance;
-        let is_source = |it: &TopicPartition| {
-            subtopologies.iter().flat_map(|subtopology| &subtopology.source_topics).any(|name| **name == *it.topic)
+        let is_source = |partition: &TopicPartition| {
+            subtopologies
+                .iter()
+                .flat_map(|subtopology| &subtopology.source_topics)
+                .any(|name| **name == *partition.topic)
         };
         let mut requests = Vec::new();
         for partition in partitions {
@@ -362,7 +384,8 @@ impl Tasks {
         }
         // The ends come first. If no record has the time yet, the task then misses none that arrives in between.
         let without_time = requests.iter().filter(|(_, spec)| matches!(spec, OffsetSpec::Timestamp(_)));
-        let mut offsets = self.consumer.end_offsets(without_time.map(|(it, _)| it.clone()).collect::<Vec<_>>()).await?;
+        let mut offsets =
+            self.consumer.end_offsets(without_time.map(|(partition, _)| partition.clone()).collect::<Vec<_>>()).await?;
         for (partition, found) in self.consumer.admin().list_offsets(requests, main_isolation(config)).await {
             offsets.extend(found?.offset.map(|offset| (partition, offset)));
         }
@@ -540,7 +563,7 @@ impl Tasks {
                 let lag = input
                     .partition
                     .as_ref()
-                    .map_or(Some(0), |it| self.consumer.current_lag(it).or_else(|| at_start(it)));
+                    .map_or(Some(0), |partition| self.consumer.current_lag(partition).or_else(|| at_start(partition)));
                 hosted.task.set_lag(index, lag);
                 hosted.lag = hosted.lag.zip(lag).map(|(sum, lag)| sum + lag);
                 if let Some(position) = input.partition.as_ref().and_then(|partition| positions.get(partition)) {

@@ -65,7 +65,7 @@ pub(super) fn describe(plan: &Plan, config: &StreamsConfig) -> Vec<Subtopology> 
 pub(super) fn new_topic(topic: &InternalTopic) -> NewTopic {
     let mut new = NewTopic::with_defaults(topic.name.clone());
     new.partitions = Some(topic.partitions);
-    new.replication_factor = Some(topic.replication_factor).filter(|it| *it > 0);
+    new.replication_factor = Some(topic.replication_factor).filter(|factor| *factor > 0);
     new.configs.extend(topic.configs.iter().cloned());
     new
 }
@@ -106,13 +106,17 @@ pub(super) fn has_retention(subtopologies: &[Subtopology], changelog: &str) -> b
 }
 
 pub(super) async fn ranges(admin: &Admin, partitions: Vec<TopicPartition>) -> Result<Ranges, Fault> {
-    let list =
-        |spec| admin.list_offsets(partitions.iter().map(move |it| (it.clone(), spec)), IsolationLevel::ReadUncommitted);
+    let list = |spec| {
+        admin.list_offsets(
+            partitions.iter().map(move |partition| (partition.clone(), spec)),
+            IsolationLevel::ReadUncommitted,
+        )
+    };
     let mut listed = [list(OffsetSpec::Earliest).await, list(OffsetSpec::Latest).await];
     let mut ranges = Ranges::new();
     for partition in partitions {
         let [start, end] = listed.each_mut().map(|listed| {
-            let offset = listed.remove(&partition).transpose()?.and_then(|it| it.offset);
+            let offset = listed.remove(&partition).transpose()?.and_then(|found| found.offset);
             offset.ok_or_else(|| Fault::Retry(format!("cannot list the offsets of {partition}")))
         });
         ranges.insert(partition, start?..end?);

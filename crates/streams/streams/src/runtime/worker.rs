@@ -153,11 +153,13 @@ impl Worker {
             }
             return Ok(());
         }
+
         if self.snapshot.has_changed().unwrap_or(false)
             && let Some(snapshot) = &*self.snapshot.borrow_and_update()
         {
             self.tasks.check_topics(snapshot)?;
         }
+
         self.output.lock().await.init().await?;
         if Instant::now() >= self.next_input_check && self.tasks.has_absent_inputs() {
             self.commit().await?;
@@ -169,6 +171,7 @@ impl Worker {
             self.commit().await?;
             self.tasks.open().await?;
         }
+
         self.tasks.fetch_input_ends().await?;
         let mut wait = self.process().await?;
         if self.tasks.running().any(|(_, hosted)| hosted.task.needs_commit()) {
@@ -179,6 +182,7 @@ impl Worker {
                 _ => wait = self.commit().await.map(|()| Duration::ZERO)?,
             }
         }
+
         self.purge();
         self.report();
         if wait.is_zero() { Ok(()) } else { self.fetch(wait).await }
@@ -300,6 +304,7 @@ impl Worker {
         let mut offsets = Offsets::new();
         let mut purgeable = Vec::new();
         let mut is_ready = true;
+
         for (id, hosted) in self.tasks.running().filter(|(_, hosted)| hosted.task.needs_commit()) {
             hosted.task.set_compaction_lag(self.instance.compaction_lag_ms(id.subtopology));
             let prepared = hosted.task.prepare_commit(now)?;

@@ -353,7 +353,7 @@ impl ByteStore {
         if self.uncommitted.is_empty() && offset.is_none() {
             return Ok(());
         }
-        self.last_position = Some(self.position()).filter(|it| it.records > 0);
+        self.last_position = Some(self.position()).filter(|position| position.records > 0);
         self.saved_offset = offset.map_or(self.saved_offset, |(_, offset)| offset);
         let is_timed = self.info.layout.is_timed();
         if is_timed {

@@ -177,7 +177,9 @@ impl Disk {
                 let Some(last) = keys.last() else { break };
                 from = last.to_vec();
                 let mut batch = self.database.batch();
-                keys.into_iter().for_each(|key| batch.remove(&self.keyspace, key));
+                for key in keys {
+                    batch.remove(&self.keyspace, key);
+                }
                 self.commit(batch)?;
             }
         }
@@ -203,7 +205,7 @@ impl Disk {
 
     fn check<T>(&self, result: fjall::Result<T>) -> Result<T, StoreError> {
         result.map_err(|error| {
-            self.failure(error, || runtime::Disk::os().free_space(&self.path).ok().map(|it| it.available))
+            self.failure(error, || runtime::Disk::os().free_space(&self.path).ok().map(|space| space.available))
         })
     }
 

@@ -162,6 +162,7 @@ impl<K: Data, V: Data> RowWriter<K, V> {
             }
             return cx.at(timestamp, |cx| self.write(cx, key, decoded_key, new.as_deref(), old.as_deref()));
         }
+
         let position = rows.load(cx, key)?;
         let emits_now = self.port.is_some() && rows.emits_every_update.load(Relaxed);
         let (cache, record) = cx.state_and_record(rows.cache);
@@ -169,6 +170,7 @@ impl<K: Data, V: Data> RowWriter<K, V> {
         if (entry.pending_updates == 0 || emits_now) && rows.sends_old_values() {
             entry.old.clone_from(&entry.value);
         }
+
         let timestamp = record.timestamp.max(if entry.value.is_some() { entry.record.timestamp } else { -1 });
         if !fold(&mut entry.value) {
             return Ok(());
@@ -176,6 +178,7 @@ impl<K: Data, V: Data> RowWriter<K, V> {
         if entry.pending_updates == 0 {
             cache.dirty.push(position);
         }
+
         // The store would not keep an aggregate that is written as null, so the cache must not either.
         entry.value.take_if(|value| rows.value.codec.is_null(value));
         entry.record.copy_from(record, timestamp);
@@ -188,11 +191,13 @@ impl<K: Data, V: Data> RowWriter<K, V> {
             let encoded = self.measure.to_vec(entry.value.as_deref()).unwrap_or_default();
             cx.cache_bytes += entry.resize(encoded.map_or(0, |bytes| bytes.len()));
         }
+
         cx.has_dirty_cache = true;
         self.note_age(cx, key, timestamp);
         if !emits_now {
             return Ok(());
         }
+
         let entry = &mut cx.state(rows.cache).entries[position];
         let new = entry.value.clone();
         let old = entry.old.take();
@@ -221,6 +226,7 @@ impl<K: Data, V: Data> RowWriter<K, V> {
             let old = entry.old.take();
             let mut record = entry.record.clone();
             entry.record.headers = Vec::new();
+
             cx.with_record(&mut record, |cx| {
                 let encoded = rows.value.encode_row(&key, new.as_deref(), &mut buffer)?;
                 cx.put(rows.store, &key, encoded)?;

@@ -8,7 +8,9 @@ impl Context {
     #[inline]
     pub(super) fn write_dead_letters(&mut self, input: Option<&RecordRef<'_>>) {
         if !self.dead_letters.is_empty() {
-            std::mem::take(&mut self.dead_letters).into_iter().for_each(|letter| self.write_dead_letter(letter, input));
+            for letter in std::mem::take(&mut self.dead_letters) {
+                self.write_dead_letter(letter, input);
+            }
         }
     }
 

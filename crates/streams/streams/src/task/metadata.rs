@@ -44,7 +44,7 @@ impl CommitMetadata {
 
     /// The named numbers in the metadata of a committed offset.
     pub fn entries(text: &str) -> impl Iterator<Item = (String, i64)> + use<> {
-        CommitMetadata::decode(text).into_iter().flat_map(|it| it.clocks)
+        CommitMetadata::decode(text).into_iter().flat_map(|metadata| metadata.clocks)
     }
 
     /// The number with this name.

@@ -208,7 +208,8 @@ impl Task {
     /// What the commits of an input save for the checks at the next start, the most important first.
     fn evidence(&self, input: usize) -> impl Iterator<Item = (String, i64)> {
         let config = &self.cx.config;
-        let logged = self.cx.stores.iter().flatten().filter(|it| config.saves_positions && it.info.changelog.is_some());
+        let logged =
+            self.cx.stores.iter().flatten().filter(|store| config.saves_positions && store.info.changelog.is_some());
         (config.origin.iter().map(Origin::entry))
             .chain(self.marks(input).map(|mark| mark.entry()))
             .chain(logged.map(|store| store.position().entry(&store.info.name)))
@@ -229,12 +230,14 @@ impl Task {
             let stamp = Stamp::read(&committed.metadata);
             let lag = CommitMetadata::number(&committed.metadata, COMPACTION_LAG).unwrap_or(0);
             self.cx.needs_commit |= stamp.is_none() || lag != self.cx.config.compaction_lag_ms;
-            self.cx.stamp.commit = self.cx.stamp.commit.max(stamp.map_or(0, |it| it.commit.saturating_add(1)));
+            self.cx.stamp.commit = self.cx.stamp.commit.max(stamp.map_or(0, |stamp| stamp.commit.saturating_add(1)));
         }
+
         let input = &mut self.inputs[committed.input];
         input.position = Some(committed.offset);
         // An offset without metadata may come from `auto.offset.reset`. A restart must not apply `latest` again.
         self.cx.needs_commit |= committed.metadata.is_empty();
+
         let Some(metadata) = CommitMetadata::decode(&committed.metadata) else { return };
         input.time = metadata.partition_time.clamp(-1, MAX_TIMESTAMP);
         self.cx.stream_time = self.cx.stream_time.max(input.time);
@@ -430,7 +433,9 @@ impl Task {
             if self.cx.config.saves_positions {
                 let lag = self.cx.config.compaction_lag_ms;
                 exact.extend([(Position::INPUT_OFFSET.to_owned(), offset), self.cx.stamp.entry()]);
-                exact.extend((lag > 0).then(|| (COMPACTION_LAG.to_owned(), lag)));
+                if lag > 0 {
+                    exact.push((COMPACTION_LAG.to_owned(), lag));
+                }
             }
             let metadata = metadata.encode_with(exact.into_iter().chain(self.evidence(index)));
             Some(InputOffset { input: index, offset, metadata })

@@ -127,7 +127,9 @@ impl<T: Copy> RecordQueue<T> {
         let popped_bytes = self.popped_bytes();
         self.bytes.drain(..popped_bytes);
         self.entries.drain(..self.head);
-        self.entries.iter_mut().for_each(|entry| entry.start -= popped_bytes);
+        for entry in self.entries.iter_mut() {
+            entry.start -= popped_bytes;
+        }
         self.head = 0;
     }
 

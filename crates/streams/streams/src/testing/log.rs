@@ -100,7 +100,9 @@ impl Log {
         if is_output {
             self.unread.entry(record.topic.clone()).or_default().push(position);
         }
-        record.headers.iter().for_each(|(key, value)| Headers::append(&mut headers, key.as_bytes(), value.as_deref()));
+        for (key, value) in record.headers.iter() {
+            Headers::append(&mut headers, key.as_bytes(), value.as_deref());
+        }
         self.records.push((record, headers));
         position
     }

@@ -236,7 +236,9 @@ impl TestDriver {
                 self.runners.push(runner);
             }
         }
-        backends.into_iter().for_each(|((store, partition), backend)| self.stores.set(store, partition, Some(backend)));
+        for ((store, partition), backend) in backends {
+            self.stores.set(store, partition, Some(backend));
+        }
         Ok(())
     }
 
@@ -248,7 +250,9 @@ impl TestDriver {
             self.log.partition(name, *partition).try_for_each(|(_, record)| task.restore(store, record))?;
             task.restored(store, self.log.end(name, *partition))?;
         }
-        committed.iter().for_each(|offset| task.resume(offset));
+        for offset in committed.iter() {
+            task.resume(offset);
+        }
         task.start(self.options.wall_clock, self.waker.clone().into())?;
         for (input, (topic, _)) in subtopology.sources.iter().enumerate() {
             let from = committed.iter().find(|offset| offset.input == input).map_or(0, |offset| offset.offset);
@@ -314,6 +318,7 @@ impl TestDriver {
                 Pause::Limit => {}
             }
         };
+
         let must_commit = commits && is_drained && runner.task.needs_commit();
         let offsets = if must_commit { runner.task.prepare_commit(now)? } else { None };
         for (destination, record) in runner.task.output() {
@@ -324,6 +329,7 @@ impl TestDriver {
             }
         }
         runner.task.clear_output();
+
         let Some(offsets) = offsets else { return Ok(is_drained && !must_commit) };
         runner.committed = offsets;
         let partition = runner.partition;

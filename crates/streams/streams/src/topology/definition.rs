@@ -58,7 +58,7 @@ fn shortened(text: &str) -> String {
     if text.chars().count() <= MAX_TEXT_CHARS && !text.contains(char::is_control) {
         return text.to_owned();
     }
-    let start: String = text.chars().filter(|it| !it.is_control()).take(KEPT_CHARS).collect();
+    let start: String = text.chars().filter(|character| !character.is_control()).take(KEPT_CHARS).collect();
     format!("{start}...{:08x}", murmur2(text.as_bytes()))
 }
 

@@ -35,6 +35,7 @@ pub(super) fn text(graph: &Graph, f: &mut fmt::Formatter<'_>) -> fmt::Result {
             writeln!(f)?;
         }
     }
+
     let mut internal = graph.topics.iter().filter(|topic| topic.kind != TopicKind::External).peekable();
     if internal.peek().is_some() {
         writeln!(f, "  Internal topics")?;
@@ -65,12 +66,14 @@ impl fmt::Display for Mermaid<'_> {
         for store in &graph.stores {
             writeln!(f, "  s{}[(\"{}\")]", store.id.0, store.name)?;
         }
+
         let sections = sections(graph);
         for (index, (title, ids)) in sections.iter().enumerate() {
             writeln!(f, "  subgraph g{index}[\"{title}\"]")?;
             ids.iter().try_for_each(|id| writeln!(f, "    n{}[\"{}\"]", id.0, graph.nodes[id.0].kind))?;
             writeln!(f, "  end")?;
         }
+
         for &NodeId(id) in sections.iter().flat_map(|(_, ids)| ids) {
             let node = &graph.nodes[id];
             node.reads.iter().try_for_each(|(topic, _)| writeln!(f, "  t{} --> n{id}", topic.0))?;

@@ -181,7 +181,9 @@ impl Graph {
             for other in node.parents.iter().map(|parent| parent.0).chain(users) {
                 let kept = groups[index].min(groups[other]);
                 let merged = groups[index].max(groups[other]);
-                groups.iter_mut().filter(|group| **group == merged).for_each(|group| *group = kept);
+                for group in groups.iter_mut().filter(|group| **group == merged) {
+                    *group = kept;
+                }
             }
         }
         let mut components = BTreeMap::<usize, Vec<NodeId>>::new();

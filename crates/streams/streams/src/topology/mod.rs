@@ -162,7 +162,10 @@ impl Topology {
     ) -> Arc<StoreInfo> {
         let changelog = self.changelog_name(&options.name);
         self.define(&options.name, Definition::LAYOUT, &layout.to_string());
-        options.aspects.iter().for_each(|(aspect, value)| self.define(&options.name, aspect, value));
+        for (aspect, value) in options.aspects.iter() {
+            self.define(&options.name, aspect, value);
+        }
+
         let mut graph = self.edit();
         let id = StoreId(graph.stores.len());
         let is_global = node.is_some_and(|node| graph.nodes[node.0].is_global());
@@ -171,6 +174,7 @@ impl Topology {
         if let Some(topic) = changelog {
             graph.topics[topic.0].fixed_keys = options.fixed_topic_keys(layout);
         }
+
         let name = options.name.clone();
         let in_memory = options.in_memory;
         let info = Arc::new(StoreInfo { id, name, layout, retention, changelog, in_memory, is_global, codecs });

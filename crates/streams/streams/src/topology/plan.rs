@@ -86,7 +86,8 @@ impl Subtopology {
         }
         let clocks = graph.clocks.iter().enumerate().filter(|(_, (node, _))| ids.contains(node));
         let stores: BTreeSet<StoreId> = nodes().flat_map(|node| node.stores.iter().copied()).collect();
-        let lasting = stores.iter().map(|id| &graph.stores[id.0]).filter(|it| it.changelog.is_some() || !it.in_memory);
+        let lasting =
+            stores.iter().map(|id| &graph.stores[id.0]).filter(|store| store.changelog.is_some() || !store.in_memory);
         let definitions = lasting.filter_map(|store| graph.definitions.get(&store.name)).cloned().collect();
         Subtopology {
             sources: nodes().flat_map(|node| node.reads.iter().cloned()).collect(),
@@ -120,6 +121,7 @@ pub(super) fn validate(graph: &Graph) -> Result<(), TopologyError> {
             problems.push(format!("{kind} {name:?} is invalid; use 1 to 249 letters, digits, '.', '_' and '-'"));
         }
     }
+
     let mut read = BTreeSet::new();
     for (topic, _) in graph.nodes.iter().flat_map(|node| &node.reads).filter(|(topic, _)| !read.insert(*topic)) {
         problems.push(format!("topic {} is read twice; read it once and reuse the stream", graph.topics[topic.0].name));
@@ -127,6 +129,7 @@ pub(super) fn validate(graph: &Graph) -> Result<(), TopologyError> {
     if read.is_empty() {
         problems.push("it reads no topic; add a stream or a table".to_owned());
     }
+
     let mut names = BTreeSet::new();
     for store in &graph.stores {
         if !names.insert(&store.name) {

@@ -35,7 +35,9 @@ impl SimulatedFile {
     pub(crate) fn write_all_at(&self, pieces: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
         self.disk.1.wait_until_open(&self.path);
         let mut bytes = Vec::new();
-        pieces.iter().for_each(|piece| bytes.extend_from_slice(piece));
+        for piece in pieces.iter() {
+            bytes.extend_from_slice(piece);
+        }
         let length = bytes.len();
         let description = || format!("write {} bytes at {offset} of {}", length, self.path.display());
         self.disk.operate(description, SpaceNeed::Needed, |state, fault| {

@@ -12,7 +12,8 @@ impl ScramCredential {
     /// it is stable while the secret is. `like` is the salt and iteration count of a real credential, whose salt
     /// length, alphabet and iteration count the decoy imitates.
     pub fn of_nobody(hash: ScramHash, user: &str, secret: &[u8], like: Option<(&[u8], u32)>) -> ScramCredential {
-        let (length, iterations) = like.map_or((SALT_LENGTH, DEFAULT_ITERATIONS), |(salt, it)| (salt.len(), it));
+        let (length, iterations) =
+            like.map_or((SALT_LENGTH, DEFAULT_ITERATIONS), |(salt, iterations)| (salt.len(), iterations));
         let uses_alphabet = like.is_some_and(|(salt, _)| salt.iter().all(|byte| KAFKA_SALT_ALPHABET.contains(byte)));
         let mut salt = Vec::with_capacity(length);
         let mut block = hash.hmac(secret, user.as_bytes());

@@ -55,7 +55,9 @@ impl Fetcher {
 
         let earlier = self.ready.len();
         let errors = self.handle_topics(&in_flight, response, states);
-        self.ready.range_mut(earlier..).for_each(|fetched| fetched.response = (tag, response_bytes));
+        for fetched in self.ready.range_mut(earlier..) {
+            fetched.response = (tag, response_bytes);
+        }
         errors
     }
 
@@ -160,7 +162,8 @@ impl Fetcher {
         let bytes = response.records.and_then(|records| records.as_bytes().cloned()).unwrap_or_default();
         if !bytes.is_empty() {
             let aborted = response.aborted_transactions.unwrap_or_default();
-            let aborted = aborted.iter().map(|it| (it.first_offset, it.producer_id)).collect();
+            let aborted =
+                aborted.iter().map(|transaction| (transaction.first_offset, transaction.producer_id)).collect();
             let isolation = self.config.isolation_level;
             let check = self.config.check_crcs;
             self.ready.push_back(Fetched::new(partition, bytes, requested.offset, aborted, isolation, check));

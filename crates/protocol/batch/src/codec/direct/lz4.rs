@@ -22,10 +22,12 @@ pub(super) fn decode(frame: &[u8], output: &mut Output<'_>) -> Option<()> {
     if required_flags != (VERSION | INDEPENDENT_BLOCKS) || !matches!(size_code, 0x40 | 0x50 | 0x60 | 0x70) {
         return None;
     }
+
     let max_block = (1usize << (8 + 2 * (size_code >> 4))).min(output.max_buffered);
     let content_size = if flags & CONTENT_SIZE == 0 { None } else { Some(take_number(&mut rest, 8)?) };
     let checksum = XxHash32::oneshot(0, &descriptor[..descriptor.len() - rest.len()]);
     take_checksum(&mut rest, 1, (checksum >> 8) & 0xff)?;
+
     let mut content = (flags & CONTENT_CHECKSUM != 0).then(|| XxHash32::with_seed(0));
     while let header @ 1.. = take_number(&mut rest, 4)? as u32 {
         let block = rest.split_off(..(header & !UNCOMPRESSED) as usize)?;
@@ -35,6 +37,7 @@ pub(super) fn decode(frame: &[u8], output: &mut Output<'_>) -> Option<()> {
         if flags & BLOCK_CHECKSUMS != 0 {
             take_checksum(&mut rest, 4, XxHash32::oneshot(0, block))?;
         }
+
         let length = if header & UNCOMPRESSED == 0 {
             decode_growing(block, max_block, output)?
         } else {
@@ -46,6 +49,7 @@ pub(super) fn decode(frame: &[u8], output: &mut Output<'_>) -> Option<()> {
         }
         output.commit(length)?;
     }
+
     if let Some(content) = content {
         take_checksum(&mut rest, 4, content.finish_32())?;
     }
@@ -93,6 +97,7 @@ fn decode_block(mut rest: &[u8], output: &mut [u8]) -> Option<usize> {
                 (token, take_number(&mut rest, 2)? as usize)
             }
         };
+
         let from = at.checked_sub(offset)?;
         let length = MIN_MATCH + take_length(&mut rest, token & 0x0f)?;
         if length <= SLACK && length <= offset {

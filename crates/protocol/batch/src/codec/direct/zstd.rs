@@ -27,10 +27,12 @@ pub(super) fn decode(frame: &[u8], output: &mut Output<'_>) -> Option<()> {
     if window > MAX_WINDOW || window.min(bound) / WINDOW_FACTOR > output.max_buffered as u64 {
         return None;
     }
+
     // A context that once had a larger window would accept matches that reach beyond this frame's window.
     let reuses = bound <= window.min(MAX_KEPT_OUTPUT);
     let kept = if reuses { CONTEXT.try_with(Cell::take).ok()? } else { None };
     let mut context = kept.or_else(DCtx::try_create)?;
+
     let mut input = InBuffer::around(frame);
     output.limit = output.limit.min(bound);
     loop {
@@ -45,6 +47,7 @@ pub(super) fn decode(frame: &[u8], output: &mut Output<'_>) -> Option<()> {
             return None;
         }
     }
+
     // Only a context that has completed its frame is ready for another.
     if reuses {
         CONTEXT.set(Some(context));

@@ -81,11 +81,13 @@ pub(super) async fn run(member: &mut Member) -> Result<(), Fault> {
         .iter()
         .map(|subtopology| topics::names(subtopology).collect::<Vec<_>>().join(","));
     let topology = vltava_client::murmur2(names.collect::<Vec<_>>().join(";").as_bytes());
+
     let config = &member.instance.config.consumer;
     let group = member.link.classic_member(PROTOCOL_TYPE, config.session_timeout, config.max_poll_interval);
     let group = member.classic.insert(group.with_instance_id(&member.id)).clone();
     let backoff = Backoff::new(RETRY_BACKOFF, MAX_RETRY_BACKOFF);
     let mut classic = Classic { member, admin, group, backoff, wait: LongWait::default(), topology, attempt: 0 };
+
     let mut is_restart = true;
     loop {
         let Some((joined, assigned)) = classic.rebalance().await? else { continue };
@@ -177,17 +179,20 @@ impl Classic<'_> {
         let instance = &self.member.instance;
         let planned = topics::plan(&self.admin, &instance.subtopologies).await?;
         self.create_topics(&planned).await?;
+
         let read = |metadata: &[u8]| serde_json::from_slice::<Subscription>(metadata).ok();
         let mut subscriptions: Vec<_> =
             joined.members.iter().filter_map(|member| Some((&member.member_id, read(&member.metadata)?))).collect();
         subscriptions.retain(|(_, subscription)| subscription.topology == self.topology);
         subscriptions.sort_by_key(|(id, _)| *id);
+
         let members = subscriptions.iter().map(|(_, subscription)| streams_plan::Member {
             process_id: subscription.process_id.clone(),
             previous: subscription.tasks.to_assignment(),
         });
         let replicas = instance.config.standby_replicas.unwrap_or(0);
         let assignments = streams_plan::assign(&planned.tasks, &members.collect::<Vec<_>>(), replicas);
+
         let task_counts = planned.tasks.iter().map(|tasks| tasks.count).collect();
         let mut shared =
             Assigned { topology: self.topology, task_counts, tasks: TaskLists::default(), hosts: BTreeMap::new() };
@@ -196,6 +201,7 @@ impl Classic<'_> {
                 shared.hosts.entry(endpoint.clone()).or_default().add(tasks);
             }
         }
+
         let assignments = subscriptions.iter().zip(&assignments).map(|((id, _), tasks)| {
             let mut assigned = shared.clone();
             assigned.tasks.add(tasks);
@@ -215,7 +221,12 @@ impl Classic<'_> {
     }
 
     fn lists_endpoint(&self, assigned: &Assigned) -> bool {
-        self.member.instance.config.application_server.as_ref().is_none_or(|it| assigned.hosts.contains_key(it))
+        self.member
+            .instance
+            .config
+            .application_server
+            .as_ref()
+            .is_none_or(|endpoint| assigned.hosts.contains_key(endpoint))
     }
 
     fn apply(&self, generation: i32, assigned: &Assigned) {
@@ -239,11 +250,13 @@ impl Classic<'_> {
         let config = &instance.config.consumer;
         let mut is_suspended = false;
         let mut checked_at = Instant::now();
+
         loop {
             self.member.wait(config.heartbeat_interval).await;
             if self.member.is_acknowledged() && is_suspended {
                 return Ok(());
             }
+
             let mut must_join = loop {
                 match self.group.heartbeat().await {
                     Err(MemberError::Rebalance) => break true,
@@ -255,6 +268,7 @@ impl Classic<'_> {
                     }
                 }
             };
+
             if joined.leader == joined.member_id && checked_at.elapsed() >= config.client.metadata_max_age {
                 checked_at = Instant::now();
                 must_join |= self.has_outdated_topics(assigned).await;

@@ -127,7 +127,8 @@ impl Membership {
         }
         let config = &self.instance.config.consumer;
         let first_error = |response: &OffsetCommitResponse| {
-            let mut codes = response.topics.iter().flat_map(|topic| &topic.partitions).map(|it| it.error_code);
+            let mut codes =
+                response.topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.error_code);
             codes.find(|code| *code != 0).unwrap_or(0)
         };
         let mut retries = 0..STALE_EPOCH_RETRIES;

@@ -54,11 +54,13 @@ pub(super) async fn run(member: &mut Member) -> Result<String, Fault> {
         }
     }
     wait.succeeded();
+
     let mut epoch = JOIN;
     let mut endpoint_epoch = 0;
     let mut missing_since = None;
     // The thread may have any task of a grant that it has not acknowledged.
     let mut owned = Assignment::default();
+
     loop {
         let is_acknowledged = member.is_acknowledged();
         let tasks = member.grant.borrow().tasks.clone();
@@ -68,6 +70,7 @@ pub(super) async fn run(member: &mut Member) -> Result<String, Fault> {
         owned.active.extend(&tasks.active);
         owned.standby.extend(&tasks.standby);
         owned.standby.retain(|task| !owned.active.contains(task));
+
         let request = heartbeat_request(member, epoch, endpoint_epoch, &owned);
         let mut retries = 0;
         let (code, response) = heartbeat(member, &request, &mut retries).await?;
@@ -84,6 +87,7 @@ pub(super) async fn run(member: &mut Member) -> Result<String, Fault> {
             }
             code => return Err(member.rejected(code, message)),
         }
+
         epoch = response.member_epoch;
         endpoint_epoch = response.endpoint_information_epoch;
         let is_settled = check_statuses(&response, &mut missing_since)?;
@@ -97,6 +101,7 @@ pub(super) async fn run(member: &mut Member) -> Result<String, Fault> {
             epoch = JOIN;
             continue;
         };
+
         member.grant.send_if_modified(|grant| {
             grant.member_id = member.id.clone();
             grant.epoch = epoch;
@@ -107,6 +112,7 @@ pub(super) async fn run(member: &mut Member) -> Result<String, Fault> {
         if std::mem::take(&mut member.configures_group) {
             configure_standbys(member)?;
         }
+
         member.wait(Duration::from_millis(response.heartbeat_interval_ms.max(MIN_HEARTBEAT_INTERVAL_MS) as u64)).await;
     }
 }
@@ -131,7 +137,7 @@ async fn described_tasks(member: &Member) -> Result<Option<Assignment>, Fault> {
     let (_, response) = send(&member.link, &request, 0, HEARTBEAT_TIMEOUT, code).await?;
     let ids = |subtopology: &str, partitions: &[i32]| task_ids(subtopology.parse().ok(), partitions);
     let mut members = response.groups.iter().flat_map(|group| &group.members);
-    Ok(members.find(|it| *it.member_id == *member.id).map(|found| Assignment {
+    Ok(members.find(|described| *described.member_id == *member.id).map(|found| Assignment {
         active: found
             .assignment
             .active_tasks
@@ -235,7 +241,9 @@ macro_rules! task_list {
 
 fn by_subtopology(tasks: &BTreeSet<TaskId>) -> impl Iterator<Item = (String, Vec<i32>)> {
     let mut partitions = BTreeMap::<String, Vec<i32>>::new();
-    tasks.iter().for_each(|task| partitions.entry(task.subtopology.to_string()).or_default().push(task.partition));
+    for task in tasks.iter() {
+        partitions.entry(task.subtopology.to_string()).or_default().push(task.partition);
+    }
     partitions.into_iter()
 }
 
@@ -292,7 +300,7 @@ fn describe(subtopology: &Subtopology) -> request::Subtopology {
         source_topics: (0..).zip(sources).filter(|(_, name)| group.contains(name)).map(|(index, _)| index).collect(),
         repartition_source_topics: (0..)
             .zip(repartitioned)
-            .filter(|(_, it)| group.contains(&it.name))
+            .filter(|(_, topic)| group.contains(&topic.name))
             .map(|(index, _)| index)
             .collect(),
         ..Default::default()

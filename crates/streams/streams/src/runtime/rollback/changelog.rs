@@ -49,6 +49,7 @@ pub(super) async fn undo(
     if store.layout == Layout::Versioned {
         return Err(impossible(log, "has later records, and a versioned store cannot delete a version"));
     }
+
     let mut intact_from = None;
     let mut newest = tail.timestamp;
     let mut time = -1;
@@ -58,7 +59,7 @@ pub(super) async fn undo(
             Entry::Marker(_) => {}
             Entry::Record(record, _) => {
                 newest = newest.max(record.timestamp_ms);
-                let rewound = header(record, REWIND_HEADER).and_then(|it| Reader(it).i64());
+                let rewound = header(record, REWIND_HEADER).and_then(|bytes| Reader(bytes).i64());
                 time = rewound.unwrap_or(time.max(time_of(store, record)));
                 if record.key.as_deref().is_some_and(|key| tail.rows.contains_key(key)) {
                     tail.set(Record::copy(record), Some(record.offset), budget)?;
@@ -68,6 +69,7 @@ pub(super) async fn undo(
         Ok(())
     })
     .await?;
+
     // The cleaner stops at the first segment with a young record. The lag must have applied in both clusters.
     let current_lag = instance.compaction_lags.lock().get(&*log.partition.topic).copied().flatten();
     let lag = current_lag.min(CommitMetadata::number(metadata, COMPACTION_LAG)).unwrap_or(0);
@@ -78,12 +80,14 @@ pub(super) async fn undo(
             "has later records, and compaction may have removed the values that they replaced",
         ));
     }
+
     if tail.time > time {
         // A restoration that passes the tail expires these entries, so they are written again.
         let oldest = |time: i64| time.saturating_sub(store.retention);
         let expired = oldest(time).saturating_sub(EXPIRY_MARGIN_MS)..=oldest(tail.time);
         add_times(log, store, expired, &mut tail, budget).await?;
     }
+
     let rewind = store.layout.is_timed().then(|| (REWIND_HEADER.to_owned(), Some(time.to_be_bytes().to_vec())));
     let mut records: Vec<_> = tail.rows.into_values().map(|(record, _)| record).collect();
     for record in &mut records {
@@ -114,6 +118,7 @@ async fn read_tail(
     let mut count = 0;
     let mut has_gap = position.offset < log.range.start;
     let mut has_ended = false;
+
     log.scan(position.offset.max(log.range.start)..log.range.end, |entry| {
         match entry {
             // Beyond the commit's own marker. The log cleaner removes old tombstones completely.
@@ -147,6 +152,7 @@ async fn read_tail(
         Ok(())
     })
     .await?;
+
     if !has_gap && count < position.records {
         return Err(impossible(log, "lacks the last commit"));
     }

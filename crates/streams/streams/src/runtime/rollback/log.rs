@@ -113,6 +113,7 @@ impl<'a> Log<'a> {
             let mut response = self.admin.fetch_records(&request, FETCH_BYTES, IsolationLevel::ReadCommitted).await;
             let late = || Fault::Retry(format!("cannot read {} within `task.timeout.ms`", self.partition));
             let fetched = response.remove(&self.partition).ok_or_else(late)?.map_err(Fault::from)?;
+
             let batches = fetched.batches();
             let mut records = fetched.peekable();
             let first = next;
@@ -130,13 +131,16 @@ impl<'a> Log<'a> {
                 if batch.is_control {
                     visit(Entry::Marker(batch.offsets.start))?;
                 }
-                while let Some(record) = records.next_if(|it| !it.as_ref().is_ok_and(|it| it.offset >= next)) {
+                while let Some(record) =
+                    records.next_if(|next_record| !next_record.as_ref().is_ok_and(|record| record.offset >= next))
+                {
                     let record = record.map_err(Fault::from)?;
                     if record.offset < range.end {
                         visit(Entry::Record(&record, batch.producer))?;
                     }
                 }
             }
+
             if next > first {
                 progressed = Instant::now();
             } else if progressed.elapsed() < self.instance.config.task_timeout {
@@ -164,7 +168,7 @@ pub(super) async fn append(producer: &Producer, partition: &TopicPartition, reco
         headers,
     });
     let borrowed: Vec<_> = borrowed.collect();
-    let last = producer.send_all(&borrowed).await?.written().await?.and_then(|it| it.offset);
+    let last = producer.send_all(&borrowed).await?.written().await?.and_then(|metadata| metadata.offset);
     let last = last.ok_or_else(|| Fault::Retry(format!("the response for {partition} has no offset")))?;
     Ok(last + 1 - records.len() as i64)
 }

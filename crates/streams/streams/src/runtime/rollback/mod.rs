@@ -87,7 +87,8 @@ pub(super) async fn run(instance: &Instance) -> Result<Outcome, Fault> {
         |topic| subtopologies.iter().flat_map(|subtopology| &subtopology.sources).any(|(source, _)| *source == topic);
     let mut sinks = subtopologies.iter().flat_map(|subtopology| &subtopology.sinks);
     // The repeated results in such a topic would be repeated input.
-    let reads_own_output = sinks.any(|it| instance.plan.topics[it.0].kind == TopicKind::External && is_read(*it));
+    let reads_own_output =
+        sinks.any(|topic| instance.plan.topics[topic.0].kind == TopicKind::External && is_read(*topic));
     if !instance.config.is_exactly_once() || reads_own_output {
         return Ok(Outcome::Unknown);
     }
@@ -114,6 +115,7 @@ async fn attempt(instance: &Instance) -> Result<Outcome, Fault> {
     if topics.len() < names.len() {
         return Ok(Outcome::Unknown);
     }
+
     let tasks = tasks(instance, &topics);
     let inputs: Vec<_> = tasks.iter().flat_map(|(.., inputs)| inputs.clone()).collect();
     let commits = consumer.committed(&inputs).await?;
@@ -124,6 +126,7 @@ async fn attempt(instance: &Instance) -> Result<Outcome, Fault> {
     {
         return Ok(Outcome::Done);
     }
+
     let changed = || Fault::Retry("another instance has committed".to_owned());
     let outcome = match plan(instance, &consumer, &tasks, &commits).await {
         Ok(plan) if plan.changelogs.is_empty() && plan.repartitions.is_empty() => return Ok(Outcome::Done),
@@ -141,6 +144,7 @@ async fn attempt(instance: &Instance) -> Result<Outcome, Fault> {
                     "{error}. To keep the state exact, allow Write on the transactional id {id} and start again"
                 )));
             }
+
             if consumer.committed(&inputs).await? != commits {
                 return Err(changed());
             }
@@ -194,17 +198,18 @@ async fn plan<'a>(
                 return Err(Obstacle::Unknown);
             }
             let only_markers =
-                |it: Entry<'_>| if matches!(it, Entry::Marker(_)) { Ok(()) } else { Err(Obstacle::Unknown) };
+                |entry: Entry<'_>| if matches!(entry, Entry::Marker(_)) { Ok(()) } else { Err(Obstacle::Unknown) };
             log.scan(saved..commit.offset, only_markers).await?;
         }
         stamps.insert(stamp.task, stamp.commit);
     }
+
     let mut plan = Plan::default();
     let mut budget = Budget::default();
     let mut latest = stamps.values().copied().max().unwrap_or(0);
     for (subtopology, partition, inputs) in tasks {
         let metadata = &commits[&inputs[0]].metadata;
-        for store in instance.plan.subtopologies[*subtopology].stores.iter().map(|it| &instance.plan.stores[it.0]) {
+        for store in instance.plan.subtopologies[*subtopology].stores.iter().map(|id| &instance.plan.stores[id.0]) {
             let Some(topic) = store.changelog else { continue };
             let changelog = TopicPartition::new(instance.plan.topics[topic.0].name.clone(), *partition);
             let log = log::Log::open(instance, consumer.admin(), &changelog).await?;
@@ -213,6 +218,7 @@ async fn plan<'a>(
                 plan.changelogs.push(Undo { store: &store.name, changelog, inputs, records });
             }
         }
+
         let internal = &instance.subtopologies[*subtopology].repartition_source_topics;
         for input in inputs.iter().filter(|input| internal.iter().any(|topic| *topic.name == *input.topic)) {
             let log = log::Log::open(instance, consumer.admin(), input).await?;
@@ -220,6 +226,7 @@ async fn plan<'a>(
             plan.repartitions.extend(unread.map(|records| (input.clone(), records)));
         }
     }
+
     plan.stamp = Stamp { task: stamps.into_keys().next().unwrap_or(0), commit: latest.saturating_add(1) };
     Ok(plan)
 }
@@ -238,6 +245,7 @@ async fn write(instance: &Instance, producer: &Producer, plan: &Plan<'_>, mut co
             commit.metadata = position.replace_in(&commit.metadata, store);
         }
     }
+
     for (input, records) in &plan.repartitions {
         // No task reads this record. Its stamp lets a second rollback distinguish the copies from their originals, and
         // a standby that is not switched yet rejects it.
@@ -252,12 +260,14 @@ async fn write(instance: &Instance, producer: &Producer, plan: &Plan<'_>, mut co
         commit.offset = offset;
         commit.metadata = CommitMetadata::replace(&commit.metadata, Position::INPUT_OFFSET, &entry);
     }
+
     // The skipped records then count as earlier ones, and the tasks continue with later stamps.
     for commit in commits.values_mut() {
         let stamp = Stamp::read(&commit.metadata).expect("the plan has read the stamp");
         commit.metadata = Stamp { commit: plan.stamp.commit, ..stamp }.replace_in(&commit.metadata);
         commit.leader_epoch = None;
     }
+
     let group = ConsumerGroupMetadata::new(instance.id.clone());
     producer.send_offsets_to_transaction(Vec::from_iter(commits), &group).await?;
     producer.commit_transaction().await?;

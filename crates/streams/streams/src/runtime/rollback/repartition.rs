@@ -26,6 +26,7 @@ pub(super) async fn unread(
     if offset < log.range.start {
         return Err(impossible("was purged beyond the committed offset"));
     }
+
     // The epoch and the last stamp of each producer id.
     let mut runs = BTreeMap::new();
     let mut earlier = Vec::new();
@@ -40,6 +41,7 @@ pub(super) async fn unread(
             runs.insert(id, (epoch, stamp));
             *latest = stamp.commit.max(*latest);
         }
+
         let stamp = runs.get(&id).filter(|(known, _)| *known == epoch).map(|(_, stamp)| stamp);
         let is_later = stamp.and_then(|stamp| Some(stamp.commit > *committed.get(&stamp.task)?));
         match (record.offset < offset, is_later) {
@@ -57,8 +59,11 @@ pub(super) async fn unread(
         Ok(())
     })
     .await?;
+
     if !has_later {
-        earlier.iter().for_each(|record| budget.remove(record));
+        for record in earlier.iter() {
+            budget.remove(record);
+        }
     }
     Ok(has_later.then_some(earlier))
 }

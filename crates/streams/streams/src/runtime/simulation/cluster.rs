@@ -87,7 +87,7 @@ pub struct Cluster {
 impl Cluster {
     pub fn new(topics: &BTreeMap<String, i32>, coordinator: Coordinator, dice: Dice) -> Cluster {
         let partitions =
-            topics.iter().flat_map(|(name, count)| (0..*count).map(move |it| TopicPartition::new(&**name, it)));
+            topics.iter().flat_map(|(name, count)| (0..*count).map(move |number| TopicPartition::new(&**name, number)));
         let logs = partitions.map(|partition| (partition, Log::default())).collect();
         let (offsets, epochs, transactions, unfinished) = Default::default();
         Cluster { logs, offsets, coordinator, dice, epochs, transactions, unfinished }
@@ -201,7 +201,8 @@ impl Cluster {
     }
 
     pub fn back_up(&self) -> Backup {
-        let is_included = |it: &Transaction| it.commits == Some(true) && it.pending_offsets.is_empty();
+        let is_included =
+            |transaction: &Transaction| transaction.commits == Some(true) && transaction.pending_offsets.is_empty();
         Backup {
             offsets: self.offsets.clone(),
             ends: self.logs.iter().map(|(partition, log)| (partition.clone(), log.entries.len() as i64)).collect(),
@@ -216,6 +217,7 @@ impl Cluster {
         for id in Vec::from_iter(self.epochs.keys().cloned()) {
             self.init_producer(&id);
         }
+
         let aborted = self.transactions.len();
         let (unmarked, pending_offsets) = Default::default();
         let producer = String::new();
@@ -226,6 +228,7 @@ impl Cluster {
             unmarked,
             pending_offsets,
         });
+
         self.offsets = backup.offsets;
         for (partition, log) in self.logs.iter_mut().filter(|(_, log)| !log.markers.is_empty()) {
             let seen =
@@ -242,6 +245,7 @@ impl Cluster {
                 }
             }
         }
+
         // A switch appends a marker. Earlier versions also moved idle groups past it, as the odd partitions do here.
         for (partition, log) in &mut self.logs {
             if let Some(commit) =

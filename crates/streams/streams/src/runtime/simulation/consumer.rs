@@ -136,7 +136,8 @@ impl Consumer {
         let isolation = self.config.isolation_level;
         let mut records = Vec::new();
         let cluster = world.cluster.lock();
-        for (partition, reading) in self.readings.iter_mut().filter(|(_, it)| !it.is_paused && world.dice.below(3) > 0)
+        for (partition, reading) in
+            self.readings.iter_mut().filter(|(_, reading)| !reading.is_paused && world.dice.below(3) > 0)
         {
             let log = &cluster.logs[partition];
             let is_new = reading.position.is_none() && self.config.group_id.is_some();

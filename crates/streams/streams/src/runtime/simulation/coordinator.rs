@@ -139,21 +139,27 @@ impl Coordinator {
             previous: member.target.clone(),
         });
         let targets = streams_plan::assign(&self.tasks, &members.collect::<Vec<_>>(), self.standby_replicas);
-        self.members.values_mut().zip(targets).for_each(|(member, target)| member.target = target);
+        for (member, target) in self.members.values_mut().zip(targets) {
+            member.target = target;
+        }
     }
 
     /// Moves a member toward its target. `self.members` has only the others.
     fn reconcile(&self, member: &mut Member, owned: &BTreeSet<TaskId>) {
         let Member { tasks, revoking, target, .. } = member;
         revoking.extend(tasks.active.extract_if(.., |task| !target.active.contains(task)));
-        revoking.extend(tasks.standby.extract_if(.., |it| !target.standby.contains(it) && !target.active.contains(it)));
+        revoking.extend(
+            tasks.standby.extract_if(.., |task| !target.standby.contains(task) && !target.active.contains(task)),
+        );
         if !revoking.is_disjoint(owned) {
             return self.dice.note("a task was revoked");
         }
+
         revoking.clear();
         if member.epoch != self.epoch {
             member.previous_epoch = std::mem::replace(&mut member.epoch, self.epoch);
         }
+
         let is_free = |task: &&TaskId, as_active: bool| {
             self.members.values().all(|other| {
                 let is_owner = other.tasks.active.contains(task) || other.revoking.contains(task);
@@ -172,11 +178,11 @@ impl Coordinator {
 }
 
 fn owned_tasks(request: &StreamsGroupHeartbeatRequest) -> BTreeSet<TaskId> {
-    let active = request.active_tasks.iter().flatten().map(|it| (&it.subtopology_id, &it.partitions));
-    let standby = request.standby_tasks.iter().flatten().map(|it| (&it.subtopology_id, &it.partitions));
+    let active = request.active_tasks.iter().flatten().map(|tasks| (&tasks.subtopology_id, &tasks.partitions));
+    let standby = request.standby_tasks.iter().flatten().map(|tasks| (&tasks.subtopology_id, &tasks.partitions));
     let mut owned = BTreeSet::new();
     for (id, partitions) in active.chain(standby) {
-        owned.extend(partitions.iter().map(|it| TaskId { subtopology: id.parse().unwrap(), partition: *it }));
+        owned.extend(partitions.iter().map(|number| TaskId { subtopology: id.parse().unwrap(), partition: *number }));
     }
     owned
 }

@@ -23,7 +23,9 @@ const RECORDS: usize = 240;
 
 impl Simulation {
     async fn kill_all(&mut self) {
-        self.machines.iter().flat_map(|machine| &machine.running).for_each(|it| it.process.crash_after(0));
+        for running in self.machines.iter().flat_map(|machine| &machine.running) {
+            running.process.crash_after(0);
+        }
         self.tick().await;
     }
 
@@ -46,13 +48,13 @@ impl Simulation {
     fn compacted_changelogs(&self) -> Vec<TopicPartition> {
         let is_compacted = |name: &str| {
             let topic = self.plan.topics.iter().find(|topic| *topic.name == *name);
-            topic.and_then(|topic| topic.configs.get("cleanup.policy")).is_some_and(|it| it.contains("compact"))
+            topic.and_then(|topic| topic.configs.get("cleanup.policy")).is_some_and(|policy| policy.contains("compact"))
         };
-        self.world.cluster.lock().logs.keys().filter(|it| is_compacted(&it.topic)).cloned().collect()
+        self.world.cluster.lock().logs.keys().filter(|partition| is_compacted(&partition.topic)).cloned().collect()
     }
 
     fn change_cluster(&mut self) {
-        let moves = self.origin.as_ref().map_or(0, |it| it.moves + 1);
+        let moves = self.origin.as_ref().map_or(0, |origin| origin.moves + 1);
         self.origin = Some(Origin { cluster_id: format!("cluster-{moves}"), loss_id: String::new(), moves });
     }
 }
@@ -64,6 +66,7 @@ async fn simulate(seed: u64) -> &'static str {
     let input = workload::input(&dice, RECORDS);
     let expected = workload::expected(&topology, &input);
     let mut simulation = Simulation::new(topology.plan().unwrap(), Guarantee::ExactlyOnce, dice.clone());
+
     let compacts = seed % 3 == 1;
     let purges = seed % 8 == 7;
     // With a compaction lag, the cleaner runs only before the backup.
@@ -77,6 +80,7 @@ async fn simulate(seed: u64) -> &'static str {
     if !purges {
         simulation.config.purge_interval = Duration::from_mins(1);
     }
+
     simulation.change_cluster();
     simulation.recover().await;
     let mut input = input.into_iter();
@@ -89,10 +93,13 @@ async fn simulate(seed: u64) -> &'static str {
             simulation.tick().await;
         }
     };
+
     for _ in 0..2 {
         feed(&mut simulation, 10 + dice.below(50)).await;
         if has_lag {
-            changelogs.iter().for_each(|changelog| simulation.world.cluster.lock().compact(changelog));
+            for changelog in changelogs.iter() {
+                simulation.world.cluster.lock().compact(changelog);
+            }
             feed(&mut simulation, 30).await;
         }
         let backup = simulation.world.cluster.lock().back_up();
@@ -103,6 +110,7 @@ async fn simulate(seed: u64) -> &'static str {
         if compacts {
             simulation.world.cluster.lock().compact(&changelogs[dice.below(changelogs.len())]);
         }
+
         // The cluster must write markers meanwhile.
         let world = simulation.world.clone();
         let ticks = tokio::task::spawn_local(async move {
@@ -111,6 +119,7 @@ async fn simulate(seed: u64) -> &'static str {
                 world.cluster.lock().tick();
             }
         });
+
         let backup = simulation.world.cluster.lock().back_up();
         match simulation.roll_back().await {
             (Outcome::Done, _) => {}
@@ -128,9 +137,12 @@ async fn simulate(seed: u64) -> &'static str {
             simulation.world.cluster.lock().fail_over(backup, &OUTPUTS);
             simulation.change_cluster();
         }
-        (0..MACHINES.len()).for_each(|index| simulation.start(index));
+        for index in (0..MACHINES.len()) {
+            simulation.start(index);
+        }
         simulation.recover().await;
     }
+
     feed(&mut simulation, RECORDS).await;
     simulation.recover().await;
     workload::check_exactly_once(&simulation.world.cluster.lock(), &expected);
@@ -156,7 +168,7 @@ fn run_all(seeds: Range<u64>, wanted: &[&str]) {
     }
     let endings: Vec<_> = seeds.map(run).collect();
     println!("{endings:?}");
-    assert!(wanted.iter().all(|it| endings.contains(it)), "the runs have ended with {endings:?}");
+    assert!(wanted.iter().all(|ending| endings.contains(ending)), "the runs have ended with {endings:?}");
 }
 
 #[test]

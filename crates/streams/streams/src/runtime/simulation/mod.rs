@@ -108,6 +108,7 @@ impl Simulation {
         config.purge_interval = dice.millis(500);
         config.cache_bytes = [0, 4000, 1 << 20][dice.below(3)];
         config.uncommitted_bytes = 1000 << dice.below(10);
+
         let described = topics::describe(&plan, &config);
         let planned = streams_plan::plan(&described, &|name| (name == INPUT).then_some(PARTITIONS)).unwrap();
         let mut topics = planned.partitions;
@@ -117,8 +118,11 @@ impl Simulation {
         // The input has committed offsets here, and the setting must not apply to repartition topics.
         if dice.below(2) == 0 {
             config.consumer.offset_reset = OffsetReset::Latest;
-            cluster.offsets.extend((0..PARTITIONS).map(|it| (TopicPartition::new(INPUT, it), CommittedOffset::new(0))));
+            cluster
+                .offsets
+                .extend((0..PARTITIONS).map(|number| (TopicPartition::new(INPUT, number), CommittedOffset::new(0))));
         }
+
         let [down_until, lossy_until] = [Instant::now(); 2].map(Mutex::new);
         let world = Arc::new(World { cluster: Mutex::new(cluster), dice: dice.clone(), down_until, lossy_until });
         let machine = |threads| Machine { threads, process_id: String::new(), journal: Arc::default(), running: None };
@@ -135,6 +139,7 @@ impl Simulation {
         if machine.running.is_some() {
             return;
         }
+
         self.starts += 1;
         let name = format!("process-{}", self.starts);
         let written = machine.journal.lock().len();
@@ -151,6 +156,7 @@ impl Simulation {
             }
             _ => {}
         }
+
         let mut config = self.config.clone().threads(machine.threads);
         config.consumer.client.client_id = name;
         config.producer.client = config.consumer.client.clone();
@@ -158,6 +164,7 @@ impl Simulation {
         let directory = Directory { journal: machine.journal.clone(), process: process.clone() };
         let storage = Arc::new(Storage::new(Some(Arc::new(directory))));
         let stop = watch::Sender::new(Signal::Run);
+
         let instance =
             Instance::new("app".into(), machine.process_id.clone(), self.plan.clone(), config, self.clock.clone());
         if let Some(origin) = &self.origin {
@@ -167,6 +174,7 @@ impl Simulation {
         let has_moved = self.origin.as_ref().is_some_and(|origin| origin.moves > 0);
         // This is the report of the global tables.
         instance.report(machine.threads, State::Running, &mut Metrics::default());
+
         let threads = (0..machine.threads).map(|thread| {
             let worker = Worker::run(instance.clone(), storage.clone(), thread, stop.subscribe());
             let instance = instance.clone();
@@ -237,8 +245,9 @@ impl Simulation {
     /// Whether all input is processed and committed, and every instance has all its tasks open.
     fn is_done(&self) -> bool {
         let cluster = self.world.cluster.lock();
-        let is_input = |it: &&TopicPartition| *it.topic == *INPUT || it.topic.ends_with("-repartition");
-        let is_running = |it: &Running| it.instance.status.borrow().state == State::Running;
+        let is_input =
+            |partition: &&TopicPartition| *partition.topic == *INPUT || partition.topic.ends_with("-repartition");
+        let is_running = |running: &Running| running.instance.status.borrow().state == State::Running;
         self.machines.iter().all(|machine| machine.running.as_ref().is_some_and(is_running))
             && self.running_tasks() == cluster.coordinator.task_count()
             && cluster.logs.keys().filter(is_input).all(|partition| cluster.is_consumed(partition))
@@ -267,7 +276,8 @@ impl Simulation {
         let started = Instant::now();
         let mut done_since = None;
         while done_since.is_none_or(|since: Instant| since.elapsed() < cluster::TRANSACTION_TIMEOUT * 2) {
-            let metrics = self.machines.iter().flat_map(|machine| &machine.running).map(|it| it.instance.metrics());
+            let metrics =
+                self.machines.iter().flat_map(|machine| &machine.running).map(|running| running.instance.metrics());
             assert!(started.elapsed() < RECOVERY_TIMEOUT, "the group does not recover: {:?}", Vec::from_iter(metrics));
             (0..MACHINES.len()).for_each(|index| self.start(index));
             self.tick().await;
@@ -283,7 +293,9 @@ async fn simulate(seed: u64, guarantee: Guarantee) -> (BTreeMap<&'static str, u6
     let input = workload::input(&dice, TICKS_WITH_FAULTS);
     let expected = workload::expected(&topology, &input);
     let mut simulation = Simulation::new(topology.plan().unwrap(), guarantee, dice.clone());
-    (0..=dice.below(MACHINES.len())).for_each(|index| simulation.start(index));
+    for index in (0..=dice.below(MACHINES.len())) {
+        simulation.start(index);
+    }
     let ticks_per_fault = 6 + dice.below(24);
     for record in input {
         simulation.world.cluster.lock().append(&[record], None).unwrap();
@@ -294,6 +306,7 @@ async fn simulate(seed: u64, guarantee: Guarantee) -> (BTreeMap<&'static str, u6
         }
         simulation.tick().await;
     }
+
     simulation.recover().await;
     let cluster = simulation.world.cluster.lock();
     if guarantee == Guarantee::ExactlyOnce {
@@ -319,7 +332,9 @@ fn run_all(seeds: Range<u64>, guarantee: Guarantee, sometimes: &[&str]) {
         return println!("{:#?}", run(seed.parse().unwrap(), guarantee).0);
     }
     let mut seen = BTreeMap::<_, u64>::new();
-    seeds.flat_map(|seed| run(seed, guarantee).0).for_each(|(event, count)| *seen.entry(event).or_default() += count);
+    for (event, count) in seeds.flat_map(|seed| run(seed, guarantee).0) {
+        *seen.entry(event).or_default() += count;
+    }
     println!("{seen:#?}");
     let never: Vec<_> = sometimes.iter().filter(|event| !seen.contains_key(*event)).collect();
     assert!(never.is_empty(), "this has never happened: {never:?}");

@@ -104,7 +104,9 @@ impl Producer {
                     results.push((sender, written.map_err(SendError::Transaction)));
                 }
             }
-            results.into_iter().for_each(|(sender, written)| drop(sender.send(written)));
+            for (sender, written) in results {
+                drop(sender.send(written));
+            }
         }
         self.is_sending.send_replace(false);
     }

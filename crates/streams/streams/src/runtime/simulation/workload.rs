@@ -65,8 +65,9 @@ pub fn topology() -> Topology {
     let ms = Duration::from_millis;
     let events = topology.stream::<String, String>(INPUT, Str, Str);
     let write_windows = |name: &'static str, counts: Table<Windowed<String>, i64>| {
-        let text =
-            counts.updates().map(move |it, count| (format!("{name} {}", it.key), format!("{}:{count}", it.start)));
+        let text = counts
+            .updates()
+            .map(move |window, count| (format!("{name} {}", window.key), format!("{}:{count}", window.start)));
         text.to("updates", Str, Str);
     };
     let write_counts = |name: &'static str, topic: &str, counts: &Table<String, i64>| {
@@ -151,7 +152,7 @@ pub fn check_exactly_once(cluster: &Cluster, [updates, tables]: &[Results; 2]) {
     let found = results(cluster, "tables");
     for key in tables.keys().chain(found.keys()) {
         assert_eq!(
-            found.get(key).map(|it| it.last()),
+            found.get(key).map(|values| values.last()),
             tables.get(key).map(|table| table.last()),
             "the last value of {key}"
         );
@@ -159,7 +160,11 @@ pub fn check_exactly_once(cluster: &Cluster, [updates, tables]: &[Results; 2]) {
     let found = results(cluster, "ticks");
     assert_eq!(found.len(), PARTITIONS as usize);
     for (task, ticks) in found {
-        assert_eq!(ticks, Vec::from_iter((1..=ticks.len()).map(|it| it.to_string())), "the ticks of task {task}");
+        assert_eq!(
+            ticks,
+            Vec::from_iter((1..=ticks.len()).map(|number| number.to_string())),
+            "the ticks of task {task}"
+        );
     }
 }
 
