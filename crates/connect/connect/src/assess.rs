@@ -40,12 +40,15 @@ impl Catalog {
         // A config provider fills in a placeholder later, so its value cannot be judged.
         let is_resolved_later = |key: &str| properties.get(key).is_some_and(|value| ::config::has_variable(value));
         let Assessment { unsupported, invalid, warnings } = &mut found;
-        invalid.retain(|error| !is_resolved_later(&error.key) && unsupported.iter().all(|it| it.key != error.key));
+        invalid
+            .retain(|error| !is_resolved_later(&error.key) && unsupported.iter().all(|other| other.key != error.key));
         let secrets = self.masker(properties).secrets(properties);
         if unsupported.is_empty() {
             *warnings = self.key_warnings_of(properties, &|message| secrets.scrub(message));
         }
-        unsupported.iter_mut().chain(invalid).for_each(|error| error.message = secrets.scrub(&error.message));
+        for error in unsupported.iter_mut().chain(invalid) {
+            error.message = secrets.scrub(&error.message);
+        }
         found
     }
 

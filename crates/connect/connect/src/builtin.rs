@@ -12,7 +12,9 @@ impl Plugins {
     /// These connectors, and all built-in converters, transforms and predicates.
     pub fn new(connectors: Vec<Arc<dyn Connector>>) -> Plugins {
         let mut plugins = Plugins::empty();
-        connectors.into_iter().for_each(|connector| plugins.add_connector(connector));
+        for connector in connectors {
+            plugins.add_connector(connector);
+        }
         converters::register(&mut plugins);
         transforms::register(&mut plugins);
         plugins

@@ -62,7 +62,7 @@ const IMPERATIVES: &[&str] = &[
 fn symptoms(error: &str) -> String {
     let lower = error.to_ascii_lowercase();
     let is_advice = |clause: &str| clause.split_once(' ').is_some_and(|(verb, _)| IMPERATIVES.contains(&verb));
-    let clauses = lower.split("; ").flat_map(|it| it.split(". ")).enumerate();
+    let clauses = lower.split("; ").flat_map(|part| part.split(". ")).enumerate();
     let kept = clauses.filter(|(index, clause)| *index == 0 || !is_advice(clause));
     kept.map(|(_, clause)| clause).collect::<Vec<_>>().join("; ")
 }
@@ -86,8 +86,10 @@ pub(crate) fn summary(what: &str, error: &str) -> String {
     found.dedup();
     found.extend(PHRASES.iter().copied().filter(|phrase| mentions(&symptoms, phrase)));
 
-    let words: Vec<&str> =
-        error.split(|it: char| !it.is_ascii_uppercase() && it != '_').filter(|word| !word.is_empty()).collect();
+    let words: Vec<&str> = error
+        .split(|character: char| !character.is_ascii_uppercase() && character != '_')
+        .filter(|word| !word.is_empty())
+        .collect();
     let codes = ErrorCode::ALL.iter().filter(|code| !code.is_none()).map(|code| code.name());
     found.extend(codes.filter(|code| words.contains(code)));
     let summary = if found.is_empty() { what.to_owned() } else { format!("{what} ({})", found.join(", ")) };

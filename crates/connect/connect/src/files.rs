@@ -142,6 +142,7 @@ impl FileAccess for AllowedFiles {
         if is_security_key(key) && self.key_files.iter().any(|file| real_path(file).is_ok_and(|file| file == real)) {
             return Ok(real);
         }
+
         let is_within = |base: &PathBuf| real_path(base).is_ok_and(|base| real.starts_with(base));
         if !self.allowed.iter().any(is_within) {
             let allowed: Vec<String> = self.allowed.iter().map(|directory| directory.display().to_string()).collect();
@@ -151,6 +152,7 @@ impl FileAccess for AllowedFiles {
                 if allowed.is_empty() { "none".to_owned() } else { allowed.join(", ") }
             )));
         }
+
         let is_visible = |base: &PathBuf| real_path(base).is_ok_and(|base| is_visible_below(&base, &real));
         if !self.allows_hidden && !self.allowed.iter().any(is_visible) {
             return Err(error(format!(
@@ -158,6 +160,7 @@ impl FileAccess for AllowedFiles {
                  properties"
             )));
         }
+
         if is_configuration(&real)
             || self.denied.iter().any(|denied| is_within(denied) || is_same_file(denied, &real))
             || (is_key_store(&real) && !is_security_key(key))
@@ -166,6 +169,7 @@ impl FileAccess for AllowedFiles {
                 "connectors may not use a worker's or a broker's configuration, keys or data".to_owned(),
             ));
         }
+
         if let Some(code) = self.code.iter().find(|code| is_within(code) || is_same_file(code, &real)) {
             return Err(error(format!(
                 "{} has the code of a subprocess connector; keep that code and the connectors' data in separate \
@@ -173,6 +177,7 @@ impl FileAccess for AllowedFiles {
                 code.display()
             )));
         }
+
         let is_log_directory = |directory: &Path| directory.join("meta.properties").exists();
         if real.ancestors().any(is_log_directory) {
             return Err(error("it belongs to a broker's log directory; use another directory".to_owned()));
@@ -205,7 +210,8 @@ fn is_configuration(path: &Path) -> bool {
 }
 
 fn is_key_store(path: &Path) -> bool {
-    path.extension().is_some_and(|extension| KEY_STORE_EXTENSIONS.iter().any(|it| extension.eq_ignore_ascii_case(it)))
+    path.extension()
+        .is_some_and(|extension| KEY_STORE_EXTENSIONS.iter().any(|known| extension.eq_ignore_ascii_case(known)))
 }
 
 /// Detects hard links, and other spellings on a file system that ignores case.

@@ -35,7 +35,7 @@ impl Catalog {
         let mut warnings = self.key_warnings_of(given, &|message| secrets.scrub(message));
         let advice = self.line_break_advice(written, given).into_iter().chain(self.advice(given).await);
         let advice = advice.take(MAX_WARNINGS.saturating_sub(warnings.len()));
-        warnings.extend(advice.map(|it| (shortened(&it.key), shortened(&secrets.scrub(&it.message)))));
+        warnings.extend(advice.map(|error| (shortened(&error.key), shortened(&secrets.scrub(&error.message)))));
         warnings
     }
 
@@ -101,12 +101,12 @@ impl Catalog {
         rules.ineffective.retain(|(pattern, _)| !description.other_keys.contains(pattern));
         let keys = [description.keys, common_keys(connector.connector_type())].concat();
         let own = Config::parse(&keys, given).map(|config| connector.ineffective_keys(&config)).unwrap_or_default();
-        rules.ineffective.extend(own.into_iter().map(|it| (it.key, scrub(&it.message))));
+        rules.ineffective.extend(own.into_iter().map(|error| (error.key, scrub(&error.message))));
         rules.defined.extend(keys);
         rules.read.extend(description.other_keys);
         if !self.settings.restricts_secrets() {
             let secrets = Client::ALL.map(|client| self.settings.check_inherited_secret(client, given).err());
-            rules.ineffective.extend(secrets.into_iter().flatten().map(|it| (it.key, scrub(&it.message))));
+            rules.ineffective.extend(secrets.into_iter().flatten().map(|error| (error.key, scrub(&error.message))));
         }
         rules.check(given)
     }
@@ -152,6 +152,7 @@ impl Catalog {
         let is = |key, value| given.text(key).trim().eq_ignore_ascii_case(value);
         let has_queue = given.get(QUEUE_KEY).is_some();
         let exactly_once = self.settings.exactly_once;
+
         rules.needs(QUEUE_KEY, is("errors.tolerance", "all"), "`errors.tolerance` is `all`");
         for name in ["topic.replication.factor", "context.headers.enable"] {
             rules.needs(&format!("errors.deadletterqueue.{name}"), has_queue, &format!("`{QUEUE_KEY}` is set"));
@@ -160,11 +161,13 @@ impl Catalog {
         if connector.connector_type() == ConnectorType::Sink {
             return rules.needs("producer.override.*", has_queue, "the sink has a dead letter queue");
         }
+
         let reads_offsets = exactly_once || given.get("offsets.storage.topic").is_some();
         rules.needs("consumer.override.*", reads_offsets, "the source has an offsets topic of its own");
         rules.needs("transaction.boundary*", exactly_once, "the worker has `exactly.once.source.support=enabled`");
         let has_interval = is("transaction.boundary", "interval");
         rules.needs("transaction.boundary.interval.ms", has_interval, "`transaction.boundary` is `interval`");
+
         rules.needs("topic.creation.*", self.settings.topic_creation, "the worker has `topic.creation.enable=true`");
         let groups = given.list("topic.creation.groups").into_iter().chain(["default"]);
         rules.read.extend(groups.map(|group| format!("topic.creation.{group}.*")));
@@ -185,7 +188,7 @@ impl Rules {
     }
 
     fn warning(&self, name: &str, given: &Properties) -> Option<String> {
-        let key = self.defined.iter().find(|key| names(key).any(|it| it == name));
+        let key = self.defined.iter().find(|key| names(key).any(|alias| alias == name));
         let value = given[name].trim();
         let winner = key.and_then(|key| names(key).find(|name| given.contains_key(*name)));
         if let Some(winner) = winner.filter(|winner| given[*winner].trim() != value) {

@@ -37,6 +37,7 @@ async fn run_herder(setup: &Setup, probe: &mut Probe) -> Result<(), WorkerError>
         WorkerError::Failed(error.message)
     })?);
     setup.opened.send_replace(Some(herder.clone()));
+
     if setup.config.mode == Mode::Standalone {
         // The connectors are only in the herder's memory, so it stays, and only its jobs start again.
         loop {
@@ -50,6 +51,7 @@ async fn run_herder(setup: &Setup, probe: &mut Probe) -> Result<(), WorkerError>
             *herder.environment.loss_signal.lock() = signal;
         }
     }
+
     let member = Member::new(herder.clone()).map_err(WorkerError::config)?;
     let replaced = tokio::select! {
         replaced = until_interrupted(setup, probe, &herder) => replaced,
@@ -57,6 +59,7 @@ async fn run_herder(setup: &Setup, probe: &mut Probe) -> Result<(), WorkerError>
         never = renew_session_keys(&herder) => match never {},
         never = member.run() => match never {},
     };
+
     if setup.stop.is_cancelled() {
         member.leave().await;
         let _ = timeout(FLUSH_TIMEOUT, herder.statuses.flush()).await;

@@ -169,7 +169,9 @@ impl Plugins {
         use PluginType::*;
         let order = [Sink, Source, Transformation, Predicate, Converter, HeaderConverter];
         let mut list: Vec<_> = self.plugins.iter().map(|plugin| (plugin.kind, &plugin.description)).collect();
-        list.shared_sort_by_key(|&(kind, description)| (order.iter().position(|it| *it == kind), &description.class));
+        list.shared_sort_by_key(|&(kind, description)| {
+            (order.iter().position(|listed| *listed == kind), &description.class)
+        });
         list
     }
 

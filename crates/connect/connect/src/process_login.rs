@@ -29,7 +29,8 @@ impl AllowedLogins {
         let servers = own.chain(worker.get(SERVERS_KEY)).flat_map(|list| addresses(list)).map(str::to_owned).collect();
         let logins = clients.into_iter().filter_map(|client| {
             let login = client.iter().find(|(key, _)| key == JAAS).map(|(_, text)| text.trim().to_owned());
-            (login.is_some() || ProcessLogin::of(client).is_some_and(|it| it.uses_default_file)).then_some(login)
+            (login.is_some() || ProcessLogin::of(client).is_some_and(|inherited| inherited.uses_default_file))
+                .then_some(login)
         });
         AllowedLogins { servers, logins: logins.collect() }
     }
@@ -65,7 +66,9 @@ impl AllowedLogins {
 
 /// The `host:port` of each entry.
 fn addresses(list: &str) -> impl Iterator<Item = &str> {
-    list.split(',').map(|server| server.split_once("://").map_or(server, |it| it.1).trim()).filter(|it| !it.is_empty())
+    list.split(',')
+        .map(|server| server.split_once("://").map_or(server, |(_, address)| address).trim())
+        .filter(|server| !server.is_empty())
 }
 
 #[cfg(test)]

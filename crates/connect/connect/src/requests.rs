@@ -60,14 +60,14 @@ impl NewConnector {
         }
         let config = properties(&body["config"])?;
         let name = text("name", &body["name"])?.or_else(|| config.get("name").cloned()).unwrap_or_default();
-        let initial_state = match text("initial_state", &body["initial_state"])?.map(|it| it.to_uppercase()).as_deref()
-        {
-            None => None,
-            Some("RUNNING") => Some(TargetState::Started),
-            Some("PAUSED") => Some(TargetState::Paused),
-            Some("STOPPED") => Some(TargetState::Stopped),
-            Some(_) => return Err(ApiError::invalid("`initial_state` must be RUNNING, PAUSED or STOPPED")),
-        };
+        let initial_state =
+            match text("initial_state", &body["initial_state"])?.map(|state| state.to_uppercase()).as_deref() {
+                None => None,
+                Some("RUNNING") => Some(TargetState::Started),
+                Some("PAUSED") => Some(TargetState::Paused),
+                Some("STOPPED") => Some(TargetState::Stopped),
+                Some(_) => return Err(ApiError::invalid("`initial_state` must be RUNNING, PAUSED or STOPPED")),
+            };
         Ok(NewConnector { initial_state, ..NewConnector::named(&name, config)? })
     }
 

@@ -36,7 +36,9 @@ impl Masker {
     pub(crate) fn secrets(&self, config: &Properties) -> Secrets {
         let mut secrets = Secrets::default();
         for (key, value) in config {
-            self.0.find(key, value).into_iter().for_each(|range| secrets.add(&value[range]));
+            for range in self.0.find(key, value) {
+                secrets.add(&value[range]);
+            }
         }
         secrets
     }

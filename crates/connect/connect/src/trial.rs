@@ -109,8 +109,10 @@ async fn poll_source(
         context.is_trial = true;
         connector.start(context).await
     };
+
     let started = timeout_at(deadline, start).await.map_err(|_| Error::failed("the task did not start in time"))?;
     let Task::Source(mut task) = started? else { return Err(Error::fatal("the source connector started a sink task")) };
+
     let mut records = Vec::new();
     while records.len() < count && Instant::now() < deadline {
         // A task whose poll was cancelled may only be dropped.
@@ -121,6 +123,7 @@ async fn poll_source(
         }
         records.extend(batch.into_iter().take(count - records.len()));
     }
+
     let _ = timeout(STOP_TIMEOUT, task.stop()).await;
     Ok(records)
 }
@@ -136,15 +139,18 @@ async fn read_topics(
     let fixed =
         [("auto.offset.reset", "earliest"), ("allow.auto.create.topics", "false"), ("enable.auto.commit", "false")];
     properties.extend(fixed.map(|(key, value)| (key.to_owned(), value.to_owned())));
+
     let mut consumer =
         Consumer::new(ConsumerConfig::from_properties(properties).map_err(Error::fatal)?.0).map_err(Error::fatal)?;
     let admin = consumer.admin().within(deadline - Instant::now());
+
     let mut topics: Vec<String> = config.list("topics").into_iter().map(str::to_owned).collect();
     if let Some(pattern) = config.get("topics.regex") {
         let pattern = Pattern::new(pattern).map_err(Error::fatal)?;
         let listed = admin.list_topics().await.map_err(Error::failed)?.into_iter().filter(|topic| !topic.is_internal);
         topics.extend(listed.map(|topic| topic.name).filter(|name| pattern.matches(name).unwrap_or(false)));
     }
+
     let mut partitions = Vec::new();
     for topic in &topics {
         let count = partition_count(&admin, topic).await?.unwrap_or(0);
@@ -153,6 +159,7 @@ async fn read_topics(
     if partitions.is_empty() {
         return Err(Error::failed("none of the sink's topics exists; write a record to one of them first"));
     }
+
     consumer.assign(partitions).map_err(Error::fatal)?;
     let mut records = Vec::new();
     while records.len() < count && Instant::now() < deadline {

@@ -51,6 +51,7 @@ impl Catalog {
             let remedy = "move long values into files, and refer to them through a config provider";
             return Err(ApiError::invalid(format!("A configuration may have {MAX_CONFIG_BYTES} bytes; {remedy}")));
         }
+
         let connector = self.connector(config).map_err(ApiError::invalid)?;
         let masker = self.masker(config);
         let mut errors = masker.unmask(config, stored);
@@ -60,17 +61,20 @@ impl Catalog {
             Ok(_) => {}
             Err(unresolved) => errors.extend(unresolved),
         }
+
         // A source may run fewer tasks than `tasks.max`, so it is checked when it has generated them.
         if errors.is_empty() && connector.connector_type() == ConnectorType::Sink {
             let tasks = config.get("tasks.max").and_then(|count| count.trim().parse().ok()).unwrap_or(1);
             errors.extend(check_task_bytes(json_bytes(config).saturating_mul(tasks)).err());
         }
+
         let mut unique: Vec<ConfigError> = Vec::new();
         for error in errors.into_iter().map(|error| ConfigError::new(error.key, secrets.scrub(&error.message))) {
             if !unique.contains(&error) {
                 unique.push(error);
             }
         }
+
         let keys = self.all_keys(&*connector, config);
         Ok(Report { class: connector.description().class, keys, values: masker.mask(config), errors: unique })
     }
@@ -118,8 +122,9 @@ impl Catalog {
     pub(crate) fn definitions(&self, name: &str) -> Option<Vec<Value>> {
         let own = &self.plugins.any_description(name)?.keys;
         let mut keys: Vec<_> = own.iter().map(|key| (None, under_class(key, name))).collect();
-        let common = self.plugins.connector(name).map(|it| common_keys(it.connector_type())).unwrap_or_default();
-        let common = common.into_iter().filter(|key| own.iter().all(|it| it.name != key.name));
+        let common =
+            self.plugins.connector(name).map(|connector| common_keys(connector.connector_type())).unwrap_or_default();
+        let common = common.into_iter().filter(|key| own.iter().all(|other| other.name != key.name));
         keys.extend(common.map(|key| (Some(common_group(&key.name).to_owned()), key)));
         Some(definitions(&keys).0)
     }
@@ -227,7 +232,9 @@ impl Report {
         let entry = |(definition, (_, key)): (Value, &(_, Key))| json!({"definition": definition, "value": value(&key.name, Some(key))});
         let mut configs: Vec<Value> = definitions.into_iter().zip(&self.keys).map(entry).collect();
         let mut undefined: BTreeSet<&str> = self.errors.iter().map(|error| error.key.as_str()).collect();
-        self.keys.iter().for_each(|(_, key)| _ = undefined.remove(key.name.as_str()));
+        for (_, key) in self.keys.iter() {
+            undefined.remove(key.name.as_str());
+        }
         configs.extend(undefined.into_iter().map(|name| json!({"definition": null, "value": value(name, None)})));
         json!({"name": self.class, "error_count": self.errors.len(), "groups": groups, "configs": configs})
     }

@@ -199,6 +199,7 @@ impl WorkerConfig {
         providers.check().map_err(WorkerError::config)?;
         let mut secrets = Secrets::default();
         let mut given = providers.resolve_blocking(given, &mut secrets).map_err(WorkerError::of_keys)?;
+
         let mut warnings = unknown_keys(&given);
         if mode == Mode::Standalone
             && given.remove("exactly.once.source.support").is_some_and(|given| given.trim() == "enabled")
@@ -206,10 +207,12 @@ impl WorkerConfig {
             let message = "exactly-once sources need a distributed worker; remove the key, or start one";
             return Err(WorkerError::config(ConfigError::new("exactly.once.source.support", message)));
         }
+
         let expansion = Identity::of(&given).map(|identity| identity.expand(Service::Connect, &given, None));
         let expansion = expansion.transpose().map_err(|error| WorkerError::Config(secrets.scrub(&error.0)))?;
         let expansion = expansion.unwrap_or_default();
         given.extend(expansion.keys.clone());
+
         let config = WorkerConfig::check(mode, &given, expansion);
         let config = config.map_err(|error| WorkerError::Config(secrets.scrub(&error.to_string())))?;
         if let AdminRoutes::Unusable(cause) = &config.admin_routes {
@@ -226,6 +229,7 @@ impl WorkerConfig {
         if admin.client.client_id.is_empty() {
             admin.client.client_id = format!("{}-worker", values.get("group.id").unwrap_or("connect"));
         }
+
         let tasks = TaskSettings::parse(values.properties()).map_err(WorkerError::of_keys)?;
         let mut http =
             HttpSettings::from_properties(Service::Connect, values.properties(), DEFAULT_LISTENER, &admin.client)
@@ -235,10 +239,12 @@ impl WorkerConfig {
                 http.include_client(values.properties(), client.prefix(), &config.client);
             }
         }
+
         let admin_routes = AdminRoutes::read(given, &admin.client);
         if let AdminRoutes::Apart(apart) = &admin_routes {
             http.include_exposure_of(apart);
         }
+
         let (loggers, metrics) = Default::default();
         let denied_paths = Vec::new();
         let config = WorkerConfig {
@@ -257,6 +263,7 @@ impl WorkerConfig {
             tasks,
             expansion,
         };
+
         if mode == Mode::Distributed {
             config.check_group().map_err(WorkerError::config)?;
         }

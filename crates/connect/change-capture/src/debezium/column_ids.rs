@@ -71,7 +71,8 @@ impl ColumnIds {
         let mut names = Vec::new();
         for (present, former) in &self.former_names {
             // The stream can be behind the ids, and have one of the former names.
-            let count = if present == name { Some(former.len()) } else { former.iter().position(|it| it == name) };
+            let count =
+                if present == name { Some(former.len()) } else { former.iter().position(|earlier| earlier == name) };
             names.extend(former[..count.unwrap_or(0)].iter().map(String::as_str));
         }
         if let Some((_, number)) = self.by_name.get(name).filter(|(_, number)| *number != 0) {

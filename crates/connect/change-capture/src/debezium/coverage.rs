@@ -121,7 +121,8 @@ impl Unmatched {
         for (key, part) in lists.into_iter().chain(masks.map(|key| (key.as_str(), 2))) {
             let list = match key {
                 KEY_COLUMNS => {
-                    Vec::from_iter(config.text(key).split(';').filter_map(|it| Some(it.split_once(':')?.0))).join(",")
+                    Vec::from_iter(config.text(key).split(';').filter_map(|entry| Some(entry.split_once(':')?.0)))
+                        .join(",")
                 }
                 _ => config.text(key).to_owned(),
             };

@@ -30,7 +30,8 @@ impl Formats {
         general.retain(|(_, value)| !value.is_empty());
         let mut rules = Vec::new();
         for (key, value) in config.properties() {
-            if ["column.mask.", "column.truncate.", "column.exclude.list"].iter().any(|it| key.starts_with(it)) {
+            if ["column.mask.", "column.truncate.", "column.exclude.list"].iter().any(|prefix| key.starts_with(prefix))
+            {
                 rules.extend(Patterns::of(config, key)?.0.into_iter().map(|(text, _)| (checksum(key), text)));
             } else if key.split_once('.').is_some_and(|(alias, _)| config.list("converters").contains(&alias)) {
                 general.push((key, value));

@@ -123,7 +123,10 @@ pub(crate) fn check_topic_names(config: &Config) -> Result<(), ConfigError> {
 
 pub(crate) fn check_supported(config: &Config, unsupported: Unsupported) -> Result<(), ConfigError> {
     for (key, harmless) in UNSUPPORTED.iter().chain(unsupported) {
-        if config.get(key).is_some_and(|value| !harmless.iter().any(|it| it.eq_ignore_ascii_case(value.trim()))) {
+        if config
+            .get(key)
+            .is_some_and(|value| !harmless.iter().any(|allowed| allowed.eq_ignore_ascii_case(value.trim())))
+        {
             let message =
                 "this setting of Debezium is not supported; remove the key, or run Debezium on Apache's worker";
             return Err(ConfigError::new(*key, message));

@@ -179,7 +179,9 @@ impl Selection {
             for (index, name) in columns.iter().enumerate() {
                 if patterns.matches(name)? {
                     is_found = true;
-                    key.extend((!key.contains(&index)).then_some(index));
+                    if !key.contains(&index) {
+                        key.push(index);
+                    }
                 }
             }
             is_complete &= is_found || !tables.matches(table)?;
@@ -199,7 +201,7 @@ impl Selection {
     /// Whether a pattern excludes or masks a column. A mask for any column of a table means only its strings.
     fn hides(&self, name: &str, is_string: bool) -> Result<bool> {
         let is_masked =
-            |name: &str| Ok::<_, Error>(self.mask(name)?.is_some_and(|it| !matches!(it, Mask::Truncate(_))));
+            |name: &str| Ok::<_, Error>(self.mask(name)?.is_some_and(|mask| !matches!(mask, Mask::Truncate(_))));
         let table = name.rsplit_once('.').map_or(name, |(table, _)| table);
         Ok(self.columns.exclude.matches(name)?
             || (is_masked(name)? && (is_string || !is_masked(&format!("{table}.?"))?)))
@@ -237,7 +239,7 @@ impl Selection {
             let prefix = format!("{table}.");
             [format!("{prefix}{column}")]
                 .into_iter()
-                .chain(earlier.into_iter().filter(move |it| it.starts_with(&prefix)))
+                .chain(earlier.into_iter().filter(move |former| former.starts_with(&prefix)))
         };
         let names = ancestors.iter().flat_map(names_in).filter(|name| self.has_rule(name) != Ok(false));
         names.min_by_key(|name| self.laxness(name))

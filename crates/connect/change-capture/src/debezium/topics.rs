@@ -50,5 +50,9 @@ pub(crate) fn topic(schema: &str, name: &str, config: &Config) -> String {
         escaped.truncate(MAX_TOPIC_CHARS);
         return escaped;
     }
-    topic.chars().map(|it| if is_topic_character(it) { it } else { '_' }).take(MAX_TOPIC_CHARS).collect()
+    topic
+        .chars()
+        .map(|character| if is_topic_character(character) { character } else { '_' })
+        .take(MAX_TOPIC_CHARS)
+        .collect()
 }

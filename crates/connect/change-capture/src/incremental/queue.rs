@@ -163,7 +163,7 @@ impl Queue {
         let entries: Vec<Value> =
             serde_json::from_str(text).unwrap_or_else(|_| text.split_terminator(',').map(Value::from).collect());
         let job = |entry: &Value| {
-            let part = |name: &str| entry[format!("{DEBEZIUM_KEY}_{name}")].as_str().filter(|it| !it.is_empty());
+            let part = |name: &str| entry[format!("{DEBEZIUM_KEY}_{name}")].as_str().filter(|text| !text.is_empty());
             Job {
                 signal: "debezium".to_owned(),
                 table: part("id").or(entry.as_str()).unwrap_or_default().replace('"', ""),

@@ -68,10 +68,12 @@ async fn consume(
     consumer.assign([partition.clone()]).map_err(Error::failed)?;
     consumer.seek(&partition, position.offset).map_err(Error::failed)?;
     let own = context.config.text("topic.prefix").as_bytes();
+
     loop {
         let timeout = if retrying.is_failing() { RECOVERY_POLL_TIMEOUT } else { POLL_TIMEOUT };
         let records = consumer.poll(timeout).await.map_err(Error::failed)?;
         retrying.succeeded();
+
         for record in records {
             position.offset = record.offset + 1;
             let is_own = record.key.as_deref() == Some(own);
@@ -103,6 +105,8 @@ fn consumer(context: &ConnectorContext) -> Result<Consumer, ConfigError> {
     properties.extend(fixed.map(|(key, value)| (key.to_owned(), value.to_owned())));
     let invalid = |error| ConfigError::new(SERVERS, error);
     let (config, warnings) = ConsumerConfig::from_properties(properties).map_err(invalid)?;
-    warnings.iter().for_each(|warning| context.config.warnings().warn("signal.consumer.*", warning));
+    for warning in warnings.iter() {
+        context.config.warnings().warn("signal.consumer.*", warning);
+    }
     Consumer::new(config).map_err(invalid)
 }

@@ -125,17 +125,17 @@ impl Backfill {
     /// Drops the chunk's rows that have the keys of a change.
     pub(super) fn supersede(&mut self, table: &Table, rows: [&[Cell]; 2]) {
         // Only the first chunk of a table without a key waits for the stream.
-        let is_unclear = |it: &mut Reader| {
-            it.key.is_empty() && it.chunk.as_ref().is_some_and(|chunk| chunk.end != Position::default())
+        let is_unclear = |reader: &mut Reader| {
+            reader.key.is_empty() && reader.chunk.as_ref().is_some_and(|chunk| chunk.end != Position::default())
         };
         if self.has_read(table) {
             return;
-        } else if self.reader.take_if(|it| it.table.id == table.id && is_unclear(it)).is_some() {
+        } else if self.reader.take_if(|reader| reader.table.id == table.id && is_unclear(reader)).is_some() {
             self.restarts += 1;
             self.next_attempt = Instant::now() + RETRY_BACKOFF;
         }
         if let Some(chunk) =
-            self.reader.as_mut().filter(|it| it.table.id == table.id).and_then(|reader| reader.chunk.as_mut())
+            self.reader.as_mut().filter(|reader| reader.table.id == table.id).and_then(|reader| reader.chunk.as_mut())
         {
             let position = |name: &String| table.definition.columns.iter().position(|column| column.name == *name);
             let key = Vec::from_iter(chunk.progress.columns.iter().filter_map(position));
@@ -207,6 +207,7 @@ impl Backfill {
                  the privilege LOCK TABLES with a `snapshot.locking.mode` other than `none`",
             ));
         }
+
         capture.flush().await?;
         let reader = match &mut self.reader {
             Some(reader) => reader,
@@ -215,6 +216,7 @@ impl Backfill {
         if reader.scan.is_some() {
             return reader.fetch(capture, Position::default()).await;
         }
+
         let server = capture.server.clone();
         let may_lock = capture.settings.config.text("snapshot.locking.mode") != "none";
         let mut lock = None;
@@ -222,6 +224,7 @@ impl Backfill {
             // The lock ends with its connection.
             lock = view::lock(&server, std::slice::from_ref(&reader.table.definition.name), false).await?;
         }
+
         for wait in WAITS_MS {
             if reader.key.is_empty() {
                 let before = server.end(&mut reader.wire).await?;
@@ -243,12 +246,14 @@ impl Backfill {
     async fn emit(&mut self, capture: &mut Capture) -> Result<()> {
         let Some(Reader { chunk, table, key, .. }) = &mut self.reader else { return Ok(()) };
         let Some(Chunk { mut window, progress, .. }) = chunk.take() else { return Ok(()) };
+
         let mut source = capture.snapshot_source(INCREMENTAL);
         let earlier = &capture.queue.progress;
         let earlier_rows = if earlier.order == progress.order { earlier.rows } else { 0 };
         if capture.is_full() {
             capture.flush().await?;
         }
+
         for ((cells, bytes), rows) in window.take(None).into_iter().zip(earlier_rows + 1..) {
             capture.batch_bytes += bytes;
             source.part = capture.queue.count_row();
@@ -259,6 +264,7 @@ impl Backfill {
                 capture.flush().await?;
             }
         }
+
         capture.queue.progress = progress;
         if capture.queue.progress.is_at_end {
             let name = &table.definition.name;
@@ -323,23 +329,27 @@ impl Reader {
     async fn open(capture: &mut Capture, job: &Job) -> Result<Reader> {
         let gone = || Error::data(GONE);
         let name =
-            capture.catalog.tables().await?.into_iter().find(|it| it.to_string() == job.table).ok_or_else(gone)?;
+            capture.catalog.tables().await?.into_iter().find(|name| name.to_string() == job.table).ok_or_else(gone)?;
+
         // The stream waits while a chunk is read.
         let limit = if capture.server.is_mariadb { "max_statement_time = 60" } else { "max_execution_time = 60000" };
         let mut wire = capture.server.connect().await?;
         wire.query(&format!("SET lock_wait_timeout = 1, {limit}")).await?;
+
         // A text that parses without the parentheses cannot close them.
         let filter = job.filter.as_deref().unwrap_or("TRUE");
         if let Err(error) = Select::prepare(&mut wire, &format!("SELECT 1 FROM {} WHERE {filter}", name.sql())).await {
             // The table may have been dropped just now.
             return Err(if capture.catalog.tables().await?.contains(&name) { error } else { gone() });
         }
+
         let definition = capture.describe(&name).await?.ok_or_else(gone)?;
         let filter = format!("({filter}\n)");
         let table = capture.table(definition)?;
         let definition = &table.definition;
         // In a table without a key, copies can distinguish new rows from old ones only at the end of a read.
         let key = if job.replaces && !table.has_key() { Vec::new() } else { key(definition, job)? };
+
         if job.cause.is_some() {
             let sql = format!("SELECT data_length FROM information_schema.tables WHERE {}", name.condition());
             let [bytes] = wire.row(&sql).await?;
@@ -362,6 +372,7 @@ impl Reader {
                 return Err(Error::data("the `surrogate-key` has nulls or equal values; choose a unique column"));
             }
         }
+
         Ok(Reader {
             built: build_times(&capture.server, &mut capture.catalog.wire, Some(&name)).await?,
             wire,
@@ -416,6 +427,7 @@ impl Reader {
         let order = Order { table, key: &self.key };
         let mut progress = capture.queue.progress.clone();
         let mut cells = Vec::new();
+
         if progress.order != order.signature() {
             let columns = self.key.iter().map(|index| table.definition.columns[*index].name.clone()).collect();
             let estimated_rows = table.definition.estimated_rows;
@@ -425,10 +437,12 @@ impl Reader {
                 progress.maximum = order.literals(&cells);
             }
         }
+
         let from = order.bound(">", progress.last.as_ref());
         let to = order.bound("<=", progress.maximum.as_ref());
         let sql = format!("{} LIMIT {}", order.query(&format!("{from} AND {to} AND {filter}"), ""), self.limit);
         let select = Select::start(wire, &sql, table, false).await?;
+
         let mut window = Window::new();
         let mut kept = 0;
         while let Some(row) = select.next(wire, &mut cells).await? {
@@ -439,12 +453,14 @@ impl Reader {
                 window.push(identity(&self.key, &cells), (std::mem::take(&mut cells), bytes), bytes);
             }
         }
+
         wire.query("COMMIT").await?;
         if !self.built.is_empty()
             && self.built != build_times(&capture.server, wire, Some(&table.definition.name)).await?
         {
             return Err(Error::retriable("a partition was rebuilt"));
         }
+
         progress.is_at_end = kept < self.limit && !window.is_full();
         progress.rows += kept as u64;
         self.limit =

@@ -150,9 +150,11 @@ impl Binlog {
                 @master_heartbeat_period = {HEARTBEAT_NS}, @source_heartbeat_period = {HEARTBEAT_NS}"
         );
         wire.query(&session).await?;
+
         // A request has 32 bits for the position.
         let mut request = Vec::new();
         let pos = u32::try_from(start.pos).ok();
+        // MySQL's COM_BINLOG_DUMP_GTID: the flags, the replica's id, an empty file name, a position, and the GTID set.
         if let Some(set) = gtids.filter(|_| !server.is_mariadb).map(GtidSet::encode) {
             request.put_u16_le(4);
             request.put_u32_le(replica);
@@ -161,16 +163,19 @@ impl Binlog {
             request.put_u32_le(set.len() as u32);
             wire.command(COM_BINLOG_DUMP_GTID, &[request, set].concat()).await?;
         } else {
+            // MariaDB takes the GTIDs from a session variable.
             if let Some(gtids) = gtids {
                 let state = super::wire::literal(&gtids.to_string());
                 wire.query(&format!("SET @slave_connect_state = {state}, @slave_gtid_strict_mode = 1")).await?;
             }
+            // COM_BINLOG_DUMP: the position, the flags, the replica's id, and the file name.
             request.put_u32_le(pos.unwrap_or(0).max(FIRST_POSITION as u32));
             request.put_u16_le(if server.is_mariadb && server.settings.includes_query { 2 } else { 0 });
             request.put_u32_le(replica);
             request.extend(start.file.bytes());
             wire.command(COM_BINLOG_DUMP, &request).await?;
         }
+
         let mut binlog =
             Binlog { wire, position: Position::default(), has_checksums: false, crc: Crc::new(), payload: None };
         while binlog.next().await?.kind != Kind::Format {}
@@ -194,12 +199,16 @@ impl Binlog {
             if let Some(event) = self.decompress().await? {
                 return Ok(event);
             }
+
             let mut packet = self.wire.piece().await?;
+            // A packet with an event starts with 0, and its sixth byte is the event's type. Type 40 is a compressed
+            // transaction, which is read in pieces.
             if packet.first() != Some(&0) {
                 return Err(Error::failed("the server has ended the binlog stream"));
             } else if packet.get(5) != Some(&40) {
                 packet = self.wire.complete(packet).await?;
             }
+
             packet.advance(1);
             let (mut event, size, end) = Event::parse(&packet).ok_or_else(|| self.corrupt())?;
             self.crc.reset();
@@ -212,6 +221,7 @@ impl Binlog {
                 _ if self.has_checksums && !is_intact => return Err(self.corrupt()),
                 _ => self.has_checksums,
             };
+
             event.body.truncate(event.body.len().saturating_sub(if has_checksum { 4 } else { 0 }));
             self.note(&mut event, size, end).ok_or_else(|| self.corrupt())?;
             if event.kind != Kind::Payload {
@@ -266,7 +276,7 @@ impl Binlog {
                 continue;
             }
             let size =
-                payload.output.get(9..).and_then(|rest| Input(rest).le(4)).map_or(HEADER_BYTES, |it| it as usize);
+                payload.output.get(9..).and_then(|rest| Input(rest).le(4)).map_or(HEADER_BYTES, |size| size as usize);
             if size > MAX_PACKET_BYTES
                 || (self.has_checksums && !self.wire.is_in_packet() && self.crc.sum() != CRC_RESIDUE)
             {

@@ -137,6 +137,7 @@ impl Capture {
         let mode = settings.snapshot_mode();
         let is_takeover = stored.as_ref().is_some_and(|stored| stored.position.file_id.is_none());
         let tables = Box::pin(self.check(is_takeover)).await?;
+
         if let Some(loss_id) = self.host.loss_id().filter(|_| settings.streams()) {
             let mut written = Vec::from_iter(tables.iter().map(|(name, _)| name.to_string()));
             // Without a client, no table is known to be new.
@@ -147,6 +148,7 @@ impl Capture {
             }
             self.repairs.report_loss(&mut self.queue, loss_id, &written);
         }
+
         let mut reads_again = false;
         if let Some(offset) = stored.as_mut().filter(|_| settings.streams())
             && let Some(gap) = server.gap(&mut self.catalog.wire, offset).await?
@@ -164,9 +166,11 @@ impl Capture {
             reads_again = self.repairs.report_gap(&mut self.queue, &settings.selection, &captured, &lost)?;
             stored = None;
         }
+
         if stored.is_some() && self.repairs.is_automatic() && !self.is_exactly_once {
             self.repeats_until = server.end(&mut self.catalog.wire).await?;
         }
+
         let previous = previous.filter(|_| stored.is_some());
         if let Some(previous) =
             previous.as_ref().filter(|_| stored.as_ref().is_some_and(|stored| stored.snapshot.is_none()))
@@ -177,9 +181,11 @@ impl Capture {
             let names = tables.iter().map(|(_, names)| names);
             formats::report_changed(previous, &settings.config, names, &mut self.repairs, &mut self.queue)?;
         }
+
         self.history = History::load(&server, &*self.host, previous.as_ref()).await?;
         self.columns = AlteredColumns::load(previous.as_ref());
         self.unlogged = Unlogged::load(self, previous.as_ref()).await?;
+
         match stored {
             Some(offset) => Box::pin(self.resume(offset)).await?,
             None if mode.ends_with("recovery") => {
@@ -191,6 +197,7 @@ impl Capture {
             }
             None => Box::pin(self.start(settings.takes_snapshot() && !reads_again)).await?,
         }
+
         while self.offset.snapshot.is_some() {
             let offset = self.offset.clone();
             Box::pin(self.resume(offset)).await?;
@@ -207,6 +214,7 @@ impl Capture {
             let message = "no table matches; the list needs the database, as in shop.orders, and the user needs SELECT";
             settings.config.warnings().warn("table.include.list", message);
         }
+
         let mut names = Vec::new();
         for name in &tables {
             self.topics.add(None, &name.database, &name.table, &settings.config)?;
@@ -222,11 +230,13 @@ impl Capture {
                 self.warn_of_booleans(name);
             }
         }
+
         if let Some(name) = &settings.signal_table
             && self.catalog.describe(name).await?.is_none()
         {
             settings.config.warnings().warn(incremental::SIGNAL_TABLE, super::signals::missing_table(name));
         }
+
         self.unmatched = Unmatched::find(&settings.config, "database", &names)?;
         note_hidden(&settings.selection, &names)?;
         coverage::report_hidden(&mut self.catalog, &settings, &self.unmatched).await?;
@@ -250,6 +260,7 @@ impl Capture {
             self.store().await?;
             return schema_changes::announce(self, &tables).await;
         }
+
         snapshot::check(self).await?;
         let view = self.open_view(Locking::AsConfigured).await?;
         let cursor = Cursor::default();
@@ -270,7 +281,7 @@ impl Capture {
     async fn resume(&mut self, mut offset: Offset) -> Result<()> {
         let is_resumed = offset.snapshot.is_some();
         if let Some(cursor) =
-            offset.snapshot.as_mut().filter(|it| it.selection != snapshot::selection(&self.settings.config))
+            offset.snapshot.as_mut().filter(|cursor| cursor.selection != snapshot::selection(&self.settings.config))
         {
             let is_inherited = offset.position.file_id.is_none() && self.settings.streams();
             if self.settings.takes_snapshot() && (is_inherited || !cursor.table.is_empty()) {
@@ -278,10 +289,12 @@ impl Capture {
             }
             *cursor = Cursor::default();
         }
+
         let again = (self.settings.snapshot_mode() == "always").then(Cursor::default);
         offset.snapshot = offset.snapshot.or(again).filter(|_| self.settings.takes_snapshot());
         self.offset = offset;
         let Some(progress) = self.offset.snapshot.as_ref().map(Cursor::checksum) else { return Ok(()) };
+
         snapshot::check(self).await?;
         let is_repeated = self.offset.locked_at.replace(progress) == Some(progress);
         // While Kafka takes no offsets, the view would block commits for nothing.
@@ -409,6 +422,7 @@ impl Capture {
         } else if count == 0 && self.offset == self.flushed.0 && !self.history.has_changes() {
             return Ok(());
         }
+
         self.flushed.0 = self.offset.clone();
         self.ticket += 1;
         let mut written = self.offset.write();
@@ -419,11 +433,13 @@ impl Capture {
         if let Some(unlogged) = &self.unlogged {
             unlogged.write(&mut written);
         }
+
         let mut offsets = self.history.take_changes(&mut written, &self.settings.config);
         offsets.push((self.partition.clone(), Some(written)));
         if self.lock.is_some() && is_blocked(&self.batches).await {
             self.lock = None;
         }
+
         let batch = SourceBatch {
             records: std::mem::replace(&mut self.events.envelopes.records, Vec::with_capacity(count)),
             offsets,

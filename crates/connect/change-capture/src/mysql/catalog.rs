@@ -201,12 +201,14 @@ impl Catalog {
             super::coverage::report_unreadable(&self.server.settings, name)?;
         }
         let Some([_, ddl]) = if_available(shown)? else { return Ok(None) };
+
         let sql = format!(
             "SELECT table_type, engine, table_rows, table_collation, UNIX_TIMESTAMP(create_time)
             FROM information_schema.tables WHERE {condition}"
         );
         let [kind, engine, rows, collation, created] = self.wire.row(&sql).await?;
         check_kind(name, &kind)?;
+
         let sql = format!(
             "SELECT column_name, column_type, is_nullable, character_set_name, collation_name, column_default,
                 column_default IS NULL, column_key, extra
@@ -222,10 +224,15 @@ impl Catalog {
             };
             let (sql, length) = parse_type(&declared).ok_or_else(unknown)?;
             let id = self.collations.iter().find(|(_, known)| known.0 == charset).map(|(id, _)| *id);
-            key.extend((role == "PRI").then_some(columns.len()));
+            if role == "PRI" {
+                key.push(columns.len());
+            }
             columns.push(Column {
                 charset: if let Some(id) = id { self.charset(id).await?.0 } else { Charset::Utf8 },
-                labels: tokens(&declared).filter(|it| it.1.is_some()).map(|it| it.0.into_owned()).collect(),
+                labels: tokens(&declared)
+                    .filter(|(_, quote)| quote.is_some())
+                    .map(|(label, _)| label.into_owned())
+                    .collect(),
                 default: self.constant(default, sql, has_none == "1" || extra.contains("GENERATED")),
                 is_auto_increment: extra.contains("auto_increment"),
                 is_optional: nullable == "YES",
@@ -238,6 +245,7 @@ impl Catalog {
                 collation,
             });
         }
+
         // The key's index comes first.
         let indexed = if_available(self.wire.rows::<8>(&format!("SHOW INDEX FROM {}", name.sql())).await)?;
         key.shared_sort_by_key(|index| indexed.iter().flatten().position(|row| row[4] == columns[*index].name));
@@ -245,6 +253,7 @@ impl Catalog {
             let first = indexed.iter().flatten().find(|row| row[4] == column.name);
             column.has_prefix_index = first.is_some_and(|row| !row[7].is_empty());
         }
+
         let estimated_rows = rows.parse().unwrap_or(0);
         let is_sequence = kind == "SEQUENCE";
         let is_transactional = engine == "InnoDB" || engine == "ROCKSDB";
@@ -263,7 +272,7 @@ impl Catalog {
 
     /// The text of a default. As in Debezium, the current time is the start of 1970, and other expressions are none.
     fn constant(&self, text: String, sql: SqlType, is_computed: bool) -> Option<String> {
-        let is_now = ["current_timestamp", "now("].iter().any(|it| text.to_lowercase().starts_with(it));
+        let is_now = ["current_timestamp", "now("].iter().any(|function| text.to_lowercase().starts_with(function));
         if is_now && matches!(sql, SqlType::DateTime(_) | SqlType::Timestamp(_)) {
             return Some("1970-01-01 00:00:00".to_owned());
         }
@@ -287,7 +296,7 @@ fn check_kind(name: &Name, kind: &str) -> Result<()> {
 pub(super) fn parse_type(declared: &str) -> Option<(SqlType, Option<usize>)> {
     let mut parts = declared.split(['(', ',', ')', ' ']);
     let name = parts.next()?;
-    let [first, scale] = [(); 2].map(|()| parts.next().and_then(|it| it.parse().ok()).unwrap_or(0));
+    let [first, scale] = [(); 2].map(|()| parts.next().and_then(|number| number.parse().ok()).unwrap_or(0));
     let integer = |width| SqlType::Integer { width, is_unsigned: declared.contains("unsigned") };
     let sql = match name {
         "char" | "varchar" => return Some((SqlType::Text, Some(first))),
@@ -314,7 +323,9 @@ pub(super) fn parse_type(declared: &str) -> Option<(SqlType, Option<usize>)> {
         "vector" => return Some((SqlType::Vector, Some(4 * first))),
         "uuid" => SqlType::Uuid,
         "inet4" | "inet6" => SqlType::Inet,
-        _ if ["geom", "multi", "linestring", "polygon"].iter().any(|it| name.starts_with(it)) => SqlType::Geometry,
+        _ if ["geom", "multi", "linestring", "polygon"].iter().any(|prefix| name.starts_with(prefix)) => {
+            SqlType::Geometry
+        }
         _ if name.ends_with("text") => SqlType::Text,
         _ if name.ends_with("blob") => SqlType::Binary,
         _ => return None,

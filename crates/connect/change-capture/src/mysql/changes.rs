@@ -151,16 +151,21 @@ impl<'a> Changes<'a> {
         if !settings.reads(&name) {
             return Ok(None);
         }
+
         let current = capture.describe(&name).await?;
         if current.as_ref().is_some_and(|current| current.is_sequence) {
             return Ok(None);
         }
+
         let is_captured = settings.captures(&name)?;
         let has_signals = settings.signal_table.as_ref() == Some(&name);
         // The rows of a restored table may have other types, so they must announce its read.
-        if let Some(table) = current.as_ref().filter(|it| is_captured && it.created < self.source.time_us / SECOND_US) {
+        if let Some(table) =
+            current.as_ref().filter(|table| is_captured && table.created < self.source.time_us / SECOND_US)
+        {
             unlogged::examine(capture, &name, table.created).await?;
         }
+
         let Some(mut map) = TableMap::parse(body, is_mariadb) else {
             let message =
                 "a column has an unknown type, or the time format from before MySQL 5.6; run ALTER TABLE … FORCE";
@@ -172,18 +177,20 @@ impl<'a> Changes<'a> {
                 has_signals,
             }));
         };
+
         let definition = match history::name_columns(capture, &mut map, &name, current.as_ref(), &self.source).await {
             Ok(()) => map.define(&mut capture.catalog, capture.known.get(&name).map_or(&[], Vec::as_slice)).await,
             Err(error) if error.kind == ErrorKind::Data => Err(error),
             Err(error) => return Err(error),
         };
-        for (column, layout) in definition.iter().flat_map(|it| &it.columns).zip(&map.layouts) {
+        for (column, layout) in definition.iter().flat_map(|definition| &definition.columns).zip(&map.layouts) {
             if is_mariadb && column.declared.is_empty() && layout.may_be_plugin_type() {
                 let message = "the column has changed since this point of the binlog; if it was a UUID or an address, \
                     its older values arrive as bytes";
                 settings.warn(format_args!("{name}.{}", column.name), "type", message);
             }
         }
+
         let table = definition.and_then(|definition| capture.table(definition));
         Ok(Some(Mapped { name, layouts: map.layouts, table, is_captured, has_signals }))
     }
@@ -195,6 +202,7 @@ impl<'a> Changes<'a> {
             capture.events.skip("the event", &self.source, EXCLUDED);
             return Ok(());
         }
+
         let (images, is_full) = rows::images(event, op, mapped.layouts.len()).ok_or_else(corrupt)?;
         if event.code == PARTIAL_UPDATE_ROWS {
             return Err(Error::data(
@@ -206,6 +214,7 @@ impl<'a> Changes<'a> {
                 "a session has logged only some columns; give all sessions binlog_row_image = FULL",
             ));
         }
+
         let mut input = Input(&images);
         let mut first = Vec::new();
         let mut second = Vec::new();
@@ -215,23 +224,27 @@ impl<'a> Changes<'a> {
             } else if capture.is_full() {
                 capture.flush().await?;
             }
+
             let left = input.0.len();
             rows::read(&mapped.layouts, &mut input, &images, &mut first).ok_or_else(corrupt)?;
             if op == "u" {
                 rows::read(&mapped.layouts, &mut input, &images, &mut second).ok_or_else(corrupt)?;
             }
             capture.batch_bytes += left - input.0.len();
+
             let is_repeated = (number, row) < capture.offset.processed;
             let count = capture.record_count();
             let table = match &mapped.table {
                 Err(_) if is_repeated => continue,
                 table => table.as_ref().map_err(Error::clone)?,
             };
+
             self.source.row = row;
             let may_repeat = !table.has_key() && self.end.order() <= capture.repeats_until.order();
             if may_repeat && mapped.is_captured && capture.queue.part_of(&table.id).is_none() {
                 capture.repairs.report_repeats(&mut capture.queue, &table.id);
             }
+
             let has_read = self.backfill.has_read(table);
             self.source.part = capture.queue.part_of(&table.id).map(|part| if has_read { Part::Due } else { part });
             match op {
@@ -239,6 +252,7 @@ impl<'a> Changes<'a> {
                 "u" => capture.events.update(table, &first, &second, &self.source)?,
                 _ => capture.events.row(op, table, &first, &self.source)?,
             }
+
             if is_repeated {
                 // The row only counts for the transaction's metadata.
                 capture.events.envelopes.records.truncate(count);
@@ -246,6 +260,7 @@ impl<'a> Changes<'a> {
             } else if capture.record_count() > count {
                 self.backfill.supersede(table, [&first, &second]);
             }
+
             if capture.offset.processed.0 != number {
                 capture.offset.partial = self.source.gtid.clone().map(|gtid| (gtid, self.checksum));
             }
@@ -263,7 +278,8 @@ impl<'a> Changes<'a> {
         let settings = self.capture.settings.clone();
         let (sql, statement) = query.decode(&mut self.capture.catalog).await?;
         let stored = |name| server.stored_name(name);
-        (self.source.row, self.source.time_us) = (0, self.source.time_us / 1000 * 1000);
+        self.source.row = 0;
+        self.source.time_us = self.source.time_us / 1000 * 1000;
         if let Some(unlogged) = &mut self.capture.unlogged {
             let names = match &statement {
                 Statement::Ddl(Ddl { names, .. }) | Statement::Rebuild(names) => &names[..],
@@ -278,6 +294,7 @@ impl<'a> Changes<'a> {
                 }
             }
         }
+
         match statement {
             Statement::Change(_) if self.is_source_excluded => {
                 self.capture.events.skip("the event", &self.source, EXCLUDED);
@@ -427,12 +444,15 @@ impl<'a> Changes<'a> {
             return Ok(Some(false));
         }
         let current = catalog.describe(name).await?;
-        let Some(current) = current.filter(|it| !it.ddl.contains("\n  PRIMARY KEY ")) else { return Ok(Some(false)) };
+        let Some(current) = current.filter(|current| !current.ddl.contains("\n  PRIMARY KEY ")) else {
+            return Ok(Some(false));
+        };
 
-        let key_of = |table: &Definition| Vec::from_iter(table.key.iter().map(|it| table.columns[*it].name.clone()));
+        let key_of =
+            |table: &Definition| Vec::from_iter(table.key.iter().map(|index| table.columns[*index].name.clone()));
         let mut tables = self.maps.values().filter_map(|(_, mapped)| mapped.as_ref()?.table.as_ref().ok());
         let mapped = tables.find(|table| server.stored_name(table.definition.name.clone()) == *name);
-        let old = mapped.map(|it| key_of(&it.definition)).or_else(|| Some(history.known(name)?.key));
+        let old = mapped.map(|table| key_of(&table.definition)).or_else(|| Some(history.known(name)?.key));
         Ok(old.map(|old| old != key_of(&current)))
     }
 
@@ -441,6 +461,7 @@ impl<'a> Changes<'a> {
         let settings = self.capture.settings.clone();
         let has_ids = server.variable("binlog_alter_two_phase") != "ON";
         let is_followed = has_ids && Parsed::new(sql, server.is_mariadb).only_renames_columns();
+
         let first = ddl.names.first().filter(|_| ddl.action == "ALTER");
         let mut changes_rows =
             ddl.changes_rows || first.is_some_and(|name| self.capture.columns.reuses_name(name, sql));
@@ -454,6 +475,7 @@ impl<'a> Changes<'a> {
                 None => self.report_ddl(name, "key", UNSURE_KEY, sql, Effect::Unsure).await?,
             }
         }
+
         let defaults = first.filter(|_| !changes_rows).map(|name| (name, altered_defaults(sql)));
         if let Some((name, defaults)) = defaults.filter(|(_, defaults)| !defaults.is_empty())
             && settings.captures(name)?
@@ -462,6 +484,7 @@ impl<'a> Changes<'a> {
         {
             self.report_ddl(name, "key", KEY_DEFAULT, sql, Effect::Unsure).await?;
         }
+
         for name in ddl.names.iter().filter(|_| changes_rows) {
             let has_copies = match name.table.is_empty() {
                 true => settings.captures_database(name)? && settings.may_list_tables_of(&name.database),
@@ -478,12 +501,14 @@ impl<'a> Changes<'a> {
                 .await?;
             }
         }
+
         if let Some(name) = ddl.names.first()
             && settings.captures(name)?
         {
             self.follow_columns(name, sql);
         }
         self.follow_tables(ddl, sql)?;
+
         let capture = &mut *self.capture;
         let has_all_tables = !settings.config.flag("schema.history.internal.store.only.captured.tables.ddl");
         for name in &ddl.names {
@@ -498,12 +523,14 @@ impl<'a> Changes<'a> {
                 let sql = if is_dropped { format!("DROP TABLE {}", name.sql()) } else { sql.to_string() };
                 capture.events.schema_change(ddl.action, name, definition.as_ref(), &sql, &self.source);
             }
+
             // A table map does not show a new default, and may lack the names of the columns.
-            let is_other = |it: &Arc<Mapped>| capture.server.stored_name(it.name.clone()) != *name;
+            let is_other = |mapped: &Arc<Mapped>| capture.server.stored_name(mapped.name.clone()) != *name;
             self.maps.retain(|_, (_, mapped)| mapped.as_ref().is_none_or(is_other));
             if !is_captured {
                 continue;
             }
+
             self.backfill.invalidate(&mut capture.queue, name, ddl.renames);
             capture.repairs.note_ddl();
             // A dropped database stays remembered, because each of its tables can return later.
@@ -516,7 +543,7 @@ impl<'a> Changes<'a> {
             }
             // An unread table may now have a name that the snapshot has passed.
             if let Some(cursor) =
-                capture.offset.snapshot.as_mut().filter(|it| ddl.renames && name.to_string() <= it.table)
+                capture.offset.snapshot.as_mut().filter(|cursor| ddl.renames && name.to_string() <= cursor.table)
             {
                 *cursor = Cursor { table: name.to_string(), selection: cursor.selection, ..Cursor::default() };
             }

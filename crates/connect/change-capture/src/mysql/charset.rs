@@ -64,7 +64,7 @@ impl Charset {
         match self {
             Charset::Utf8 => bytes.extend(text.bytes()),
             Charset::Utf16(unit) => {
-                bytes.extend(text.encode_utf16().flat_map(|it| unit(it.to_be_bytes()).to_be_bytes()))
+                bytes.extend(text.encode_utf16().flat_map(|code_unit| unit(code_unit.to_be_bytes()).to_be_bytes()))
             }
             Charset::Utf32 => bytes.extend(text.chars().flat_map(|letter| u32::from(letter).to_be_bytes())),
             Charset::Table(table, _) => {

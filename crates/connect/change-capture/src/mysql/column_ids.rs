@@ -32,7 +32,8 @@ pub(super) struct AlteredColumns {
 impl AlteredColumns {
     /// An edited offset has no valid ids, because the stream could apply a statement twice or not at all.
     pub(super) fn load(stored: Option<&SourceOffset>) -> AlteredColumns {
-        let is_valid = |it: &&SourceOffset| it.get(POSITION_KEY) == Some(&checksum(&position_text(it)).into());
+        let is_valid =
+            |offset: &&SourceOffset| offset.get(POSITION_KEY) == Some(&checksum(&position_text(offset)).into());
         let tables = stored.filter(is_valid).and_then(column_ids::decode).unwrap_or_default();
         AlteredColumns { tables, has_changed: true, encoded: None }
     }
@@ -68,8 +69,8 @@ impl AlteredColumns {
     pub(super) fn reuses_name(&self, name: &Name, sql: &str) -> bool {
         let Some(ids) = self.get(name) else { return false };
         let is_filler =
-            |word: &&str| ["COLUMN", "IF", "NOT", "EXISTS", ""].iter().any(|it| word.eq_ignore_ascii_case(it));
-        let words = sql.split(|it: char| it.is_whitespace() || "`\",()".contains(it));
+            |word: &&str| ["COLUMN", "IF", "NOT", "EXISTS", ""].iter().any(|filler| word.eq_ignore_ascii_case(filler));
+        let words = sql.split(|character: char| character.is_whitespace() || "`\",()".contains(character));
         let words = Vec::from_iter(words.filter(|word| !is_filler(word)));
 
         let mut added = words.windows(2).filter(|pair| pair[0].eq_ignore_ascii_case("ADD")).map(|pair| pair[1]);

@@ -71,7 +71,11 @@ impl Endpoint {
         };
         let script = config.text(INITIAL_STATEMENTS).replace(";;", "\0");
         Ok(Endpoint {
-            statements: script.split(';').filter(|it| !it.trim().is_empty()).map(|it| it.replace('\0', ";")).collect(),
+            statements: script
+                .split(';')
+                .filter(|statement| !statement.trim().is_empty())
+                .map(|statement| statement.replace('\0', ";"))
+                .collect(),
             host: config.text("database.hostname").trim_matches(['[', ']']).to_owned(),
             port: config.count("database.port") as u16,
             user: config.text("database.user").to_owned(),
@@ -93,6 +97,7 @@ impl Endpoint {
         let tls = self.tls.as_ref().filter(|_| has_tls);
         let flags = CAPABILITIES | if tls.is_some() { CLIENT_SSL } else { 0 };
         let head = [&flags.to_le_bytes()[..], &(MAX_PACKET_BYTES as u32).to_le_bytes(), &[UTF8MB4], &[0; 23]].concat();
+
         if let Some(config) = tls {
             wire.send(&head).await?;
             let name = ServerName::try_from(self.host.clone()).map_err(Error::failed)?;
@@ -101,10 +106,12 @@ impl Endpoint {
         } else if self.needs_tls {
             return Err(Error::failed(format!("the server does not support TLS; enable it, or change `{SSL_MODE}`")));
         }
+
         let proof = self.scramble(plugin, &nonce);
         let response = [&head, self.user.as_bytes(), &[0, proof.len() as u8], &proof, plugin.as_bytes(), &[0]].concat();
         wire.send(&response).await?;
         self.authenticate(&mut wire, nonce, tls.is_some()).await?;
+
         // They come first, so that they cannot change the settings that values depend on.
         if purpose == Purpose::Sql && !self.statements.is_empty() {
             for sql in &self.statements {
@@ -112,6 +119,7 @@ impl Endpoint {
             }
             wire.query("COMMIT AND NO CHAIN NO RELEASE").await?;
         }
+
         wire.query(SESSION).await?;
         wire.query("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ").await?;
         Ok(wire)

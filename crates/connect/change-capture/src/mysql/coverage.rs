@@ -18,7 +18,7 @@ pub(super) async fn report_added(
     if !settings.takes_snapshot() || settings.snapshot_mode() == "always" {
         return Ok(());
     }
-    for index in coverage::added(previous, &settings.config, "database", tables.iter().map(|it| &it.1))? {
+    for index in coverage::added(previous, &settings.config, "database", tables.iter().map(|(_, names)| names))? {
         let name = &tables[index].0;
         let id = tables[index].0.to_string();
         let rows = if_available(capture.catalog.wire.query(&format!("SELECT 1 FROM {} LIMIT 1", name.sql())).await)?;

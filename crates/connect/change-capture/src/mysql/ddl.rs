@@ -127,8 +127,9 @@ impl<'a> Parsed<'a> {
     pub(super) fn new(sql: &'a str, is_mariadb: bool) -> Parsed<'a> {
         let all = tokens(sql).skip_while(|token| !is(token, "CREATE ALTER RENAME DROP"));
         let mut tokens = Vec::from_iter(all.filter(|token| !is(token, ";")));
-        let is_partitioning = |it: &[Token<'_>]| {
-            (is(&it[0], "PARTITION") && is(&it[1], "BY")) || (is(&it[0], "REMOVE") && is(&it[1], "PARTITIONING"))
+        let is_partitioning = |tokens: &[Token<'_>]| {
+            (is(&tokens[0], "PARTITION") && is(&tokens[1], "BY"))
+                || (is(&tokens[0], "REMOVE") && is(&tokens[1], "PARTITIONING"))
         };
         tokens.truncate(tokens.windows(2).position(is_partitioning).unwrap_or(tokens.len()));
         Parsed { tokens, has_backslash: sql.contains('\\'), is_mariadb }
@@ -252,11 +253,13 @@ impl<'a> Parsed<'a> {
             }
             return finish(shape).filter(|_| !drops_key);
         }
+
         let clauses = self.body()?.split();
         // The table's new default applies to all columns of the statement.
         for clause in clauses.iter().filter(|clause| !clause.peek("ADD MODIFY CHANGE DROP RENAME ALTER")) {
             shape.charset = clause.charset().unwrap_or(shape.charset);
         }
+
         // Clauses name the columns as they were before the statement, except after AFTER.
         let mut kept = Vec::from_iter(old.columns.iter().cloned().map(Some));
         let mut placed = Vec::new();
@@ -264,6 +267,7 @@ impl<'a> Parsed<'a> {
         let mut converts = false;
         shape.key = Vec::new();
         shape.has_primary = false;
+
         for mut clause in clauses {
             if clause.eat("ADD") {
                 if !clause.eat("COLUMN") && clause.peek("PARTITION") {
@@ -302,19 +306,23 @@ impl<'a> Parsed<'a> {
                     _ => {
                         let (column, placement) = self.column(&mut shape, clause)?;
                         *kept[index].as_mut()? = column.clone();
-                        placed.extend((!matches!(placement, Placement::Unchanged)).then_some((column, placement)));
+                        if !matches!(placement, Placement::Unchanged) {
+                            placed.push((column, placement));
+                        }
                     }
                 }
             } else if clause.eat("CONVERT") {
                 converts = clause.eat("TO").then_some(true)?;
             }
         }
+
         if keeps_key && !shape.has_primary {
             shape.key =
                 old.key.iter().filter_map(|name| Some(kept[old.position(name)?].as_ref()?.name.clone())).collect();
             // A key column that is dropped and added again stays in the key on some servers.
             shape.has_primary = (shape.key.len() == old.key.len()).then_some(true)?;
         }
+
         shape.columns = kept.into_iter().flatten().collect();
         for (column, placement) in placed {
             if let Some(index) = shape.position(&column.name) {
@@ -328,6 +336,7 @@ impl<'a> Parsed<'a> {
             };
             shape.columns.insert(index, column);
         }
+
         for column in
             shape.columns.iter_mut().filter(|column| converts && column.has_text() && column.charset != "binary")
         {
@@ -356,7 +365,7 @@ impl<'a> Parsed<'a> {
         .to_owned();
         let sql = column.sql()?;
         if matches!(sql, SqlType::Enum | SqlType::Set) {
-            let label = |it: Words<'_>| match it.0 {
+            let label = |words: Words<'_>| match words.0 {
                 [(text, Some(_))] if !self.has_backslash && !text.contains('?') => {
                     Some(text.trim_end_matches(' ').to_owned())
                 }

@@ -42,6 +42,7 @@ impl GtidSet {
         let mut set = GtidSet::default();
         for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
             let Some((uuid, parts)) = entry.split_once(':') else {
+                // MariaDB: domain-server-sequence.
                 let (domain, rest) = entry.split_once('-')?;
                 let (server, sequence) = rest.split_once('-')?;
                 let last = set.domains.entry(domain.parse().ok()?).or_default();
@@ -51,11 +52,16 @@ impl GtidSet {
                 }
                 continue;
             };
+
+            // MySQL: a UUID, followed by intervals and tags.
             let mut origin: Origin = (unhex(&uuid.replace('-', ""))?.try_into().ok()?, String::new());
             for part in parts.split(':') {
                 if part.starts_with(|letter: char| letter.is_ascii_digit()) {
                     let (first, last) = part.split_once('-').unwrap_or((part, part));
-                    set.insert(&origin, Some((first.parse().ok()?, last.parse().ok()?)).filter(|it| it.0 <= it.1)?);
+                    set.insert(
+                        &origin,
+                        Some((first.parse().ok()?, last.parse().ok()?)).filter(|(first, last)| first <= last)?,
+                    );
                 } else {
                     origin.1 = (1..=32).contains(&part.len()).then(|| part.to_ascii_lowercase())?;
                 }
@@ -84,7 +90,9 @@ impl GtidSet {
     /// Adds the ids of those servers in `other` whose UUIDs `is_wanted` accepts.
     pub(super) fn merge(&mut self, other: &GtidSet, is_wanted: impl Fn(&str) -> bool) {
         for (origin, list) in other.intervals.iter().filter(|(origin, _)| is_wanted(&uuid_text(&origin.0))) {
-            list.iter().for_each(|interval| self.insert(origin, *interval));
+            for interval in list.iter() {
+                self.insert(origin, *interval);
+            }
         }
     }
 
@@ -97,10 +105,10 @@ impl GtidSet {
     pub(super) fn contains(&self, other: &GtidSet) -> bool {
         let covers = |(origin, list): (&Origin, &Vec<(u64, u64)>)| {
             let own = self.intervals.get(origin).map_or(&[][..], Vec::as_slice);
-            list.iter().all(|it| own.iter().any(|own| own.0 <= it.0 && it.1 <= own.1))
+            list.iter().all(|interval| own.iter().any(|own| own.0 <= interval.0 && interval.1 <= own.1))
         };
         other.intervals.iter().all(covers)
-            && other.domains.iter().all(|(domain, it)| self.domains.get(domain).is_some_and(|own| own.1 >= it.1))
+            && other.domains.iter().all(|(domain, last)| self.domains.get(domain).is_some_and(|own| own.1 >= last.1))
     }
 
     /// The set as COM_BINLOG_DUMP_GTID takes it. Tags need the format of MySQL 8.3.

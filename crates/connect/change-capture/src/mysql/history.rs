@@ -66,6 +66,7 @@ impl History {
         if !history.is_kept {
             return Ok(history);
         }
+
         for partition in host.stored_partitions().await? {
             if let Some(name) = table_of(&partition, config) {
                 let offset = host.offset(&partition).await?.unwrap_or_default();
@@ -74,10 +75,11 @@ impl History {
                 history.set(&name, Some(shape.unwrap_or_default()));
             }
         }
+
         if let Some(offset) = stored.filter(|offset| expected == Some(&history.seal(offset))) {
             history.unwritten.clear();
             history.is_complete = !offset.contains_key(INCOMPLETE_KEY)
-                && offset.get(coverage::OFFSET_KEY).is_some_and(|it| *it == coverage::lists(config, "database"));
+                && offset.get(coverage::OFFSET_KEY).is_some_and(|lists| *lists == coverage::lists(config, "database"));
         } else {
             history.shapes.clear();
             history.checksum = 0;
@@ -131,6 +133,7 @@ pub(super) async fn complete(capture: &mut Capture, start: &Position) -> Result<
     if !capture.history.is_kept || capture.history.is_complete {
         return Ok(());
     }
+
     let server = capture.server.clone();
     let mut found = Vec::new();
     for (name, charset) in capture.catalog.databases().await? {
@@ -141,6 +144,7 @@ pub(super) async fn complete(capture: &mut Capture, start: &Position) -> Result<
             found.push((name, check_labels(&definition).map(|()| Shape::of(&definition)).unwrap_or_default()));
         }
     }
+
     // DDL reaches the binlog before the catalog shows it, so this search must come last.
     let changed = ddl_since(capture, start).await?.0;
     let unknown =
@@ -168,19 +172,20 @@ pub(super) async fn apply(
     let history = &capture.history;
     let Some(name) = ddl.names.first().filter(|_| history.is_kept) else { return Ok(()) };
     let parsed = Parsed::new(sql, server.is_mariadb);
+
     // `None` removes an entry, and a shape without columns is not known.
     let mut changes: Vec<(Name, Option<Shape>)> = Vec::new();
     if ddl.action == "CREATE" && parsed.is_conditional() && history.shapes.contains_key(name) {
         return Ok(());
     } else if name.table.is_empty() {
-        let tables = history.shapes.keys().filter(|it| ddl.changes_rows && it.database == name.database);
+        let tables = history.shapes.keys().filter(|table| ddl.changes_rows && table.database == name.database);
         changes.extend(tables.map(|table| (table.clone(), None)));
         let shape = Shape { charset: parsed.charset().unwrap_or_default(), ..Shape::default() };
         changes.push((name.clone(), Some(shape).filter(|_| ddl.action != "DROP")));
     } else if ddl.action == "DROP" {
         changes.extend(ddl.names.iter().map(|name| (name.clone(), None)));
     } else if ddl.action == "CREATE" {
-        let charset = history.shapes.get(&Name::new(&name.database, "")).map_or("", |it| &it.charset);
+        let charset = history.shapes.get(&Name::new(&name.database, "")).map_or("", |shape| &shape.charset);
         let shape = parsed
             .like(database)
             .map_or_else(|| parsed.create(charset), |other| history.known(&server.stored_name(other)));
@@ -189,7 +194,10 @@ pub(super) async fn apply(
         changes.push((name.clone(), Some(shape.filter(|_| is_new).unwrap_or_default())));
     } else if parsed.starts_with("RENAME") {
         for [from, to] in ddl.names.as_chunks::<2>().0 {
-            let shape = changes.iter().rfind(|it| it.0 == *from).map_or_else(|| history.known(from), |it| it.1.clone());
+            let shape = changes
+                .iter()
+                .rfind(|(changed, _)| changed == from)
+                .map_or_else(|| history.known(from), |(_, shape)| shape.clone());
             changes.extend([(from.clone(), None), (to.clone(), Some(shape.unwrap_or_default()))]);
         }
     } else {
@@ -205,6 +213,7 @@ pub(super) async fn apply(
             }
         }
     }
+
     for (name, shape) in changes {
         let shape = match shape {
             Some(shape) if name.table.is_empty() => with_charset(capture, &name, shape, source, end).await?,
@@ -212,12 +221,16 @@ pub(super) async fn apply(
                 // The catalog is valid for this position only until the next DDL, so query it now.
                 true => {
                     let current = definition_after(capture, &name, source).await?;
-                    Some(current.filter(|it| check_labels(it).is_ok()).map_or(shape, |it| Shape::of(&it)))
+                    Some(
+                        current
+                            .filter(|definition| check_labels(definition).is_ok())
+                            .map_or(shape, |definition| Shape::of(&definition)),
+                    )
                 }
                 false => Some(shape),
             },
             // An online schema change later gives another table a captured name.
-            shape => shape.filter(|it| !it.columns.is_empty() && capture.history.shapes.len() < MAX_CACHED),
+            shape => shape.filter(|shape| !shape.columns.is_empty() && capture.history.shapes.len() < MAX_CACHED),
         };
         capture.history.set(&name, shape);
     }
@@ -235,9 +248,9 @@ async fn with_charset(
     if !capture.settings.captures_database(name)? {
         return Ok(None);
     } else if shape.charset.is_empty() && is_near_end(capture, source).await? {
-        let current = capture.catalog.databases().await?.into_iter().find(|it| it.0 == *name);
+        let current = capture.catalog.databases().await?.into_iter().find(|(database, _)| database == name);
         if !ddl_since(capture, end).await?.0.contains_key(name) {
-            shape.charset = current.map(|it| charset_of(&it.1)).unwrap_or_default();
+            shape.charset = current.map(|(_, charset)| charset_of(&charset)).unwrap_or_default();
         }
     }
     Ok(Some(shape))
@@ -260,6 +273,7 @@ pub(super) async fn name_columns(
     if map.has_names() {
         return Ok(());
     }
+
     let stored = capture.server.stored_name(name.clone());
     let known = capture.history.known(&stored);
     let mut shape = known.clone().filter(|shape| map.fits(shape));
@@ -282,6 +296,7 @@ pub(super) async fn name_columns(
             shape = Some(now);
         }
     }
+
     let unknown = "the binlog lacks the names of the columns, and neither the schema history nor the catalog has the table as \
         it was at this position. Either DDL has changed it since, or the user lacks SELECT on it. To prevent this, run SET \
         GLOBAL binlog_row_metadata = FULL";

@@ -54,6 +54,7 @@ impl Writer {
         let count = entries.le(width)? as usize;
         let _size = entries.le(width)?;
         let mut keys = Input(entries.take(if is_object { count * (width + 2) } else { 0 })?);
+
         self.out.push(if is_object { b'{' } else { b'[' });
         for index in 0..count {
             self.out.extend(if index == 0 { "" } else { ", " }.bytes());
@@ -61,6 +62,7 @@ impl Writer {
                 self.string(bytes.get(keys.le(width)? as usize..)?.get(..keys.le(2)? as usize)?)?;
                 self.out.extend(b": ");
             }
+
             let kind = entries.byte()?;
             let mut entry = Input(entries.take(width)?);
             let is_inline = matches!((kind, width), (4..=6, _) | (7 | 8, 4));
@@ -103,7 +105,7 @@ impl Writer {
             253 => return self.string(input.0),
             _ => format!(
                 "base64:type{code}:{}",
-                Vec::from_iter(input.0.chunks(57).map(|it| STANDARD.encode(it))).join("\n")
+                Vec::from_iter(input.0.chunks(57).map(|line| STANDARD.encode(line))).join("\n")
             ),
         };
         self.string(text.as_bytes())

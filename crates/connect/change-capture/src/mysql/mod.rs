@@ -152,7 +152,9 @@ async fn check_server(settings: Settings) -> Result<()> {
     let mut cascading = Vec::new();
     for name in tables.iter().filter(|_| server.settings.is_exact || server.needs_history()) {
         let definition = catalog.describe(name).await?.unwrap_or_default();
-        cascading.extend(server.misses_cascades(&definition.ddl).then(|| name.to_string()));
+        if server.misses_cascades(&definition.ddl) {
+            cascading.push(name.to_string());
+        }
         if server.needs_history() {
             shape::check_labels(&definition)?;
         }

@@ -93,7 +93,8 @@ impl Offset {
             parse(value.as_str().unwrap_or(&value.to_string())).map(Some).ok_or_else(|| invalid(key))
         }
         let number = |key| field(stored, key, |text| text.parse::<u64>().ok());
-        let is_true = |key: &str| stored.get(key).is_some_and(|it| *it == true || *it == "true" || *it == "INITIAL");
+        let is_true =
+            |key: &str| stored.get(key).is_some_and(|value| *value == true || *value == "true" || *value == "INITIAL");
         let file = stored.get("file").and_then(Value::as_str).filter(|file| !file.is_empty());
         let position = Position {
             file: file.ok_or_else(|| invalid("file"))?.into(),
@@ -120,7 +121,8 @@ impl Offset {
         let (event, row) = self.processed;
         let numbers = [("ts_sec", self.seconds), ("server_id", self.server_id), ("event", event), ("row", row)];
         let mut entries = vec![("file", json!(&**file)), ("pos", json!(pos))];
-        entries.extend(numbers.into_iter().filter(|it| it.1 != 0).map(|(key, number)| (key, json!(number))));
+        entries
+            .extend(numbers.into_iter().filter(|(_, number)| *number != 0).map(|(key, number)| (key, json!(number))));
         entries.extend(self.gtids.as_ref().map(|gtids| ("gtids", json!(gtids.to_string()))));
         let partial = self.partial.as_ref().filter(|_| row > 0);
         entries.extend(partial.map(|(gtid, sum)| (PARTIAL, json!(format!("{gtid} {sum}")))));

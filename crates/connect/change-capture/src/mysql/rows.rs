@@ -173,6 +173,7 @@ pub(super) fn time_text(us: i64) -> String {
 pub(super) fn decimal(input: &mut Input<'_>, precision: usize, scale: usize) -> Option<Decimal> {
     let whole = precision.checked_sub(scale)?;
     let is_negative = *input.0.first()? < 0x80;
+
     let groups = [whole % 9].into_iter().chain(std::iter::repeat_n(9, whole / 9 + scale / 9)).chain([scale % 9]);
     let mut small = 0_i128;
     let mut large = String::new();
@@ -187,6 +188,7 @@ pub(super) fn decimal(input: &mut Input<'_>, precision: usize, scale: usize) -> 
             small = small * 10_i128.pow(digits as u32) + i128::from(group);
         }
     }
+
     if is_large {
         return format!("{}{large}e-{scale}", if is_negative { "-" } else { "" }).parse().ok();
     }

@@ -21,12 +21,14 @@ pub(super) async fn announce(capture: &mut Capture, tables: &[Name]) -> Result<(
     if !capture.settings.config.flag("include.schema.changes") {
         return Ok(());
     }
+
     let [charset, collation] = capture.catalog.wire.row("SELECT @@character_set_server, @@collation_server").await?;
     let setting = format!("SET character_set_server={charset}, collation_server={collation}");
     write(capture, &Name::default(), None, &setting).await?;
     for name in tables {
         write(capture, name, None, &format!("DROP TABLE IF EXISTS {}", name.sql())).await?;
     }
+
     for group in tables.chunk_by(|first, second| first.database == second.database) {
         let database = Name::new(&group[0].database, "");
         let quoted = identifier(&group[0].database);
@@ -37,6 +39,7 @@ pub(super) async fn announce(capture: &mut Capture, tables: &[Name]) -> Result<(
         for ddl in [format!("DROP DATABASE IF EXISTS {quoted}"), create, format!("USE {quoted}")] {
             write(capture, &database, None, &ddl).await?;
         }
+
         for name in group {
             if let Some(definition) = capture.catalog.describe(name).await? {
                 write(capture, name, Some(&definition), &definition.ddl).await?;
@@ -69,7 +72,7 @@ pub(super) async fn definition_after(
         let event = Some(binlog.next().await?).filter(|event| event.kind == Kind::Query && event.pos > source.pos);
         if let Some(query) = event.as_ref().and_then(Query::parse)
             && let Statement::Ddl(ddl) = classify(&text(&query.sql), &query.database)
-            && ddl.names.iter().any(|it| it.to_string().eq_ignore_ascii_case(&name.to_string()))
+            && ddl.names.iter().any(|other| other.to_string().eq_ignore_ascii_case(&name.to_string()))
         {
             return Ok(None);
         }
@@ -83,7 +86,11 @@ pub(super) fn entry(schema: &Schema, action: &str, name: &Name, definition: Opti
         let table = &schema.fields().last()?.schema;
         let Type::Array(item) = &table.fields().get(2)?.schema.kind else { return None };
         let key = key.iter().map(|index| columns[*index].name.as_str().into()).collect();
-        let columns = columns.iter().zip(1..).map(|(it, position)| data(item, column(it, position)).value).collect();
+        let columns = columns
+            .iter()
+            .zip(1..)
+            .map(|(definition, position)| data(item, column(definition, position)).value)
+            .collect();
         Some(data(table, vec![charset(collation), Value::Array(key), Value::Array(columns), Value::Null]).value)
     });
     data(schema, vec![action.into(), format!(r#""{}"."{}""#, name.database, name.table).into(), table.into()]).value
@@ -113,7 +120,7 @@ fn column(column: &Column, position: i32) -> Vec<Value> {
         column.is_auto_increment.into(),
         column.is_auto_increment.into(),
         Value::Null,
-        column.default.as_deref().map(|text| text.trim_matches(|it| is_bit && "b'".contains(it))).into(),
+        column.default.as_deref().map(|text| text.trim_matches(|character| is_bit && "b'".contains(character))).into(),
         if column.labels.is_empty() { Value::Null } else { Value::Array(labels.collect()) },
     ]
 }

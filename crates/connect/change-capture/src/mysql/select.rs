@@ -62,8 +62,10 @@ impl Order<'_> {
     /// Changes whenever the order does.
     pub(super) fn signature(&self) -> String {
         let columns = self.key.iter().map(|index| &self.table.definition.columns[*index]);
-        Vec::from_iter(columns.zip(self.names()).map(|(it, name)| format!("{name} {} {}", it.declared, it.collation)))
-            .join(", ")
+        Vec::from_iter(
+            columns.zip(self.names()).map(|(column, name)| format!("{name} {} {}", column.declared, column.collation)),
+        )
+        .join(", ")
     }
 
     /// A query of the table's columns. The key's [`sort_value`]s follow.
@@ -73,7 +75,7 @@ impl Order<'_> {
         let used = columns
             .iter()
             .enumerate()
-            .map(|(index, it)| if is_used(index) { identifier(&it.name) } else { "NULL".into() });
+            .map(|(index, column)| if is_used(index) { identifier(&column.name) } else { "NULL".into() });
         let list = Vec::from_iter(used.chain(self.key.iter().filter_map(|index| sort_value(&columns[*index]))));
         let order = Vec::from_iter(self.names().map(|name| format!("{name} {direction}"))).join(", ");
         let order = if order.is_empty() { "NULL" } else { &order };
@@ -153,9 +155,10 @@ impl Select {
         let mut columns = Vec::new();
         while let Some(packet) = wire.item().await? {
             let (name, code, flags) = describe(Input(&packet)).ok_or_else(|| malformed("a column"))?;
-            let by_name = || known.iter().position(|it| it.name.eq_ignore_ascii_case(&name)).unwrap_or(known.len());
+            let by_name =
+                || known.iter().position(|column| column.name.eq_ignore_ascii_case(&name)).unwrap_or(known.len());
             let target = if is_custom { by_name() } else { columns.len() };
-            let sql = known.get(target).map(|it| it.sql).unwrap_or_default();
+            let sql = known.get(target).map(|column| column.sql).unwrap_or_default();
             columns.push(ResultColumn { code, is_unsigned: flags & UNSIGNED_FLAG != 0, sql, target });
         }
         if (0..known.len()).any(|index| table.uses(index) && columns.iter().all(|column| column.target != index)) {

@@ -108,7 +108,7 @@ impl Server {
     pub(super) async fn connect_for(&self, purpose: Purpose) -> Result<Wire> {
         let mut wire = self.settings.endpoint.connect(purpose).await?;
         if wire.row("SELECT @@global.server_id, @@hostname").await?
-            != ["server_id", "hostname"].map(|it| self.variable(it))
+            != ["server_id", "hostname"].map(|name| self.variable(name))
         {
             return Err(Error::failed("`database.hostname` now leads to another server; it must not balance the load"));
         }
@@ -129,6 +129,7 @@ impl Server {
         } else if !self.settings.streams() {
             return Ok(());
         }
+
         let mut remedies = Vec::new();
         let wire = &mut catalog.wire;
         let (scope, rest) =
@@ -139,6 +140,7 @@ impl Server {
         if self.variable("server_id") == self.settings.config.text("database.server.id") {
             remedies.push("choose a `database.server.id` other than the server's own".to_owned());
         }
+
         let sources = match self.is_mariadb {
             true => "SHOW GLOBAL STATUS WHERE variable_name = 'Slaves_running' AND value > 0",
             false => "SHOW REPLICA STATUS",
@@ -148,18 +150,21 @@ impl Server {
         {
             remedies.push("add `log_slave_updates` to this replica's option file, and restart it".to_owned());
         }
+
         let status = if_available(wire.row(self.status_query).await)?;
         if let Some([_, _, only, ignored]) = &status {
-            let lists = |list: &str, name: &Name| list.split(',').any(|it| it == name.database);
+            let lists = |list: &str, name: &Name| list.split(',').any(|database| database == name.database);
             let lost =
                 tables.iter().find(|table| if only.is_empty() { lists(ignored, table) } else { !lists(only, table) });
-            remedies
-                .extend(lost.map(|it| format!("change `binlog_do_db` or `binlog_ignore_db`, which leave out {it}")));
+            remedies.extend(
+                lost.map(|table| format!("change `binlog_do_db` or `binlog_ignore_db`, which leave out {table}")),
+            );
         }
-        if status.is_none() || if_available(self.identify(status.as_ref().map_or("", |it| &it[0])).await)?.is_none() {
+        if status.is_none() || if_available(self.identify(status.as_ref().map_or("", |row| &row[0])).await)?.is_none() {
             let [account] = wire.row("SELECT REPLACE(QUOTE(CURRENT_USER()), '@', '''@''')").await?;
             remedies.push(format!("run GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO {account}"));
         }
+
         if remedies.is_empty() {
             Ok(())
         } else {
@@ -202,6 +207,7 @@ impl Server {
         let end = files.iter().find(|end| end.file == stored.file);
         let id = if end.is_some() { self.identify(&stored.file).await? } else { None };
         offset.gtids = offset.gtids.take().filter(|_| self.has_gtids);
+
         if let (Some(old), Some(new)) = (stored.file_id, id)
             && old != new
             && (offset.gtids.is_none() || old.0 == new.0)
@@ -209,6 +215,7 @@ impl Server {
             let failover = "a failover needs GTIDs and different server ids";
             return lost(format!("{} was reset, or is another server's file ({failover})", stored.file));
         }
+
         let is_missing = end.is_none_or(|end| end.pos < stored.pos);
         let Some(own) = &mut offset.gtids else {
             return if is_missing { lost(format!("the binlog at {stored} has been purged")) } else { Ok(None) };
@@ -216,10 +223,11 @@ impl Server {
         if is_missing && id.is_some() && id == stored.file_id {
             return lost(format!("the server has lost its binlog before {stored} in a crash; set sync_binlog = 1"));
         }
+
         let executed =
             gtids(wire, if self.is_mariadb { "@@gtid_binlog_state" } else { "@@global.gtid_executed" }).await?;
         let partial = offset.partial.as_ref().and_then(|(gtid, _)| GtidSet::parse(gtid));
-        if let Some(own) = std::iter::once(&*own).chain(&partial).find(|it| !executed.contains(it)) {
+        if let Some(own) = std::iter::once(&*own).chain(&partial).find(|set| !executed.contains(set)) {
             let reason = format!("the server has the transactions `{executed}`, but `{own}` were captured");
             // In the same file, the commit is only waiting, as for a semisynchronous replica.
             if id != stored.file_id && stored.file_id.is_some_and(|id| id.0.to_string() == self.variable("server_id")) {
@@ -227,6 +235,7 @@ impl Server {
             }
             return Ok(Some(Error::failed(format!("{reason}; let it catch up, or reset the connector's offsets"))));
         }
+
         // If this server's file was purged, the oldest file follows all captured transactions. After a reset or a
         // restore it does not, and their ids now belong to other transactions.
         let is_own_file = stored.file_id.is_some_and(|id| id.0.to_string() == self.variable("server_id"));
@@ -244,6 +253,7 @@ impl Server {
                 return lost(format!("the binlog was reset, or the server was restored: {reason}"));
             }
         }
+
         if !self.is_mariadb {
             let purged = gtids(wire, "@@global.gtid_purged").await?;
             let sources = self.settings.gtid_sources.as_ref();
@@ -252,6 +262,7 @@ impl Server {
                 return lost(format!("the transactions `{purged}` have been purged, but only `{own}` were captured"));
             }
         }
+
         match Binlog::open(self, 0, stored, Some(own)).await {
             Err(error) if code(&error) == Some(CANNOT_READ_BINLOG) => {
                 lost(format!("the binlog after `{own}` has been purged, or has diverged: {error}"))

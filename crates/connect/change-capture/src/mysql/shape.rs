@@ -107,7 +107,7 @@ impl Shape {
     }
 
     pub(super) fn position(&self, column: &str) -> Option<usize> {
-        self.columns.iter().position(|it| it.name.to_lowercase() == column.to_lowercase())
+        self.columns.iter().position(|known| known.name.to_lowercase() == column.to_lowercase())
     }
 
     /// Whether rows would be read in the same way, as far as both know.
@@ -127,8 +127,9 @@ impl Shape {
 /// Fails if the catalog may have changed a label. It shows a character above U+FFFF as `?`, or the label in hex.
 pub(super) fn check_labels(definition: &Definition) -> Result<()> {
     let is_doubtful = |column: &&Column| {
-        let is_wide =
-            ["utf8mb4", "utf16", "utf32", "gb18030", "binary"].iter().any(|it| column.collation.starts_with(it));
+        let is_wide = ["utf8mb4", "utf16", "utf32", "gb18030", "binary"]
+            .iter()
+            .any(|charset| column.collation.starts_with(charset));
         let has_hex = super::statement::tokens(&column.declared).any(|token| super::statement::is(&token, "x"));
         has_hex || (is_wide && column.labels.iter().any(|label| label.contains('?')))
     };

@@ -60,15 +60,19 @@ impl Inbox {
         if settings.signal_table.is_some() || !has_channel(&settings.config, "source") {
             return Ok(());
         }
+
         if self.ticket.take_if(|ticket| *capture.stored.borrow() >= *ticket).is_some() {
             wire.query(&format!("DO RELEASE_ALL_LOCKS(), GET_LOCK({}, 0)", lock_name(&settings, &self.last))).await?;
         }
+
         let [sender] = wire.row(&format!("SELECT IS_USED_LOCK({})", lock_name(&settings, ""))).await?;
         let Ok(sender) = sender.parse::<u64>() else { return Ok(()) };
         let sql = format!("SELECT user, info FROM information_schema.processlist WHERE id = {sender}");
         let [user, statement] = wire.row(&sql).await?;
-        let content =
-            statement.split('\'').nth(1).filter(|it| *it != self.last && user == settings.config.text("database.user"));
+        let content = statement
+            .split('\'')
+            .nth(1)
+            .filter(|content| *content != self.last && user == settings.config.text("database.user"));
         if let Some(signal) = content.and_then(unhex).and_then(|bytes| serde_json::from_slice(&bytes).ok()) {
             backfill.signal(capture, Ok(signal)).await?;
             capture.flush().await?;
@@ -88,6 +92,7 @@ pub(super) async fn send(server: &Arc<Server>, signal: &Signal) -> Result<()> {
             "signals need `source` in `signal.enabled.channels`, and a `snapshot.mode` that streams",
         ));
     }
+
     if let Action::Execute(request) = signal.action()? {
         let tables = catalog.tables().await?;
         let ids = Vec::from_iter(tables.iter().map(Name::to_string));
@@ -99,6 +104,7 @@ pub(super) async fn send(server: &Arc<Server>, signal: &Signal) -> Result<()> {
             }
         }
     }
+
     if let Some(name) = &settings.signal_table {
         catalog.describe(name).await?.ok_or_else(|| missing_table(name))?;
         let data = signal.data.as_str().map_or_else(|| signal.data.to_string(), str::to_owned);
@@ -108,12 +114,14 @@ pub(super) async fn send(server: &Arc<Server>, signal: &Signal) -> Result<()> {
             catalog.wire.query(&format!("INSERT INTO {} (id, type, data) VALUES ({values})", name.sql())).await;
         return written.map(drop).map_err(|error| error.context("cannot write the signal"));
     }
+
     // The time tells a repeated signal from the previous one.
     let content = json!({"id": signal.id, "type": signal.kind, "data": signal.data, "time": jiff::Timestamp::now().as_microsecond()});
     let content = hex(content.to_string().as_bytes());
     if content.len() > 2 * MAX_SIGNAL_BYTES {
         return Err(Error::data(format!("a signal of more than {MAX_SIGNAL_BYTES} bytes needs `{SIGNAL_TABLE}`")));
     }
+
     let own = lock_name(settings, "");
     let confirmation = lock_name(settings, &content);
     let wait = format!("SELECT LENGTH('{content}'), GET_LOCK({own}, 0), SLEEP(0.25), IS_USED_LOCK({confirmation})");

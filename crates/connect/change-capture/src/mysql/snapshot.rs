@@ -56,6 +56,7 @@ pub(super) async fn run(capture: &mut Capture, mut view: View, is_resumed: bool)
     capture.queue.abandon_read();
     view.wire.timeout = READ_TIMEOUT;
     view.wire.query("SAVEPOINT unlocked").await?;
+
     let mut altered = Altered::since(&view, &capture.server);
     let may_repeat = is_resumed || view.may_be_ahead;
     for (index, name) in view.tables.iter().enumerate() {
@@ -71,6 +72,7 @@ pub(super) async fn run(capture: &mut Capture, mut view: View, is_resumed: bool)
             view.wire.query("ROLLBACK TO unlocked").await?;
         }
     }
+
     drop(view);
     capture.lock = None;
     if let Some(last) = capture.events.envelopes.records.last_mut() {
@@ -113,7 +115,7 @@ async fn wait_unlocked(
     // case the snapshot keeps this one until DDL waits for it.
     let mut can_resume = is_ordered && capture.settings.streams();
     for name in &tables[index + 1..] {
-        can_resume = can_resume && capture.catalog.describe(name).await?.is_none_or(|it| !it.key.is_empty());
+        can_resume = can_resume && capture.catalog.describe(name).await?.is_none_or(|table| !table.key.is_empty());
     }
     while !can_resume && !has_waiting_ddl(&mut capture.catalog.wire, &tables[..=index]).await? {
         if let Ok(outcome) = tokio::time::timeout(DDL_CHECK_INTERVAL, &mut unblocked).await {
@@ -149,6 +151,7 @@ async fn read(
     let tables_left = tables.len() - index;
     let settings = capture.settings.clone();
     let missing = "it is gone, or the user lacks SELECT on the whole table";
+
     let [connection] = wire.row("SELECT CONNECTION_ID()").await?;
     lock(capture, wire, altered, name).await?;
     let mut definition = capture.describe(name).await?.ok_or_else(|| Error::failed(missing))?;
@@ -156,8 +159,11 @@ async fn read(
     // The expressions of a user's query need not have the character sets of the columns.
     wire.query(&format!("SET character_set_results = {}", custom.map_or("NULL", |_| "utf8mb4"))).await?;
     if custom.is_some() {
-        definition.columns.iter_mut().for_each(|column| column.charset = Charset::Utf8);
+        for column in definition.columns.iter_mut() {
+            column.charset = Charset::Utf8;
+        }
     }
+
     let table = capture.table(definition)?;
     if !table.definition.is_transactional {
         table.warn(
@@ -172,6 +178,7 @@ async fn read(
             twice; give it a key, or delete the topics and reset the offsets";
         capture.report_repeats(&table.id, "repeated", message)?;
     }
+
     let order = Order { table: &table, key: if custom.is_some() { &[] } else { &table.definition.key } };
     let mut cursor = Cursor {
         table: name.to_string(),
@@ -180,6 +187,7 @@ async fn read(
         is_complete: false,
         selection: selection(&settings.config),
     };
+
     // Without the stream, a row whose key has moved before `last` would be lost.
     let is_begun = stored.table == cursor.table;
     let last = stored.last.as_ref().filter(|_| is_begun && stored.order == cursor.order && settings.streams());
@@ -187,6 +195,7 @@ async fn read(
         let reason = "continuing needs an unchanged unique key, no custom query, and a `snapshot.mode` that streams";
         capture.report_restart(&table.id, reason)?;
     }
+
     let sql = |last: Option<&_>| custom.map_or_else(|| order.query(&order.bound(">", last), ""), str::to_owned);
     let mut select = Select::start(wire, &sql(last), &table, custom.is_some()).await?;
     let mut source = capture.snapshot_source(match last {
@@ -194,6 +203,7 @@ async fn read(
         None if stored.table.is_empty() => "first",
         None => "first_in_data_collection",
     });
+
     let mut cells = Vec::new();
     let mut rows = 0_u64;
     let mut reread = Reread::default();
@@ -203,6 +213,7 @@ async fn read(
             continue;
         }
         let Some(row) = row else { break };
+
         if capture.is_full() {
             let estimate = table.definition.estimated_rows;
             let detail = json!({"table": cursor.table, "table_rows_read": rows, "table_rows_estimated": estimate, "tables_left": tables_left});
@@ -220,6 +231,7 @@ async fn read(
             }
             capture.flush().await?;
         }
+
         if order.key.is_empty() {
             reread.add(&row);
         }
@@ -232,6 +244,7 @@ async fn read(
             capture.offset.snapshot = Some(cursor.clone());
         }
     }
+
     if rows > 0 {
         capture.offset.snapshot = Some(Cursor { is_complete: true, ..cursor });
         if let Some(last) = capture.events.envelopes.records.last_mut().filter(|_| source.marker != "first") {

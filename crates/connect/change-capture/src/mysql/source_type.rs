@@ -30,7 +30,7 @@ impl SourceType {
 
     /// Adds Debezium's parameters to the schema of the column with this name.
     pub(super) fn describe(self, schema: Schema, column: &str) -> Schema {
-        let [length, scale] = [self.length, self.scale].map(|number| number.map(|it| it.to_string()));
+        let [length, scale] = [self.length, self.scale].map(|number| number.map(|number| number.to_string()));
         [("type", Some(self.name)), ("length", length), ("scale", scale), ("name", Some(column.to_owned()))]
             .into_iter()
             .filter_map(|(key, value)| Some((format!("__debezium.source.column.{key}"), value?)))

@@ -116,7 +116,8 @@ fn next_token<'a>(sql: &mut &'a str) -> Option<Token<'a>> {
     let mut letters = sql.chars();
     let first = letters.next()?;
     if !"`'\"".contains(first) {
-        let ends_word = |it: char| it.is_ascii() && !it.is_ascii_alphanumeric() && !"_$".contains(it);
+        let ends_word =
+            |character: char| character.is_ascii() && !character.is_ascii_alphanumeric() && !"_$".contains(character);
         let (word, rest) = sql.split_at(sql.find(ends_word).unwrap_or(sql.len()).max(1));
         *sql = rest;
         return Some((word.into(), None));
@@ -201,7 +202,7 @@ impl Parser<'_> {
                 }
                 self.skip("LOW_PRIORITY HIGH_PRIORITY DELAYED QUICK IGNORE INTO FROM");
                 let name = self.name();
-                let is_alone = tokens(self.rest).next().is_none_or(|it| is(&it, "SET WHERE ORDER LIMIT"));
+                let is_alone = tokens(self.rest).next().is_none_or(|token| is(&token, "SET WHERE ORDER LIMIT"));
                 let is_single = !matches!(verb, "UPDATE" | "DELETE") || is_alone;
                 Statement::Change(is_single.then_some(name))
             }
@@ -244,6 +245,7 @@ impl Parser<'_> {
         let has_primary = tokens(self.rest).any(|token| token.0.eq_ignore_ascii_case("PRIMARY"));
         let is_unique = self.has("UNIQUE");
         self.skip("REPLACE ONLINE UNIQUE FULLTEXT SPATIAL VECTOR");
+
         if self.eat("DATABASE SCHEMA") {
             let name = if self.eat("DEFAULT CHARACTER CHARSET COLLATE") { self.database.into() } else { self.word() };
             ddl.names.push(Name::new(&name, ""));
@@ -256,7 +258,7 @@ impl Parser<'_> {
         } else if self.eat("TABLE TABLES") {
             ddl.names.push(self.name());
             if action == "CREATE"
-                && (self.has("SELECT TABLE") || self.has_pair(|it, next| is(it, "VALUES") && is(next, "( ROW")))
+                && (self.has("SELECT TABLE") || self.has_pair(|token, next| is(token, "VALUES") && is(next, "( ROW")))
             {
                 return Statement::Change(ddl.names.pop());
             }
@@ -295,7 +297,8 @@ fn is_harmless(clause: &[Token<'_>]) -> bool {
     let names = |words| clause.iter().any(|token| is(&(token.0.clone(), None), words));
     match &*verb.0.to_ascii_uppercase() {
         "WAIT" | "NOWAIT" => {
-            let start = clause.iter().position(|it| !is(it, "WAIT NOWAIT .") && !it.0.starts_with(char::is_numeric));
+            let start =
+                clause.iter().position(|token| !is(token, "WAIT NOWAIT .") && !token.0.starts_with(char::is_numeric));
             start.is_none_or(|start| start > 0 && is_harmless(&clause[start..]))
         }
         "ADD" | "DROP" | "RENAME" if is(object, "INDEX KEY UNIQUE FULLTEXT SPATIAL FOREIGN CHECK CONSTRAINT") => {
@@ -317,7 +320,7 @@ fn is_harmless(clause: &[Token<'_>]) -> bool {
 /// The columns whose default this ALTER TABLE sets or drops.
 pub(super) fn altered_defaults(sql: &str) -> Vec<String> {
     let all = Vec::from_iter(tokens(sql));
-    let clauses = all.windows(3).filter(|it| is(&it[1], "SET DROP") && is(&it[2], "DEFAULT"));
+    let clauses = all.windows(3).filter(|words| is(&words[1], "SET DROP") && is(&words[2], "DEFAULT"));
     clauses.map(|clause| clause[0].0.to_lowercase()).collect()
 }
 

@@ -86,17 +86,20 @@ impl<'a> Stream<'a> {
             if until.is_none() && self.next_heartbeat.is_some_and(|time| now >= time) {
                 Box::pin(self.heartbeat()).await?;
             }
+
             let Changes { capture, backfill, .. } = &mut self.changes;
             // Rows must not come between the two parts of a transaction that a restart has split.
             let may_read = until.is_none() && !self.is_at_start && capture.queue.current().is_some();
             if may_read && Box::pin(backfill.step(capture, &self.binlog.position)).await? && !self.binlog.has_input() {
                 continue;
             }
+
             if capture.record_count() > 0
                 && (capture.is_full() || now >= capture.last_flush + MAX_BATCH_DELAY || !self.binlog.has_input())
             {
                 capture.flush().await?;
             }
+
             match Transaction::read(&mut self.binlog, &self.server).await? {
                 Some(transaction) if until.is_some_and(|end| self.is_invisible(&transaction, end)) => break,
                 Some(transaction) => self.process(transaction).await?,
@@ -135,6 +138,7 @@ impl<'a> Stream<'a> {
         // The view of a read can lack an XA commit that is before its position.
         let is_seen = self.changes.backfill.view().is_some_and(|view| !self.is_invisible(&transaction, view));
         self.changes.backfill.is_seen = is_seen && transaction.ending != Ending::XaCommit;
+
         let capture = &mut *self.changes.capture;
         let gtid = transaction.gtid.take();
         let offset = &mut capture.offset;
@@ -150,6 +154,7 @@ impl<'a> Stream<'a> {
         if is_elsewhere && !self.is_split {
             offset.processed = (0, 0);
         }
+
         offset.seconds = transaction.seconds.into();
         offset.server_id = transaction.server_id.into();
         offset.position = transaction.begin.clone();
@@ -166,6 +171,7 @@ impl<'a> Stream<'a> {
             thread: transaction.thread,
             ..Source::default()
         };
+
         match transaction.ending {
             _ if is_repeated => {}
             Ending::Commit | Ending::Rollback => self.emit(transaction, is_inherited).await?,
@@ -180,6 +186,7 @@ impl<'a> Stream<'a> {
                 }
             },
         }
+
         if self.is_split {
             self.changes.capture.report_repeats("binlog", "failover", SPLIT)?;
         }
@@ -212,6 +219,7 @@ impl<'a> Stream<'a> {
         if std::mem::take(&mut self.is_split) {
             Box::pin(self.rejoin(&mut transaction)).await?;
         }
+
         let changes = &mut self.changes;
         let mut replay = transaction.replay(&self.server).await?;
         changes.begin(transaction.is_explicit)?;
@@ -234,6 +242,7 @@ impl<'a> Stream<'a> {
                 changes.capture.offset.processed.0 -= 1;
             }
         }
+
         let count = changes.capture.record_count();
         let envelopes = &mut changes.capture.events.envelopes;
         envelopes.end(|| changes.source.transaction_id(), changes.source.time_us);
@@ -250,9 +259,11 @@ impl<'a> Stream<'a> {
             backfill.signal(capture, signal).await?;
             capture.queue.topic = Some(position);
         }
+
         self.inbox.poll(capture, backfill).await?;
         unlogged::poll(capture, &self.binlog.position).await?;
         capture.schedule_repairs().await?;
+
         let wire = &mut capture.catalog.wire;
         let position = &self.binlog.position;
         // An offset without GTIDs gets them when the stream is at the end.
@@ -263,6 +274,7 @@ impl<'a> Stream<'a> {
         if wants_gtids && (self.server.is_mariadb || end.is(position)) {
             capture.offset.gtids = gtids.filter(|visible| visible.contains(&self.unlisted));
         }
+
         capture.host.set_detail("binlog", json!({"position": position.to_string(), "end": end.to_string()}));
         capture.flush().await?;
         // MariaDB does not end the stream at a reset. The end was read after the position, so only a reset puts it

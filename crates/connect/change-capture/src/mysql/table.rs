@@ -77,6 +77,7 @@ impl Table {
             )
         };
         let rules = columns.iter().map(rule).collect::<Result<Vec<_>>>()?;
+
         let fields = |indexes: &[usize], is_key: bool| -> Result<Fields> {
             let mut conversions = Vec::new();
             for &index in indexes {
@@ -101,8 +102,9 @@ impl Table {
                 }
                 conversions.push(Conversion { index, codec, mask, warned: AtomicU8::new(0) });
             }
-            let field =
-                |it: &Conversion| Field::new(field_name(config, &columns[it.index].name), it.codec.schema.clone());
+            let field = |conversion: &Conversion| {
+                Field::new(field_name(config, &columns[conversion.index].name), conversion.codec.schema.clone())
+            };
             let name = schema_name(config, &topic, if is_key { "Key" } else { "Value" });
 
             Ok(Fields {
@@ -111,13 +113,17 @@ impl Table {
                 is_key,
             })
         };
+
         let mut captured = Vec::new();
         for (index, column) in columns.iter().enumerate() {
             // The binlog has the hidden columns of some indexes.
-            let is_hidden =
-                column.declared.is_empty() && ["DB_ROW_HASH_", "!hidden!"].iter().any(|it| column.name.starts_with(it));
-            captured.extend((!is_hidden && selection.columns.allows(&rules[index])?).then_some(index));
+            let is_hidden = column.declared.is_empty()
+                && ["DB_ROW_HASH_", "!hidden!"].iter().any(|prefix| column.name.starts_with(prefix));
+            if !is_hidden && selection.columns.allows(&rules[index])? {
+                captured.push(index);
+            }
         }
+
         let (configured, is_complete) = selection.key_columns(&id, &names)?;
         if !is_complete {
             settings.warn(&id, "key", "the table lacks a column of `message.key.columns`, so rows may share a key");
@@ -127,6 +133,7 @@ impl Table {
         for Conversion { index, codec, .. } in key.conversions.iter().filter(|_| configured.is_empty()) {
             selection.check_key(&names[*index], &rules[*index], &codec.schema, config)?;
         }
+
         Ok(Table {
             column_headers: ids.map(|ids| ids.headers(&row.schema, config)).unwrap_or_default(),
             envelope: envelopes.envelope(&row.schema).named(schema_name(config, &topic, "Envelope")),

@@ -52,7 +52,9 @@ fn collations(fields: &[Input<'_>]) -> impl Iterator<Item = usize> + use<> {
     let default = numbers(fields[0]);
     let list = numbers(fields[1]);
     (0..).map(move |index| match &default[..] {
-        [usual, others @ ..] => others.as_chunks::<2>().0.iter().find(|it| it[0] == index).map_or(*usual, |it| it[1]),
+        [usual, others @ ..] => {
+            others.as_chunks::<2>().0.iter().find(|pair| pair[0] == index).map_or(*usual, |pair| pair[1])
+        }
         [] => list.get(index).copied().unwrap_or(BINARY_COLLATION),
     })
 }
@@ -61,18 +63,21 @@ impl TableMap {
     pub(super) fn parse(body: &[u8], is_mariadb: bool) -> Option<TableMap> {
         let mut input = Input(body);
         let name = name(&mut input)?;
-        let codes = input.string().filter(|it| (1..=MAX_COLUMNS).contains(&it.len()))?;
+        let codes = input.string().filter(|codes| (1..=MAX_COLUMNS).contains(&codes.len()))?;
         let mut details = Input(input.string()?);
         let nullable = input.take(codes.len().div_ceil(8))?;
+
         let mut fields = [Input::default(); 256];
         while let Some(field) = input.byte() {
             fields[usize::from(field)] = Input(input.string()?);
         }
+
         let has_signs = !fields[SIGNEDNESS].0.is_empty();
         let has_charsets = fields[DEFAULT_CHARSET..COLUMN_NAMES].iter().any(|field| !field.0.is_empty());
         let mut signs = fields[SIGNEDNESS].0.iter().flat_map(|byte| (0..8).map(move |shift| byte << shift >= 0x80));
         let mut of_texts = collations(&fields[DEFAULT_CHARSET..]);
         let mut of_labels = collations(&fields[LABELS_DEFAULT_CHARSET..]);
+
         let mut layouts = Vec::new();
         let mut columns = Vec::new();
         for (index, code) in codes.iter().enumerate() {
@@ -100,6 +105,7 @@ impl TableMap {
                 }
                 _ => {}
             }
+
             if let Some(name) = fields[COLUMN_NAMES].string().map(text) {
                 let sql = layout.sql;
                 let length = layout.length;
@@ -108,6 +114,7 @@ impl TableMap {
             }
             layouts.push(layout);
         }
+
         let mut key = numbers(fields[SIMPLE_KEY]);
         key.extend(numbers(fields[KEY_WITH_PREFIXES]).into_iter().step_by(2));
         let is_valid = key.iter().all(|index| *index < columns.len());
@@ -166,12 +173,15 @@ impl TableMap {
                     _ => {}
                 }
             }
-            let name = shape.columns.get(index).map_or_else(|| format!("!hidden!{index}"), |it| it.name.clone());
+
+            let name =
+                shape.columns.get(index).map_or_else(|| format!("!hidden!{index}"), |column| column.name.clone());
             let sql = layout.sql;
             let length = layout.length;
             let is_optional = bit(&self.nullable, index);
             columns.push(Column { name, sql, length, is_optional, ..Column::default() });
         }
+
         self.definition.key = shape.key.iter().filter_map(|name| shape.position(name)).collect();
         self.definition.columns = columns;
         Ok(())

@@ -29,21 +29,24 @@ impl MySqlTask {
         let mut capture = Capture::new(server, &context, confirmed, sender).await?;
         let mut background = JoinSet::new();
         let TaskContext { connector, host, is_trial, .. } = context;
+
         let previous = if is_trial { None } else { host.offset(&partition(&connector.config)).await? };
         capture.queue =
-            previous.as_ref().map(|it| Queue::resume(it, &connector.config)).transpose()?.unwrap_or_default();
+            previous.as_ref().map(|offset| Queue::resume(offset, &connector.config)).transpose()?.unwrap_or_default();
         if let Some(position) = topic::start(&connector, capture.queue.topic.clone()).filter(|_| !is_trial) {
             let (sender, signals) = mpsc::channel(1);
             capture.queue.topic = Some(position.clone());
             capture.signals = Some(signals);
             background.spawn(topic::read(connector, host.clone(), position, sender));
         }
+
         previous.as_ref().map(Offset::read).transpose()?;
         let was_polled = Arc::new(AtomicBool::new(false));
         if capture.settings.streams() && !is_trial {
             let waiting = capture.batches.downgrade();
             background.spawn(retention::watch(capture.server.clone(), host.clone(), waiting, was_polled.clone()));
         }
+
         background.spawn(capture.run(previous, is_trial));
         Ok(MySqlTask { host, batches, was_polled, stored, background })
     }

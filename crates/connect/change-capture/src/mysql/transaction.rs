@@ -76,6 +76,7 @@ impl Transaction {
                 Kind::Gtid => transaction.identify(&event).ok_or_else(corrupt)?,
                 _ => {}
             }
+
             is_open = true;
             if event.kind == Kind::Gtid && !server.is_mariadb {
                 continue;
@@ -84,6 +85,7 @@ impl Transaction {
                 transaction.seconds = event.seconds;
                 transaction.server_id = event.server_id;
             }
+
             let is_last = transaction.follow(&event, server).ok_or_else(corrupt)?;
             transaction.count += 1;
             transaction.bytes += event.body.len() + size_of::<Event>();
@@ -99,7 +101,7 @@ impl Transaction {
 
     fn discard(&mut self, server: &Server) {
         let is_wanted = |event: &Event| match event.kind {
-            Kind::TableMap => table_map::name(&mut Input(&event.body)).is_none_or(|it| server.settings.reads(&it)),
+            Kind::TableMap => table_map::name(&mut Input(&event.body)).is_none_or(|name| server.settings.reads(&name)),
             Kind::Query => !event.body.ends_with(b"\0BEGIN"),
             kind => matches!(kind, Kind::Incident | Kind::Unknown),
         };
@@ -108,15 +110,19 @@ impl Transaction {
     }
 
     fn identify(&mut self, event: &Event) -> Option<()> {
+        const MYSQL_GTID_EVENT: u8 = 33;
+        const MYSQL_TAGGED_GTID_EVENT: u8 = 42;
+        const MARIADB_GTID_EVENT: u8 = 162;
+
         let mut input = Input(&event.body);
         match event.code {
-            162 => {
+            MARIADB_GTID_EVENT => {
                 let sequence = input.le(8)?;
                 let domain = input.le(4)? as u32;
                 self.gtid = Some(Gtid::MariaDb { domain, server: event.server_id, sequence });
                 self.is_explicit = input.byte()? & MARIADB_STANDALONE == 0;
             }
-            33 => {
+            MYSQL_GTID_EVENT => {
                 let _flags = input.byte()?;
                 let uuid = input.take(16)?.try_into().ok()?;
                 self.gtid = Some(Gtid::MySql((uuid, String::new()), input.le(8)?));
@@ -125,7 +131,7 @@ impl Transaction {
                 self.time_us = time.filter(|time| time >> 55 == 0).or_else(|| input.le(7)).map(|time| time as i64);
             }
             // A tagged GTID has a header of three numbers, and then each field after its id.
-            42 => {
+            MYSQL_TAGGED_GTID_EVENT => {
                 let mut uuid = [0; 16];
                 varint(&mut input, 5)?;
                 for byte in &mut uuid {
@@ -153,6 +159,7 @@ impl Transaction {
             Kind::Incident | Kind::Unknown => return Some(!self.is_explicit),
             kind => return Some(kind == Kind::Xid),
         };
+
         // The server writes these statements itself, always in the same form.
         let sql = &query.sql[..];
         let savepoint = |name| Some(server.savepoint_name(&tokens(&text(name)).next()?.0));
@@ -260,12 +267,14 @@ impl Prepared {
     pub(super) fn note(&mut self, mut transaction: Transaction, server: &Server) {
         self.0.remove(&transaction.xid);
         if transaction.ending == Ending::XaPrepare && self.0.len() < MAX_PREPARED {
-            if self.0.values().map(|it| it.bytes).sum::<usize>() + transaction.bytes > MAX_KEPT_BYTES {
+            if self.0.values().map(|prepared| prepared.bytes).sum::<usize>() + transaction.bytes > MAX_KEPT_BYTES {
                 transaction.discard(server);
                 transaction.events.shrink_to_fit();
             }
             // A slice would keep its whole read buffer.
-            transaction.events.iter_mut().for_each(|event| event.body = Bytes::copy_from_slice(&event.body));
+            for event in transaction.events.iter_mut() {
+                event.body = Bytes::copy_from_slice(&event.body);
+            }
             self.0.insert(transaction.xid.clone(), Transaction { savepoints: HashMap::new(), ..transaction });
         }
     }
@@ -280,10 +289,12 @@ impl Prepared {
             let mut found = None;
             while binlog.position.order() < end.order().min(commit.begin.order()) {
                 let read = Transaction::read(&mut binlog, server).await?;
-                found = read.filter(|it| it.xid == commit.xid && it.begin != commit.begin).or(found);
+                found = read
+                    .filter(|transaction| transaction.xid == commit.xid && transaction.begin != commit.begin)
+                    .or(found);
             }
             if found.is_some() {
-                return Ok(found.filter(|it| it.ending == Ending::XaPrepare));
+                return Ok(found.filter(|transaction| transaction.ending == Ending::XaPrepare));
             }
         }
         Ok(None)

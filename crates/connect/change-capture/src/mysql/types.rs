@@ -144,7 +144,7 @@ impl Codec {
             SqlType::Text | SqlType::Enum | SqlType::Set | SqlType::Json => self.charset.decode(bytes)?.into(),
             SqlType::Binary => self.binary.value(bytes.clone()),
             SqlType::Vector => {
-                Value::Array(bytes.as_chunks().0.iter().map(|it| f32::from_le_bytes(*it).into()).collect())
+                Value::Array(bytes.as_chunks().0.iter().map(|float| f32::from_le_bytes(*float).into()).collect())
             }
             SqlType::Uuid => values::uuid_text(bytes.first_chunk()?).into(),
             SqlType::Inet if bytes.len() == 4 => IpAddr::from(*bytes.first_chunk::<4>()?).to_string().into(),

@@ -52,6 +52,7 @@ impl View {
         // MariaDB reports the position of a view, which is exact except for XA commits.
         let uses_xa = wire.row::<2>("SHOW GLOBAL STATUS LIKE 'Com_xa_prepare'").await?[1] != "0";
         let wants_lock = mode == "extended" || (mode != "none" && (!server.is_mariadb || uses_xa));
+
         let before = catalog.tables().await?;
         let built = build_times(server, &mut wire, None).await?;
         let avoids_lock = wants_lock
@@ -63,6 +64,7 @@ impl View {
                 the privilege RELOAD or LOCK TABLES, and no long statement in progress";
             settings.warn("snapshot", "no lock", message);
         }
+
         let mut may_be_ahead = may_lock && settings.streams() && lock.is_none() && (!server.is_mariadb || uses_xa);
         let mut offset = Offset::default();
         if !server.is_mariadb {
@@ -72,6 +74,7 @@ impl View {
                 return Err(Error::failed("the snapshot cannot start while a commit is waiting"));
             }
         }
+
         let position = begin(server, &mut wire).await?;
         if let Some(mut lock) = lock.take_if(|_| mode != "extended") {
             lock.query("UNLOCK TABLES").await?;
@@ -85,12 +88,14 @@ impl View {
                 may repeat some of its changes";
             settings.warn("snapshot", "no lock", message);
         }
+
         if let Some(position) = position {
             offset = server.offset_at(&mut wire, position).await?;
         }
         if settings.streams() {
             offset.position.file_id = server.identify(&offset.position.file).await?;
         }
+
         let tables = catalog.tables().await?;
         if may_lock && tables != before {
             return Err(Error::failed("a table was created or dropped while the snapshot started"));

@@ -83,7 +83,7 @@ pub(super) fn by_name(columns: &[&str], attributes: &[Attribute]) -> Option<Name
 pub(super) fn number(columns: &[&str], attributes: &[Attribute], previous: &Numbers) -> Numbers {
     // A higher transaction id can be a savepoint's or can have committed first, so it says nothing about the order. If
     // nothing fits, a transaction with a lower id has committed later.
-    let found = possible(columns, attributes, previous, |it| it.is_older);
+    let found = possible(columns, attributes, previous, |attribute| attribute.is_older);
     let found = found.or_else(|| possible(columns, attributes, previous, |_| false));
     found.unwrap_or_else(|| Numbers {
         unknown: columns.iter().map(|name| (*name).to_owned()).collect(),
@@ -94,8 +94,11 @@ pub(super) fn number(columns: &[&str], attributes: &[Attribute], previous: &Numb
 
 /// Whether `numbers` also hold if a migration with a lower transaction id has committed after the message.
 pub(super) fn is_safe(numbers: &Numbers, columns: &[&str], attributes: &[Attribute], previous: &Numbers) -> bool {
-    let is_untouched =
-        |it: &Attribute| it.is_older && it.name.is_some() && it.name.as_ref() == previous.names.get(&it.number);
+    let is_untouched = |attribute: &Attribute| {
+        attribute.is_older
+            && attribute.name.is_some()
+            && attribute.name.as_ref() == previous.names.get(&attribute.number)
+    };
     possible(columns, attributes, previous, is_untouched).is_none_or(|found| found == *numbers)
 }
 

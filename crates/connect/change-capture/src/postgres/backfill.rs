@@ -62,6 +62,7 @@ impl Backfill {
         if self.streamed.needs_pruning() {
             self.streamed.prune(&capture.catalog).await?;
         }
+
         if let Some((signal, position)) = capture.signals.as_mut().and_then(|signals| signals.try_recv().ok()) {
             self.signal(capture, signal).await?;
             capture.queue_mut().topic = Some(position);
@@ -69,6 +70,7 @@ impl Backfill {
         if self.is_due(offset) {
             self.close(capture, offset).await?;
         }
+
         let may_read = may_read && self.chunk.is_none() && !capture.queue().is_paused;
         let job = capture.queue().current().filter(|_| may_read && Instant::now() >= self.next_attempt).cloned();
         if let Some(job) = job
@@ -183,6 +185,7 @@ impl Backfill {
         if queue.progress.columns.is_empty() || queue.current().is_none_or(|job| *job.table != *table.id) {
             return self.release(capture, offset, change.table, None).await;
         }
+
         let position = |name: &String| columns.iter().position(|column| column.name == *name);
         let positions: Option<Vec<usize>> = queue.progress.columns.iter().map(position).collect();
         let old = change.old.as_deref();
@@ -193,6 +196,7 @@ impl Backfill {
         let from = key(old.or(new)).filter(|_| has_old_key);
         let to = key(new.or(old));
         let keys: Option<Vec<RowKey>> = [from.clone(), to.clone()].into_iter().collect();
+
         self.release(capture, offset, change.table, keys.as_deref()).await?;
         let covered = self.chunk.as_ref().map_or(0, |chunk| chunk.progress.moved.len());
         if from != to

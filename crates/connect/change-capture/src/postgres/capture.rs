@@ -146,10 +146,12 @@ impl Capture {
         let config = &self.settings.config;
         let captured = publication::captured(&self.catalog.tables().await?, settings)?;
         let columns = self.catalog.column_names(&captured).await?;
-        let names = |it: &Listed| Names::new(&it.schema, &it.name, columns.get(&it.oid).into_iter().flatten());
+        let names =
+            |table: &Listed| Names::new(&table.schema, &table.name, columns.get(&table.oid).into_iter().flatten());
         let all = Vec::from_iter(captured.iter().map(names));
         self.unmatched = Unmatched::find(config, "schema", &all)?;
         coverage::note_hidden(&settings.selection, &all)?;
+
         self.details.insert(coverage::OFFSET_KEY.to_owned(), coverage::lists(config, "schema").into());
         self.details.extend(formats::encode(config)?.map(|text| (formats::OFFSET_KEY.to_owned(), text.into())));
         if let Some(previous) = self.previous.as_ref().filter(|_| self.repairs.is_automatic()) {
@@ -157,6 +159,7 @@ impl Capture {
             formats::report_changed(previous, config, streamed.iter(), &mut self.repairs, &mut self.queue)?;
             self.has_queue_changed = true;
         }
+
         let progress = match start {
             Start::Continue(offset, _) => offset.snapshot.as_ref(),
             Start::SnapshotOnly(progress) => Some(progress),
@@ -165,6 +168,7 @@ impl Capture {
         };
         let keeps_snapshot = settings.takes_snapshot() && settings.snapshot_mode() != "always";
         let Some(previous) = self.previous.as_ref().filter(|_| keeps_snapshot) else { return Ok(()) };
+
         let mut tables = self.tables().await?;
         // An unfinished snapshot reads the other tables.
         tables.retain(|table| progress.is_none_or(|progress| progress.done.contains(&table.oid)));
@@ -229,12 +233,14 @@ impl Capture {
         if self.repairs.is_automatic() {
             self.repeats_until = Some(slot::wal_end(&self.catalog).await?);
         }
+
         self.columns = KnownColumns::load(&self.catalog, &self.tables().await?, self.previous.as_ref()).await?;
         offset.snapshot = offset.snapshot.filter(|_| self.settings.takes_snapshot());
         let last_commit = Some(offset.resume);
         if offset.snapshot.is_none() && self.settings.snapshot_mode() != "always" {
             return self.stream(offset, last_commit).await;
         }
+
         self.set_phase("creating a temporary slot");
         let exported = slot::export_now(&self.settings, &self.events.run_id).await?;
         let snapshot = Snapshot::open(self, Some(exported), offset.snapshot.clone().unwrap_or_default()).await?;
@@ -243,10 +249,12 @@ impl Capture {
             progress.clone_from(&snapshot.progress);
             backlog.unread = snapshot.unread(self).await?;
         }
+
         if offset.resume < backlog.end {
             self.set_phase("streaming the changes before the snapshot");
             Stream::new(self, offset, last_commit, Some(backlog)).await?.run().await?;
         }
+
         self.set_phase("snapshot");
         let offset = snapshot.run(self).await?;
         self.stream(offset, None).await
@@ -267,10 +275,12 @@ impl Capture {
         let is_new = publication::find(&self.catalog, self.settings.publication()).await?.is_none();
         let trigger = guard::apply(&self.catalog, &self.settings, is_new).await?;
         self.host.set_detail("event_trigger", trigger.into());
+
         for statement in statements {
             let context = format!("cannot set up the publication {}", self.settings.publication());
             self.catalog.execute(&statement).await.map_err(|error| error.context(context))?;
         }
+
         self.check_publication().await?;
         let tables = self.tables().await?;
         add_topics(&mut self.topics, &tables, &self.settings)?;
@@ -283,6 +293,7 @@ impl Capture {
             tracing::warn!("{NO_TABLES}");
             self.host.set_detail("warning", NO_TABLES.into());
         }
+
         let unpublished = publication::unpublished(&self.catalog, &self.settings, &tables).await?;
         if let Some(tables) = &unpublished {
             tracing::warn!(tables, "the publication does not report changes of these captured tables");
@@ -395,15 +406,18 @@ impl Capture {
         if count == 0 && !self.has_queue_changed && self.last_offset.as_ref() == Some(offset) {
             return Ok(());
         }
+
         if std::mem::take(&mut self.has_queue_changed) {
             self.queue_text = self.queue.write();
             self.host.set_detail("incremental_snapshot", self.queue.detail());
         }
+
         let mut written = offset.write();
         written.extend(self.details.clone());
         self.columns.write(&mut written, &self.settings.config);
         written.extend(self.last_commit.map(|commit| (incarnation::COMMIT_KEY.to_owned(), commit.0.into())));
         written.extend(self.queue_text.as_deref().map(|text| (incremental::OFFSET_KEY.to_owned(), text.into())));
+
         let batch = SourceBatch {
             records: std::mem::replace(&mut self.events.records, Vec::with_capacity(count)),
             offsets: vec![(offset::partition(self.settings.prefix()), Some(written))],

@@ -107,6 +107,7 @@ impl Reader {
         let settings = capture.settings.clone();
         let listed = capture.tables().await?.into_iter().find(|table| table.id() == job.table);
         let listed = listed.ok_or_else(|| Error::data(GONE))?;
+
         let mut wire = Wire::connect(&settings.endpoint, Purpose::Sql).await?;
         wire.query(&format!("{TIMEOUTS}; SET jit = off; SELECT FROM {} LIMIT 0", listed.sql())).await?;
         let fingerprint = wire.query(&format!("SELECT {}", fingerprint(&listed))).await?.concat();
@@ -116,6 +117,7 @@ impl Reader {
         if job.replaces {
             check_replacement(&mut wire, capture, &listed, job).await?;
         }
+
         let Scan { table, mut select, order } =
             Scan::new(capture, &listed, subset, omitted, key.clone().ok(), None).await?;
         let (key, positions) = match key {
@@ -128,11 +130,13 @@ impl Reader {
             let definition = format!("{} {:?} {:?}", listed.oid, key.columns, table.definition.columns);
             capture.queue_mut().begin_read(&definition, table.is_keyed())?;
         }
+
         if let Some(filter) = &job.filter {
             // A text that parses without the parentheses cannot close them.
             catalog.result_columns(&format!("{select} AND {filter}")).await?;
             select += &format!(" AND ({filter}\n)");
         }
+
         let max_rows = settings.config.count(CHUNK_SIZE);
         let limit = if key.columns.is_empty() { FIRST_FETCH_ROWS.min(max_rows) } else { max_rows };
         Ok(Reader { table, wire, listed, cursor: None, key, positions, select, fingerprint, max_rows, limit })
@@ -205,6 +209,7 @@ impl Reader {
             return self.fetch(progress).await;
         }
         let visibility = self.begin().await?;
+
         let order = format!("{} {}", self.listed.oid, self.key.types.join(", "));
         if progress.order != order || progress.columns != self.key.columns {
             let columns = self.key.columns.clone();
@@ -218,6 +223,7 @@ impl Reader {
                 ..Progress::default()
             };
         }
+
         let mut window = Window::new();
         let mut next = Progress { moved: Vec::new(), ..progress.clone() };
         self.read_range(&mut window, &mut next).await?;
@@ -231,6 +237,7 @@ impl Reader {
                 break;
             }
         }
+
         let end = self.wire.query(&format!("COMMIT; {WAL_END}")).await?.concat().parse()?;
         Ok(Chunk { window, visibility, end, progress: next })
     }
@@ -248,11 +255,13 @@ impl Reader {
     async fn read_range(&mut self, window: &mut Window<Row>, progress: &mut Progress) -> Result<()> {
         progress.is_at_end |= progress.maximum.is_none();
         let Some(maximum) = progress.maximum.as_ref().filter(|_| !progress.is_at_end) else { return Ok(()) };
+
         let columns = self.columns("");
         let mut range = format!("({columns}) <= {}", row_literal(&self.key, maximum));
         if let Some(last) = &progress.last {
             range += &format!(" AND ({columns}) > {}", row_literal(&self.key, last));
         }
+
         // The additional row shows whether the table has more rows, and whether the last key is unique.
         self.start(&format!("{range} ORDER BY {columns} LIMIT {}", self.limit + 1)).await?;
         let mut kept = 0;
@@ -268,6 +277,7 @@ impl Reader {
                 kept += 1;
             }
         }
+
         progress.rows += kept as u64;
         self.limit = if window.is_full() { kept } else { self.max_rows.min(self.limit * 2) };
         Ok(())

@@ -173,7 +173,7 @@ impl KnownColumns {
             false => Some((Effect::Differs, UNKNOWN)),
         };
         let unless_described_again =
-            attributes::by_name(&columns, &attributes).filter(|_| !is_certain).map(|it| (end, it));
+            attributes::by_name(&columns, &attributes).filter(|_| !is_certain).map(|numbers| (end, numbers));
         if is_outdated && !is_first {
             return Ok(Identified { ids: known.ids_before(&numbers), doubt, unless_described_again });
         }
@@ -207,8 +207,10 @@ impl KnownColumns {
         if std::mem::take(&mut self.has_changed) {
             self.encoded = column_ids::encode(&self.tables).or_else(|| {
                 column_ids::warn_of_size(config);
-                let altered =
-                    self.tables.iter().filter(|(_, it)| it.ids.version > 0 || !it.ids.former_tables.is_empty());
+                let altered = self
+                    .tables
+                    .iter()
+                    .filter(|(_, table)| table.ids.version > 0 || !table.ids.former_tables.is_empty());
                 column_ids::encode(&BTreeMap::from_iter(altered))
             });
         }
@@ -219,7 +221,7 @@ impl KnownColumns {
 /// The ids of a table under a name that is new for it.
 fn first_ids(tables: &BTreeMap<String, Known>, oid: u32, lineage: i64) -> ColumnIds {
     let mut ids = ColumnIds::new(lineage);
-    for (name, earlier) in tables.iter().filter(|(_, it)| it.oid == oid) {
+    for (name, earlier) in tables.iter().filter(|(_, table)| table.oid == oid) {
         ids.inherit(name.trim_end_matches(REPLACED), &earlier.ids);
     }
     ids
@@ -244,7 +246,7 @@ impl Known {
         }
 
         let mut names = std::mem::take(&mut numbers.names);
-        let unknown = self.unnumbered.iter().flat_map(|it| &it.unknown);
+        let unknown = self.unnumbered.iter().flat_map(|table| &table.unknown);
         let mut changes = Vec::from_iter(unknown.map(|name| (name.clone(), None)));
         for (number, old) in &self.names {
             let exists = || attributes.iter().any(|attribute| attribute.number == *number && attribute.name.is_some());

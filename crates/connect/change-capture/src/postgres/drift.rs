@@ -162,11 +162,12 @@ impl Capture {
 
     /// Compares the background job's newest fingerprints, if it has some.
     pub(super) async fn check_drift(&mut self) -> Result<()> {
-        let Some(receiver) = self.drift.receiver.as_mut().filter(|it| it.has_changed().unwrap_or(false)) else {
+        let Some(receiver) = self.drift.receiver.as_mut().filter(|receiver| receiver.has_changed().unwrap_or(false))
+        else {
             return Ok(());
         };
         let observation = receiver.borrow_and_update().clone();
-        match observation.filter(|it| it.began >= self.drift.observed) {
+        match observation.filter(|observation| observation.began >= self.drift.observed) {
             Some(observation) => self.observe(&observation).await,
             None => Ok(()),
         }
@@ -252,7 +253,7 @@ impl Capture {
     async fn compare(&mut self, before: &Fingerprints, now: &Observation, has_new_lists: bool) -> Result<()> {
         let settings = self.settings.clone();
         for (table, old) in before.tables.iter().filter(|(table, _)| !now.fingerprints.tables.contains_key(*table)) {
-            let is_left_out = now.listed.get(&old.oid).is_some_and(|it| it.id() == *table);
+            let is_left_out = now.listed.get(&old.oid).is_some_and(|listed| listed.id() == *table);
             if !is_left_out {
                 self.report_gone(table, &Cause::new(Effect::Differs, table, "DDL", "the table was renamed or dropped"));
             }

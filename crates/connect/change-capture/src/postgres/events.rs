@@ -118,6 +118,7 @@ impl Events {
             self.push("u", table, key, [Value::Null, after], source, None);
             return Ok(());
         };
+
         let before = table.old_row(old)?;
         if table.changes_key(old, new)? {
             if !self.is_transactional && new.iter().any(|cell| matches!(cell, Cell::Unchanged)) {

@@ -162,7 +162,7 @@ impl Fingerprint {
         let rewritten = old.files.iter().filter(|file| has_new_file(*file)).count();
 
         let mut changes = Vec::new();
-        for (number, column) in self.columns.iter().filter(|(_, it)| is_streamed(&it.name, &it.generated)) {
+        for (number, column) in self.columns.iter().filter(|(_, column)| is_streamed(&column.name, &column.generated)) {
             if let Some((effect, message)) = self.column_since(*number, old, rewritten > 0) {
                 changes.push(Change { effect, column: Some(column.name.clone()), ..Change::of_rows(message) });
             }
@@ -210,7 +210,7 @@ impl Fingerprint {
 
     fn column_since(&self, number: i16, old: &Fingerprint, is_rewritten: bool) -> Option<(Effect, &'static str)> {
         let column = &self.columns[&number];
-        if old.columns.iter().any(|(other, it)| *other != number && it.name == column.name) {
+        if old.columns.iter().any(|(other, earlier)| *other != number && earlier.name == column.name) {
             return Some((Effect::Differs, PASSED_NAME));
         }
         let Some(before) = old.columns.get(&number) else {
@@ -218,10 +218,10 @@ impl Fingerprint {
             return has_values.then_some((Effect::Differs, "the column was added with a default"));
         };
 
-        let width = |it: &Column| INTEGERS.iter().position(|kind| *kind == it.kind);
-        let is_text = |it: &Column| matches!(&*it.kind, "text" | "character varying");
+        let width = |column: &Column| INTEGERS.iter().position(|kind| *kind == column.kind);
+        let is_text = |column: &Column| matches!(&*column.kind, "text" | "character varying");
         let has_new_default =
-            before.version != column.version && [before, column].iter().any(|it| it.version.starts_with('d'));
+            before.version != column.version && [before, column].iter().any(|column| column.version.starts_with('d'));
         if before.labels.iter().any(|(oid, label)| column.labels.get(oid).is_some_and(|new| new != label)) {
             Some((Effect::Differs, "a label of the column's enum was renamed"))
         } else if width(before).is_some() && width(before) < width(column) {
@@ -287,7 +287,7 @@ impl Fingerprint {
 
         let streamed: HashSet<&str> = relation.columns.iter().map(|column| column.name.as_str()).collect();
         let own_key: HashSet<&str> =
-            self.key.iter().filter_map(|it| Some(self.columns.get(it)?.name.as_str())).collect();
+            self.key.iter().filter_map(|number| Some(self.columns.get(number)?.name.as_str())).collect();
         let key: HashSet<&str> = definition.key.iter().map(|index| definition.columns[*index].name.as_str()).collect();
         self.oid == relation.oid && has_columns && (own_key == key || !own_key.is_subset(&streamed))
     }
@@ -325,9 +325,9 @@ impl Observation {
     ) -> Result<Self> {
         let publication = publication::find(catalog, settings.publication()).await?.unwrap_or_default();
         let captured = publication::captured(&tables, settings)?;
-        let oids: HashSet<u32> = captured.iter().map(|it| it.oid).collect();
+        let oids: HashSet<u32> = captured.iter().map(|table| table.oid).collect();
         let reported = publication::reported_side(captured, publication.is_via_root);
-        let reported: HashSet<u32> = reported.iter().map(|it| it.oid).collect();
+        let reported: HashSet<u32> = reported.iter().map(|table| table.oid).collect();
 
         let mut roots = Vec::new();
         let mut parts = Vec::new();

@@ -146,16 +146,19 @@ async fn check_server(settings: &Settings) -> Result<Vec<ConfigError>> {
     if catalog.version < MIN_SERVER_VERSION {
         return Err(Error::fatal("change capture needs PostgreSQL 13 or later"));
     }
+
     let tables = publication::captured(&catalog.tables().await?, settings)?;
     if let Err(error) = capture::add_topics(&mut Topics::default(), &tables, settings) {
         return Ok(vec![error]);
     }
+
     if !settings.streams() {
         return Ok(Vec::new());
     }
     if catalog.value::<String>("SELECT current_setting('wal_level')").await? != "logical" {
         return Err(Error::fatal("run ALTER SYSTEM SET wal_level = logical, and restart PostgreSQL"));
     }
+
     let mut errors = Vec::new();
     if let Err(error) = Wire::connect(&settings.endpoint, Purpose::Replication).await {
         errors.push(ConfigError::new("database.user", format!("{error}; the user needs the REPLICATION attribute")));

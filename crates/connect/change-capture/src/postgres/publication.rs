@@ -175,7 +175,7 @@ pub(super) async fn add_new(catalog: &Catalog, settings: &Settings, tables: &[Li
     let Some(publication) = find(catalog, settings.publication()).await? else { return Ok(handled) };
 
     for table in tables.iter().filter(|table| table.is_logged && !publication.contains(table)) {
-        let mut parts = tables.iter().filter(|it| it.oid == table.oid || it.ancestors.contains(&table.oid));
+        let mut parts = tables.iter().filter(|part| part.oid == table.oid || part.ancestors.contains(&table.oid));
         if !settings.selection.captures(&table.schema, &table.name)?
             || parts.any(|part| publication.blocks(part).is_some())
         {
@@ -191,7 +191,7 @@ pub(super) async fn add_new(catalog: &Catalog, settings: &Settings, tables: &[Li
             // The report of unpublished tables names it.
             Err(_) => continue,
         }
-        let parts = tables.iter().filter(|it| it.oid == table.oid || it.ancestors.contains(&table.oid));
+        let parts = tables.iter().filter(|part| part.oid == table.oid || part.ancestors.contains(&table.oid));
         handled.extend(parts.map(|part| part.oid));
     }
     Ok(handled)
@@ -203,6 +203,7 @@ pub(super) async fn plan(catalog: &Catalog, settings: &Settings) -> Result<Resul
     let mut tables = catalog.tables().await?;
     let mut statements = Vec::new();
     let mut altered = Vec::new();
+
     // The existing tables without a key get the identity that the guard gives to later ones.
     let is_new = existing.is_none() && settings.config.text(MODE) == "all_tables";
     let is_guarded = is_new && settings.config.flag(AUTO_REPAIR) && guard::is_wanted(catalog, settings, true).await?;
@@ -218,6 +219,7 @@ pub(super) async fn plan(catalog: &Catalog, settings: &Settings) -> Result<Resul
             altered.push(table.clone());
         }
     }
+
     // The new identity must also work with other publications.
     if !altered.is_empty() {
         for row in catalog.query("SELECT pubname::text FROM pg_publication", &[]).await? {
@@ -228,6 +230,7 @@ pub(super) async fn plan(catalog: &Catalog, settings: &Settings) -> Result<Resul
             }
         }
     }
+
     let mut captured = captured(&tables, settings)?;
     captured.retain(|table| table.is_logged);
     for table in captured.iter().filter(|table| !table.has_full_identity && !table.generated_in_key.is_empty()) {
@@ -235,6 +238,7 @@ pub(super) async fn plan(catalog: &Catalog, settings: &Settings) -> Result<Resul
             return Ok(Err(ConfigError::new("table.include.list", format!("{}: {PARTIAL_KEY}", table.id()))));
         }
     }
+
     let target = existing.clone().unwrap_or_else(|| Publication::planned(catalog));
     let signals = tables.iter().find(|table| table.is_logged && settings.is_signal_table(&table.schema, &table.name));
     let signals = signals

@@ -65,6 +65,7 @@ pub(super) async fn send(settings: &Settings, signal: &Signal) -> Result<()> {
     if !settings.streams() || slot::find(&catalog, settings.slot()).await?.is_none_or(|slot| slot.confirmed.is_none()) {
         return Err(Error::data("the connector has no replication slot; send the signal when its task is streaming"));
     }
+
     if let Action::Execute(request) = action {
         let tables = publication::streamed(&catalog, settings).await?;
         let names: Vec<String> = tables.iter().map(Listed::id).collect();
@@ -75,6 +76,7 @@ pub(super) async fn send(settings: &Settings, signal: &Signal) -> Result<()> {
             }
         }
     }
+
     catalog.execute("SET synchronous_commit = local").await?;
     let Some(table) = table(&catalog, settings).await? else { return send_message(&catalog, settings, signal).await };
     let data = signal.data.as_str().map_or_else(|| signal.data.to_string(), str::to_owned);

@@ -110,12 +110,14 @@ pub(super) fn continuation(
     if let Some(conflict) = slot.and_then(|slot| slot.conflict(name)) {
         return Err(Error::fatal(conflict));
     }
+
     let confirmed = slot.filter(|slot| !slot.is_invalidated).and_then(|slot| slot.confirmed);
     let Some(stored) = stored else {
         let snapshot = settings.takes_snapshot().then(Default::default);
         let offset = confirmed.map(|resume| Offset { resume, snapshot, ..Offset::default() });
         return Ok(offset.map_or(Start::NewSlot(None), |offset| Start::Continue(offset, None)));
     };
+
     let trusts_slot = matches!(settings.config.text("offset.mismatch.strategy"), "trust_slot" | "trust_greater_lsn");
     let may_start_again = matches!(settings.snapshot_mode(), "when_needed" | "always");
     let repairs = settings.config.flag(AUTO_REPAIR);
@@ -145,6 +147,7 @@ pub(super) fn continuation(
         }
         Some(confirmed) => (format!("is at {confirmed}, ahead of the stored offset"), confirmed),
     };
+
     let time = jiff::Timestamp::from_microsecond(stored.time_us).ok().filter(|_| stored.time_us > 0);
     let missed = format!(
         "the replication slot {name} {problem}: any changes between the WAL positions {}{} and {end} were missed",
@@ -156,6 +159,7 @@ pub(super) fn continuation(
         let gap = Gap { subject: "slot", message, starts_again: false };
         return Ok(Start::Continue(Offset { resume, partial: None, ..stored }, Some(gap)));
     }
+
     let accept = if confirmed.is_some() { ", or set `offset.mismatch.strategy=trust_slot` to skip them" } else { "" };
     let remedy = format!(". Reset the connector's offsets to take a new snapshot{accept}");
     start_again(missed, &remedy, may_start_again, settings)

@@ -55,10 +55,12 @@ impl Snapshot {
             }
             None => slot::wal_end(&capture.catalog).await?,
         };
+
         let mut source = Source::new("true");
         source.xid = wire.query("SELECT txid_snapshot_xmax(txid_current_snapshot())").await?.concat().parse().ok();
         source.time_us = now_us();
         source.locate(None, lsn);
+
         let done: HashSet<u32> = progress.done.iter().copied().collect();
         let mut pending = Vec::new();
         for table in capture.tables().await? {
@@ -66,6 +68,7 @@ impl Snapshot {
                 pending.push(table);
             }
         }
+
         // The stream would never update or delete what the publication leaves out.
         let Capture { catalog, settings, .. } = capture;
         let (subsets, omitted) = match settings.streams() {
@@ -74,6 +77,7 @@ impl Snapshot {
             }
             false => (BTreeMap::new(), ""),
         };
+
         // A scan that is run again must return its rows in the same order.
         let process =
             wire.query("SET synchronize_seqscans = off; SAVEPOINT unlocked; SELECT pg_backend_pid()").await?.concat();
@@ -144,12 +148,14 @@ impl Snapshot {
         if capture.repeats_until.is_some() && !scan.table.is_keyed() {
             capture.report_keyless_repeats(&scan.table.id);
         }
+
         self.start(&scan).await?;
         let first_marker = match &self.progress {
             Progress { cursor: Some(_), .. } => "true",
             Progress { done, .. } if done.is_empty() => "first",
             _ => "first_in_data_collection",
         };
+
         let mut cells = Vec::new();
         let mut rows = 0_u64;
         let mut reread = Reread::default();
@@ -159,6 +165,7 @@ impl Snapshot {
                 (b'Z', _) if !reread.skips(None)? => break,
                 _ => continue,
             };
+
             if capture.is_full() {
                 if rows > 0 {
                     self.progress.cursor = scan.cursor(listed.oid, &cells);
@@ -171,6 +178,7 @@ impl Snapshot {
                 }
                 capture.flush(&self.offset()).await?;
             }
+
             if scan.order.is_none() {
                 reread.add(&line);
             }
@@ -180,6 +188,7 @@ impl Snapshot {
             capture.events.row("r", &scan.table, &cells, &self.source)?;
             rows += 1;
         }
+
         if let Some(last) = capture.events.records.last_mut().filter(|_| rows > 0 && self.source.marker != "first") {
             set_marker(last, "last_in_data_collection");
         }

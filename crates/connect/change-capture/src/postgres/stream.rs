@@ -94,9 +94,11 @@ impl<'a> Stream<'a> {
         if slot.is_some_and(|slot| slot.confirmed > Some(self.offset.resume)) {
             return Err(Error::failed(format!("another client has advanced the replication slot {}", settings.slot())));
         }
+
         let mut feed = Feed::open(&settings, self.offset.resume, self.capture.stored.clone()).await?;
         let tick = settings.heartbeat_interval().unwrap_or(Duration::MAX).min(IDLE_OFFSET_INTERVAL);
         let mut silence = Silence::new(settings.config.warnings());
+
         loop {
             self.capture.check_drift().await?;
             self.capture.schedule_repairs().await?;
@@ -112,6 +114,7 @@ impl<'a> Stream<'a> {
                     self.capture.flush(&self.offset).await?;
                 }
             }
+
             self.heartbeat().await?;
             let has_records = !self.capture.events.records.is_empty();
             if (has_records && !has_more) || self.capture.last_flush.elapsed() >= IDLE_OFFSET_INTERVAL {
@@ -318,7 +321,7 @@ impl<'a> Stream<'a> {
             Identified { ids: columns.unchanged(&definition, streamed), doubt, unless_described_again: None }
         };
         self.unconfirmed.remove(&relation.oid);
-        self.unconfirmed.extend(identified.unless_described_again.map(|it| (relation.oid, it)));
+        self.unconfirmed.extend(identified.unless_described_again.map(|ids| (relation.oid, ids)));
 
         let was_renamed = self.tables.get(&relation.oid).is_some_and(|known| {
             known.as_ref().is_none_or(|(old, _)| (&old.schema, &old.name) != (&relation.schema, &relation.name))
@@ -385,6 +388,7 @@ impl<'a> Stream<'a> {
         if let Some(new) = &change.new {
             self.fit(change.table, new).await?;
         }
+
         let undescribed = || Error::failed(format!("the server has not described the table {}", change.table));
         let Some((_, table)) = self.tables.get(&change.table).ok_or_else(undescribed)? else { return Ok(()) };
         let old = change.old.as_deref();
@@ -395,12 +399,14 @@ impl<'a> Stream<'a> {
             }
             _ => false,
         };
+
         let may_repeat = Some(self.commit) < self.capture.repeats_until && !self.capture.events.is_transactional;
         if may_repeat && !table.is_keyed() && self.capture.queue().part_of(&table.id).is_none() {
             self.capture.report_keyless_repeats(&table.id);
         }
         let has_read = self.backfill.has_read(change.table);
         self.source.part = self.capture.queue().part_of(&table.id).map(|part| if has_read { Part::Due } else { part });
+
         let events = &mut self.capture.events;
         let source = &self.source;
         match (old, new) {

@@ -89,6 +89,7 @@ impl Table {
         let names: Vec<String> = definition.columns.iter().map(|column| format!("{id}.{}", column.name)).collect();
         let convert =
             |index: usize, mask| Conversion::new(index, &names[index], &definition.columns[index], mask, settings);
+
         let mut row: Vec<Conversion> = Vec::new();
         let rule = |column: &Column| {
             let Definition { schema, name, ancestors, .. } = &definition;
@@ -103,12 +104,14 @@ impl Table {
                 row.push(conversion);
             }
         }
+
         // Keys do not get this parameter, because their bytes decide the partition and what compaction removes.
         // Sinks find it in the row's field of the same name, or read `VARBIT_HEADER`.
-        for Conversion { field, .. } in row.iter_mut().filter(|it| it.looks_like_fixed_bits()) {
+        for Conversion { field, .. } in row.iter_mut().filter(|conversion| conversion.looks_like_fixed_bits()) {
             field.schema = field.schema.clone().with_parameter("__debezium.source.column.type", "VARBIT");
         }
         let row = Fields::new(schema_name("Value"), true, row)?;
+
         for name in definition.unpublished.iter().map(|column| format!("{id}.{column}")) {
             if selection.columns.allows(&name)? {
                 let message = "records lack this generated column, because it is not streamed. PostgreSQL 18 streams \
@@ -116,6 +119,7 @@ impl Table {
                 settings.warn(&name, "left out", message);
             }
         }
+
         let configured = configured_key(&id, &definition, &names, settings)?;
         let key_columns = if configured.is_empty() { &definition.key } else { &configured };
         let key: Vec<Conversion> = key_columns.iter().filter_map(|index| convert(*index, None)).collect();
@@ -127,17 +131,24 @@ impl Table {
         for Conversion { index, field, .. } in key.iter().filter(|_| configured.is_empty()) {
             selection.check_key(&names[*index], &rules[*index], &field.schema, config)?;
         }
+
         let is_in_row = |index: usize| row.conversions.iter().any(|conversion| conversion.index == index);
-        if key.iter().any(|it| it.looks_like_fixed_bits() && !is_in_row(it.index)) {
+        if key.iter().any(|conversion| conversion.looks_like_fixed_bits() && !is_in_row(conversion.index)) {
             settings.warn(&id, "varbit", VARBIT_KEY);
         }
-        let varbits = Vec::from_iter(key.iter().filter(|it| it.looks_like_fixed_bits()).map(|it| &*it.field.name));
+        let varbits = Vec::from_iter(
+            key.iter()
+                .filter(|conversion| conversion.looks_like_fixed_bits())
+                .map(|conversion| &*conversion.field.name),
+        );
         let varbit_header =
             (!varbits.is_empty()).then(|| text_header(VARBIT_HEADER, serde_json::json!(varbits).to_string()));
+
         let has_old_key = key_columns.iter().all(|index| definition.columns[*index].is_identity);
         if !has_old_key {
             settings.warn(&id, "identity", NO_OLD_KEY);
         }
+
         Ok(Table {
             column_headers: [None, None],
             varbit_header,
@@ -165,7 +176,11 @@ impl Table {
 
     /// Whether a key or value contains the column at `index`.
     pub(super) fn uses(&self, index: usize) -> bool {
-        self.key.iter().chain([&self.row]).flat_map(|fields| &fields.conversions).any(|it| it.index == index)
+        self.key
+            .iter()
+            .chain([&self.row])
+            .flat_map(|fields| &fields.conversions)
+            .any(|conversion| conversion.index == index)
     }
 
     /// Whether its records have keys.
@@ -193,7 +208,8 @@ impl Table {
 
     /// Whether an old row has the whole key. A partition's identity can be smaller than that of its published root.
     pub(super) fn has_key(&self, old: &[Cell]) -> bool {
-        let is_missing = |it: &Conversion| it.is_required && old.get(it.index) == Some(&Cell::Null);
+        let is_missing =
+            |conversion: &Conversion| conversion.is_required && old.get(conversion.index) == Some(&Cell::Null);
         if self.has_old_key && self.key.iter().flat_map(|key| &key.conversions).any(is_missing) {
             self.warn("identity", NO_OLD_KEY);
             return false;

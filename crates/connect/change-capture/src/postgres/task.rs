@@ -37,6 +37,7 @@ impl PostgresTask {
         let catalog = Catalog::connect(&settings.endpoint).await?;
         settings.modes.server_money_digits = catalog.value("SELECT scale(1::money::numeric)").await?;
         let settings = Arc::new(settings);
+
         let host = context.host;
         let mut details = SourceOffset::new();
         let start = if context.is_trial {
@@ -45,6 +46,7 @@ impl PostgresTask {
             plan(&settings, &catalog, &*host, &mut details).await?
         };
         let has_slot = matches!(start, Start::NewSlot(_) | Start::Continue(..));
+
         let (stored, confirmed) = watch::channel(Lsn::default());
         let (sender, batches) = mpsc::channel(1);
         // The channel must close when the capture ends.
@@ -56,6 +58,7 @@ impl PostgresTask {
         if !context.is_trial {
             capture.previous = host.offset(&offset::partition(settings.prefix())).await?;
         }
+
         if has_slot {
             let mut watcher = Watcher::new(settings.clone(), catalog.clone());
             if let Some(previous) = capture.previous.clone() {
@@ -78,6 +81,7 @@ impl PostgresTask {
             background.spawn(watcher.run(capture.drift.sender()));
             background.spawn(monitor(settings.clone(), catalog.clone(), host.clone(), failures));
         }
+
         background.spawn(capture.run(start));
         let drops_slot = has_slot && settings.config.flag("slot.drop.on.stop");
         Ok(PostgresTask { settings, catalog, host, batches, stored, drops_slot, background })

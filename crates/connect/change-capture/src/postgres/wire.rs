@@ -63,7 +63,9 @@ impl Wire {
             ("application_name", "Vltava"),
             ("client_encoding", "UTF8"),
         ];
-        parameters.extend((purpose == Purpose::Replication).then_some(("replication", "database")));
+        if purpose == Purpose::Replication {
+            parameters.push(("replication", "database"));
+        }
         wire.writer.send(|out| frontend::startup_message(parameters, out)).await?;
         wire.authenticate(endpoint).await?;
         wire.reader.skip_to(b'Z').await?;

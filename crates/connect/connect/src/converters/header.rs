@@ -201,7 +201,8 @@ impl Parser<'_> {
         if let Ok(integer) = text.parse() {
             return Some(smallest_integer(integer));
         }
-        let decimal = text.parse().ok().filter(|it: &Decimal| it.scale().unsigned_abs() as usize <= MAX_DIGITS)?;
+        let decimal =
+            text.parse().ok().filter(|decimal: &Decimal| decimal.scale().unsigned_abs() as usize <= MAX_DIGITS)?;
         if let Some(integer) = decimal.with_scale(0).ok().and_then(|whole| whole.to_string().parse().ok()) {
             return Some(smallest_integer(integer));
         }

@@ -38,7 +38,9 @@ impl<C> Reporting<C> {
         let (result, losses) = Losses::of(|| convert(&mut self.inner));
         let converted = result?;
         let has_replaced_null = !losses.is_empty() && losses.clone().any(|loss| matches!(loss, Loss::NullToDefault));
-        self.reported.merge(losses).for_each(|loss| self.report(topic, loss));
+        for loss in self.reported.merge(losses) {
+            self.report(topic, loss);
+        }
         Ok((converted, has_replaced_null))
     }
 
@@ -50,8 +52,11 @@ impl<C> Reporting<C> {
             return;
         }
 
-        let is_envelope =
-            data.schema.as_ref().and_then(|schema| schema.name.as_deref()).is_some_and(|it| it.ends_with(".Envelope"));
+        let is_envelope = data
+            .schema
+            .as_ref()
+            .and_then(|schema| schema.name.as_deref())
+            .is_some_and(|name| name.ends_with(".Envelope"));
         let is_flattened = || headers.iter().any(|header| header.key.starts_with(b"__debezium."));
         let row = if is_envelope { data.value.get("after") } else { is_flattened().then_some(&data.value) };
         let Some(Value::Struct(row)) = row else { return };

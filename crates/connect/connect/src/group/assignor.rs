@@ -67,7 +67,7 @@ impl Assignor {
         for is_task in [false, true] {
             let of_kind = |job: &&Job| job.task.is_some() == is_task;
             let mut loads: Vec<Vec<&Job>> =
-                kept.iter().map(|it| it.iter().copied().filter(of_kind).collect()).collect();
+                kept.iter().map(|jobs| jobs.iter().copied().filter(of_kind).collect()).collect();
             let free: Vec<&Job> = free.iter().copied().filter(of_kind).collect();
             revoke_excess(&mut loads, free.len(), &mut changes);
             distribute(&mut loads, &free, &mut changes);

@@ -125,10 +125,12 @@ impl Member {
         let config = &self.herder.config;
         let mut problem = "the coordinator does not respond".to_owned();
         let mut delay = config.heartbeat_interval();
+
         loop {
             let elapsed = self.session.borrow().map_or(Duration::ZERO, |(_, confirmed)| confirmed.elapsed());
             sleep(delay.min(config.session_timeout().saturating_sub(elapsed))).await;
             delay = config.heartbeat_interval();
+
             let Some((generation, confirmed)) = *self.session.borrow() else { continue };
             let sent = Instant::now();
             let expiry = confirmed + config.session_timeout();
@@ -144,9 +146,13 @@ impl Member {
                     self.confirm(sent);
                 }
                 Ok(Err(error @ MemberError::Lost(_))) => return error.to_string(),
-                Ok(Err(error)) => (problem, delay) = (error.to_string(), delay.min(RETRY_DELAY)),
+                Ok(Err(error)) => {
+                    problem = error.to_string();
+                    delay = delay.min(RETRY_DELAY);
+                }
                 Err(_) => {}
             }
+
             if self.session.borrow().is_some_and(|(_, confirmed)| confirmed.elapsed() >= config.session_timeout()) {
                 return problem;
             }
@@ -187,6 +193,7 @@ impl Member {
         let config_offset = herder.configs.read(|state| state.offset);
         let metadata = Metadata { url: herder.url.clone(), config_offset, owned: herder.jobs.owned() };
         let joined = self.group.join(vec![(PROTOCOL, metadata.encode())]).await?;
+
         let generation = joined.generation_id;
         let is_leader = joined.leader == joined.member_id;
         let previous = self.session.send_replace(Some((generation, Instant::now())));
@@ -194,12 +201,14 @@ impl Member {
         if !is_leader || previous.is_none_or(|(previous, _)| previous + 1 != generation) {
             self.resign();
         }
+
         let assignments = if is_leader { self.assign(&joined).await? } else { Vec::new() };
         let bytes = self.group.sync(&joined, assignments).await?;
         let assignment = Assignment::decode(&bytes).ok_or(GroupError::Malformed)?;
         if herder.configs.read(|state| state.offset) < assignment.config_offset {
             herder.configs.refresh().await?;
         }
+
         let added = assignment.added.len();
         let revoked = assignment.revoked.len();
         tracing::info!(generation, leader = assignment.leader_url, added, revoked, "joined the workers' group");

@@ -104,7 +104,9 @@ fn put_jobs(out: &mut Vec<u8>, jobs: &BTreeSet<Job>) {
     for (connector, tasks) in by_connector {
         put_string(out, connector);
         out.put_i32(tasks.len() as i32);
-        tasks.into_iter().for_each(|task| out.put_i32(task));
+        for task in tasks {
+            out.put_i32(task);
+        }
     }
 }
 

@@ -55,13 +55,13 @@ impl Herder {
     }
 
     fn difference_conditions(&self, connector: &str) -> Vec<Condition> {
-        let condition = |(key, it): (String, Difference)| {
-            let cause = format!("{key}: {}", it.message);
-            let condition = match it.table {
+        let condition = |(key, difference): (String, Difference)| {
+            let cause = format!("{key}: {}", difference.message);
+            let condition = match difference.table {
                 Some(table) => COPY_DIFFERS.because(cause).with("table", table),
                 None => COPY_UNVERIFIED.because(cause),
             };
-            condition.connector(connector).key(key).with("url", &self.url).since(it.since_ms)
+            condition.connector(connector).key(key).with("url", &self.url).since(difference.since_ms)
         };
         self.differences(connector).all().into_iter().map(condition).collect()
     }

@@ -47,7 +47,8 @@ pub(super) async fn run(herder: &Arc<Herder>, job: &Job, stop: &CancellationToke
             std::future::pending().await
         };
         let is_outdated = |state: &ConfigState| {
-            let must_restart = |it: &StoredConnector| it.must_restart(None, since, herder.has_failed(job));
+            let must_restart =
+                |connector: &StoredConnector| connector.must_restart(None, since, herder.has_failed(job));
             version(state, name) != started || state.connectors.get(name).is_some_and(must_restart)
         };
         tokio::select! {
@@ -69,6 +70,7 @@ async fn supervise(herder: &Arc<Herder>, job: &Job, config: &Properties, target:
         TargetState::Paused => state::PAUSED,
         TargetState::Stopped => state::STOPPED,
     };
+
     let class = herder.catalog.connector(config).map(|connector| connector.description().class);
     let class = class.as_deref().unwrap_or("unknown");
     herder.environment.metrics.start_connector(&job.connector, class, herder.catalog.type_name(config));
@@ -77,6 +79,7 @@ async fn supervise(herder: &Arc<Herder>, job: &Job, config: &Properties, target:
         tracing::warn!(connector = job.connector, key, warning, "check the connector's configuration");
         status.add_warning(&key, &warning);
     }
+
     if target == TargetState::Stopped {
         // The status lists no tasks from now on, so only the connector's state can show that they still run.
         herder.wait_for_end_of_tasks(&job.connector).await;
@@ -85,6 +88,7 @@ async fn supervise(herder: &Arc<Herder>, job: &Job, config: &Properties, target:
         herder.report(job, healthy, &status);
         return keep_stored(herder, &job.connector, &[]).await;
     }
+
     let key_warnings = status.details.clone();
     let mut retry = herder.environment.conditions.retry(Backoff::new(MIN_BACKOFF, MAX_BACKOFF));
     loop {

@@ -45,7 +45,9 @@ impl Jobs {
 
     /// Stops all jobs at once, without a commit.
     pub(crate) async fn abort_all(&self) {
-        self.0.lock().values().for_each(|runner| runner.abort.cancel());
+        for runner in self.0.lock().values() {
+            runner.abort.cancel();
+        }
         self.stop(&self.owned()).await;
     }
 
@@ -53,7 +55,9 @@ impl Jobs {
     pub(crate) async fn stop(&self, jobs: &BTreeSet<Job>) {
         let runners: Vec<(&Job, Runner)> =
             jobs.iter().filter_map(|job| Some((job, self.0.lock().get(job)?.clone()))).collect();
-        runners.iter().for_each(|(_, runner)| runner.stop.cancel());
+        for (_, runner) in runners.iter() {
+            runner.stop.cancel();
+        }
         for (job, runner) in runners {
             runner.stopped.cancelled().await;
             self.0.lock().remove(job);

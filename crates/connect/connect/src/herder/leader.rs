@@ -116,7 +116,9 @@ impl Herder {
         let NewConnector { name, mut config, initial_state } = new;
         let check = || match (self.connector(&name).ok(), existing) {
             (Some(_), Existing::Reject) => Err(ApiError::conflict(format!("Connector {name} already exists"))),
-            (stored, Existing::ReplaceVersion(version)) if stored.as_ref().map(|it| it.version) != Some(version) => {
+            (stored, Existing::ReplaceVersion(version))
+                if stored.as_ref().map(|connector| connector.version) != Some(version) =>
+            {
                 Err(ApiError::conflict(format!("Connector {name} was changed by another request; send this one again")))
             }
             (stored, _) => Ok(stored.map(|stored| stored.config)),
@@ -156,9 +158,9 @@ impl Herder {
         {
             return Ok(());
         }
-        let all = self
-            .configs
-            .read(|state| Vec::from_iter(state.connectors.iter().map(|(name, it)| (name.clone(), it.config.clone()))));
+        let all = self.configs.read(|state| {
+            Vec::from_iter(state.connectors.iter().map(|(name, connector)| (name.clone(), connector.config.clone())))
+        });
         for (other, config) in all {
             if self.catalog.exclusive_resource(&other, &config).await.as_ref() == Some(&wanted) {
                 let problem =

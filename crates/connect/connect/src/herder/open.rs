@@ -49,6 +49,7 @@ pub(crate) async fn open_with_retries(setup: &Setup, probe: &mut Probe) -> Resul
     let mut retry = setup.conditions.retry(Backoff::constant(RETRY_DELAY));
     let standby = setup.conditions.raiser();
     let mut has_checked_identity = false;
+
     loop {
         let probed = async {
             let cluster = probe.cluster().await?;
@@ -58,6 +59,7 @@ pub(crate) async fn open_with_retries(setup: &Setup, probe: &mut Probe) -> Resul
             }
             Ok((cluster, probe.standby().await?))
         };
+
         let outcome = match probed.await {
             Ok((_, Some(condition))) => {
                 let reason = format!("{}; the worker starts after the switch", condition.cause);
@@ -73,6 +75,7 @@ pub(crate) async fn open_with_retries(setup: &Setup, probe: &mut Probe) -> Resul
             }
             Err(error) => Err(error),
         };
+
         match outcome {
             Err(error) if error.kind != ErrorKind::Fatal => {
                 let stalled = WORKER_STALLED.because(&error);

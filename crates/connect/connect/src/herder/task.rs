@@ -36,12 +36,14 @@ pub(super) async fn run(
     let is_paused = |state: &ConfigState| state.target(name) == TargetState::Paused;
     let mut configs = herder.configs.subscribe();
     herder.environment.metrics.assigned_tasks.add(1);
+
     while !stop.is_cancelled() {
         let (started, since, paused, properties) = herder.configs.read(|state| {
             let properties =
                 state.connectors.get(name).and_then(|connector| connector.tasks.get(number as usize)).cloned();
             (version(state, job), state.offset, is_paused(state), properties)
         });
+
         let runnable = started.zip(properties.filter(|properties| !properties.contains_key(JAVA_TASK_KEY)));
         let handle = runnable.map(|(version, properties)| {
             tracing::info!(connector = name, task = number, "starting a task");
@@ -50,9 +52,11 @@ pub(super) async fn run(
             let spec = TaskSpec { connector: name.to_owned(), task: number, properties };
             TaskHandle::spawn(herder.environment.clone(), spec, paused, Arc::new(owner))
         });
+
         let follow = |state: &ConfigState| {
             let restarts = state.connectors.get(name);
-            let must_restart = restarts.is_some_and(|it| it.must_restart(job.task, since, herder.has_failed(job)));
+            let must_restart =
+                restarts.is_some_and(|connector| connector.must_restart(job.task, since, herder.has_failed(job)));
             let is_outdated = must_restart || version(state, job) != started;
             match &handle {
                 Some(handle) if is_paused(state) => handle.pause(),
@@ -65,6 +69,7 @@ pub(super) async fn run(
             () = stop.cancelled() => {}
             _ = configs.wait_for(follow) => {}
         }
+
         if let Some(handle) = handle {
             if !stop.is_cancelled() && herder.configs.read(|state| version(state, job).is_some()) {
                 herder.report(job, state::RESTARTING, &TaskStatus::default());

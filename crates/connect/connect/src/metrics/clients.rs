@@ -12,13 +12,13 @@ use vltava_client::Traffic;
 type Meter = (&'static str, fn(&Traffic) -> u64);
 
 const METERS: [Meter; 7] = [
-    ("incoming_byte", |it| it.received_bytes.value()),
-    ("outgoing_byte", |it| it.sent_bytes.value()),
-    ("request", |it| it.requests.value()),
-    ("response", |it| it.responses.value()),
-    ("network_io", |it| it.requests.value() + it.responses.value()),
-    ("successful_authentication", |it| it.successful_authentications.value()),
-    ("failed_authentication", |it| it.failed_authentications.value()),
+    ("incoming_byte", |traffic| traffic.received_bytes.value()),
+    ("outgoing_byte", |traffic| traffic.sent_bytes.value()),
+    ("request", |traffic| traffic.requests.value()),
+    ("response", |traffic| traffic.responses.value()),
+    ("network_io", |traffic| traffic.requests.value() + traffic.responses.value()),
+    ("successful_authentication", |traffic| traffic.successful_authentications.value()),
+    ("failed_authentication", |traffic| traffic.failed_authentications.value()),
 ];
 
 /// What a client is used for.

@@ -184,6 +184,7 @@ impl Metrics {
                 metrics.print(state, &[("connector", connector), ("task", &task.to_string())], page);
             }
         }
+
         for (connector, states) in &states {
             let mut gauge = |name: &str, count: usize| {
                 let name = format!("kafka_connect_worker_connector_{name}_task_count");
@@ -191,7 +192,7 @@ impl Metrics {
             };
             gauge("total", states.len());
             for state in [TaskState::Unassigned, TaskState::Running, TaskState::Paused, TaskState::Failed] {
-                gauge(state_name(state), states.iter().filter(|it| **it == state).count());
+                gauge(state_name(state), states.iter().filter(|reported| **reported == state).count());
             }
             // A task that ends leaves the worker at once, so none is ever in this state.
             gauge("destroyed", 0);

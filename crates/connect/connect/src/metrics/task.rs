@@ -184,6 +184,7 @@ impl TaskMetrics {
             page.counter(&format!("{name}_total"), labels, count);
             page.gauge(&format!("{name}_rate"), labels, rate.ratio(age, count as f64, age.as_secs_f64()));
         };
+
         if is_source {
             meter("kafka_connect_source_task_source_record_poll", &self.read, &self.read_rate);
             meter("kafka_connect_source_task_source_record_write", &self.written, &self.write_rate);

@@ -83,21 +83,25 @@ impl Differences {
         let before = self.all();
         let mut after = before.clone();
         after.retain(|key, _| !updates.resolved.contains(key));
-        updates.added.into_iter().for_each(|(key, new)| add(&mut after, key, new));
-        after.retain(|_, it| {
-            let requested_ms = it.table.as_ref().and_then(|table| updates.copied.get(table));
-            requested_ms.is_none_or(|requested_ms| it.last_ms > *requested_ms)
+        for (key, new) in updates.added {
+            add(&mut after, key, new);
+        }
+        after.retain(|_, difference| {
+            let requested_ms = difference.table.as_ref().and_then(|table| updates.copied.get(table));
+            requested_ms.is_none_or(|requested_ms| difference.last_ms > *requested_ms)
         });
         let removed = before.keys().filter(|key| !after.contains_key(*key)).map(|key| change(key, None));
-        let changed =
-            after.iter().filter(|(key, it)| before.get(*key) != Some(it)).map(|(key, it)| change(key, Some(it)));
+        let changed = after
+            .iter()
+            .filter(|(key, difference)| before.get(*key) != Some(difference))
+            .map(|(key, difference)| change(key, Some(difference)));
         self.write(removed.chain(changed).collect()).await
     }
 
     /// Removes the difference with this key, or all. Returns the keys that it has removed.
     pub async fn dismiss(&self, key: Option<&str>) -> Result<Vec<String>> {
         self.0.refresh().await?;
-        let keys: Vec<String> = self.all().into_keys().filter(|it| key.is_none_or(|key| key == it)).collect();
+        let keys: Vec<String> = self.all().into_keys().filter(|known| key.is_none_or(|key| key == known)).collect();
         self.write(keys.iter().map(|key| change(key, None)).collect()).await?;
         self.0.refresh().await?;
         Ok(keys)

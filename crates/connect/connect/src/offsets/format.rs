@@ -40,7 +40,9 @@ impl Table {
     }
 
     pub fn apply_all(&mut self, entries: &[Entry]) {
-        entries.iter().for_each(|(key, value)| self.apply(key, value.as_deref()));
+        for (key, value) in entries.iter() {
+            self.apply(key, value.as_deref());
+        }
     }
 
     pub fn get(&self, connector: &str, partition: &SourcePartition) -> Option<Result<SourceOffset>> {

@@ -35,7 +35,7 @@ fn attempt(call: &Call, method: &str, path: &[&str]) -> Option<Change> {
         ("PUT" | "PATCH", &["connectors", name, "config"]) => {
             let herder = call.service.herder.borrow().clone();
             let stored = herder.and_then(|herder| herder.connector(name).ok());
-            of_config(call, name, &body(call), stored.as_ref().map(|it| &*it.config))
+            of_config(call, name, &body(call), stored.as_ref().map(|connector| &*connector.config))
         }
         ("DELETE", &["connectors", name]) => origin.change("delete", kind::CONNECTOR, name),
         ("PUT", &["connectors", name, "pause"]) => target(name, TargetState::Paused),

@@ -35,7 +35,9 @@ impl Levels {
         let mut levels = self.loggers.levels();
         let modified = self.modified_ms.lock();
         if let Some(root) = levels.get(ROOT).copied() {
-            PARTS.iter().for_each(|part| _ = levels.entry(part.to_string()).or_insert(root));
+            for part in PARTS.iter() {
+                levels.entry(part.to_string()).or_insert(root);
+            }
         }
         let entry = |name: &str, level: Level| json!({"level": level.name(), "last_modified": modified.get(name)});
         levels.into_iter().map(|(name, level)| (name.clone(), entry(&name, level))).collect()
@@ -43,7 +45,8 @@ impl Levels {
 
     /// Sets the level of a logger and of those below it, and returns their names.
     fn set(&self, name: &str, level: Level) -> Vec<String> {
-        let is_below = |other: &String| name == ROOT || other.strip_prefix(name).is_some_and(|it| it.starts_with("::"));
+        let is_below =
+            |other: &String| name == ROOT || other.strip_prefix(name).is_some_and(|rest| rest.starts_with("::"));
         let mut names: Vec<String> = self.all().into_keys().filter(is_below).chain([name.to_owned()]).collect();
         names.sort();
         names.dedup();
@@ -82,7 +85,9 @@ impl Levels {
             let mut new: Vec<_> = state.loggers.iter().filter(|(_, (_, offset))| *offset >= since).collect();
             new.shared_sort_by_key(|(_, (_, offset))| offset);
             for (name, (level, _)) in new {
-                level.parse().into_iter().for_each(|level| drop(self.set(name, level)));
+                for level in level.parse() {
+                    drop(self.set(name, level));
+                }
             }
             since = state.offset;
         }

@@ -161,6 +161,7 @@ async fn respond(service: Arc<Service>, routes: Routes, request: Request) -> Rep
         }
         _ => {}
     }
+
     let (mut parts, body) = request.into_parts();
     let caller = Caller::from_request_parts(&mut parts, &()).await?;
     let body = Body::from_request(Request::from_parts(parts, body), &()).await?;
@@ -226,8 +227,9 @@ impl Call {
 
     fn json(&self) -> ApiResult<Value> {
         let media_type = self.headers.get(header::CONTENT_TYPE).map(|value| value.to_str().unwrap_or_default());
-        let is_json =
-            |text: &str| text.split(';').next().is_some_and(|it| it.trim().eq_ignore_ascii_case("application/json"));
+        let is_json = |text: &str| {
+            text.split(';').next().is_some_and(|media_type| media_type.trim().eq_ignore_ascii_case("application/json"))
+        };
         if !media_type.is_none_or(is_json) {
             let message = "HTTP 415 Unsupported Media Type: send the header `Content-Type: application/json`";
             return Err(ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, message));

@@ -22,7 +22,10 @@ pub(super) async fn list(call: &Call) -> Reply {
     let shows_all = call.query.get("connectorsOnly").is_some() && !call.query.flag("connectorsOnly");
     let mut plugins = call.service.catalog.plugins.list();
     plugins.retain(|(kind, _)| shows_all || matches!(kind, PluginType::Source | PluginType::Sink));
-    ok(&plugins.iter().map(|(kind, it)| json!({"class": it.class, "type": kind.name(), "version": VERSION})).collect())
+    ok(&plugins
+        .iter()
+        .map(|(kind, plugin)| json!({"class": plugin.class, "type": kind.name(), "version": VERSION}))
+        .collect())
 }
 
 pub(super) async fn keys(call: &Call, name: &str) -> Reply {
@@ -40,8 +43,9 @@ pub(super) async fn validate(call: &Call, name: &str) -> Reply {
     let mut config = requests::properties(&call.json()?)?;
     let catalog = &call.service.catalog;
     let included = config.entry(CLASS_KEY.to_owned()).or_insert_with(|| name.to_owned());
-    let class_of =
-        |name: &str| catalog.plugins.connector(name).map(|it| it.description().class).map_err(ApiError::invalid);
+    let class_of = |name: &str| {
+        catalog.plugins.connector(name).map(|connector| connector.description().class).map_err(ApiError::invalid)
+    };
     if class_of(included)? != class_of(name)? {
         return Err(ApiError::invalid(format!(
             "Included connector type {included} does not match request type {name}"

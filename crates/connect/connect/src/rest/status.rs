@@ -36,7 +36,7 @@ fn of_tasks(herder: &Herder, name: &str, count: usize) -> Vec<Value> {
     for (key, difference) in herder.differences(name).all() {
         let Some(task) = tasks.get_mut((difference.task as usize).min(count.saturating_sub(1))) else { break };
         // Indexing turns null into an object, and panics at other types.
-        if [&task["details"], &task["details"]["warnings"]].iter().all(|it| it.is_null() || it.is_object()) {
+        if [&task["details"], &task["details"]["warnings"]].iter().all(|value| value.is_null() || value.is_object()) {
             task["details"]["warnings"][key] = difference.message.into();
         }
     }

@@ -93,7 +93,9 @@ impl ConfigStore {
 
     /// Makes the next [`ConfigStore::claim`] fence again, because another worker may have been the leader.
     pub(crate) fn forget_claim(&self) {
-        self.topic.iter().for_each(|topic| topic.is_claimed.store(false, Ordering::SeqCst));
+        for topic in self.topic.iter() {
+            topic.is_claimed.store(false, Ordering::SeqCst);
+        }
     }
 
     pub(crate) fn needs_claim(&self) -> bool {
@@ -113,7 +115,7 @@ impl ConfigStore {
         };
         let encoded = records.iter().map(ConfigRecord::encode);
         let entries: Vec<Entry> =
-            encoded.map(|(key, value)| (key.into(), value.map(|it| it.to_string().into()))).collect();
+            encoded.map(|(key, value)| (key.into(), value.map(|json| json.to_string().into()))).collect();
         let mut write = self.write.lock().await;
         finish_abandoned(&mut write).await;
         *write = Some(AbortOnDropHandle::new(tokio::spawn(topic.clone().write(entries))));

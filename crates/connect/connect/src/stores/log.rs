@@ -80,11 +80,14 @@ impl TopicLog {
         let admin = producer.admin();
         let clients = settings.clients.clone();
         clients.add(ClientKind::Producer, admin.traffic());
+
         let count = until_available(&settings, || prepare(&admin, &settings)).await?;
         let partitions: Vec<_> = (0..count).map(|number| TopicPartition::new(topic.as_str(), number)).collect();
+
         let mut consumer = Consumer::new(consumer_config(&settings)?).map_err(Error::fatal)?;
         clients.add(ClientKind::Consumer, consumer.admin().traffic());
         consumer.assign(partitions.clone()).map_err(Error::fatal)?;
+
         let (reads, requests) = mpsc::channel(MAX_QUEUED_READS);
         let retry = settings.conditions.retry(Backoff::constant(RETRY_DELAY));
         let _reader = AbortOnDropHandle::new(tokio::spawn(follow(topic.clone(), consumer, requests, apply, retry)));
@@ -326,6 +329,7 @@ async fn follow(
     mut retry: Retry,
 ) {
     let mut waiting: Vec<Read> = Vec::new();
+
     loop {
         let idle_poll = if retry.failures() > 0 { RECOVERY_POLL } else { IDLE_POLL };
         let timeout = if waiting.is_empty() { idle_poll } else { CATCH_UP_INTERVAL };
@@ -354,6 +358,7 @@ async fn follow(
                 }
             },
         }
+
         if !waiting.is_empty() {
             let positions = consumer.positions();
             let reached = |(partition, end): (&TopicPartition, &i64)| {

@@ -124,7 +124,9 @@ impl StatusStore {
                 changed.push((key.clone(), status.clone()));
             }
         }
-        changed.into_iter().for_each(|(key, status)| self.write(&mut tables, key, status));
+        for (key, status) in changed {
+            self.write(&mut tables, key, status);
+        }
     }
 
     /// Sets the last status of a job that has stopped on this worker. Null removes the status.

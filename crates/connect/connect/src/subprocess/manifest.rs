@@ -103,9 +103,10 @@ pub(super) async fn read_all(directory: &Path) -> Result<Vec<Manifest>, String> 
     let mut entries = tokio::fs::read_dir(&directory).await.map_err(unreadable)?;
     let mut paths = Vec::new();
     while let Some(entry) = entries.next_entry().await.map_err(unreadable)? {
-        paths.extend(Some(entry.path()).filter(|path| path.extension().is_some_and(|it| it == "json")));
+        paths.extend(Some(entry.path()).filter(|path| path.extension().is_some_and(|extension| extension == "json")));
     }
     paths.sort();
+
     let mut manifests: Vec<Manifest> = Vec::new();
     for path in paths {
         let invalid = |why| format!("the manifest {} is invalid: {why}", path.display());

@@ -45,7 +45,7 @@ impl Subprocess {
             false => std::env::var_os("PATH")
                 .iter()
                 .flat_map(std::env::split_paths)
-                .map(|it| directory.join(it).join(program))
+                .map(|entry| directory.join(entry).join(program))
                 .collect(),
         };
         let mut files = Vec::new();

@@ -73,7 +73,9 @@ impl SinkTask for Sink {
         let mut rejected = Vec::new();
         for record in records {
             let start = request.len();
-            request.extend((!sent.is_empty()).then_some(b','));
+            if !sent.is_empty() {
+                request.push(b',');
+            }
             match self.write_record(&mut request, record) {
                 Ok(()) => sent.push(record),
                 Err(error) => {
@@ -82,12 +84,14 @@ impl SinkTask for Sink {
                 }
             }
         }
+
         request.extend_from_slice(b"]}\n");
         let response = self.process.call(&request).await?;
         for Rejection { index, error } in response.get::<Option<Vec<_>>>("rejected")?.unwrap_or_default() {
             let record = sent.get(index).ok_or_else(|| violation(format_args!("the batch has no record {index}")))?;
             rejected.push((record, Error::data(error)));
         }
+
         for (record, error) in rejected {
             self.host.reject(record, error).await?;
         }

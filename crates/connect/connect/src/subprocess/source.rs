@@ -53,7 +53,8 @@ fn integer<T: TryFrom<i64>>(object: &Object, name: &str) -> Result<Option<T>> {
 
 impl Source {
     fn data(&mut self, object: &Object, name: &str, schema_name: &str) -> Result<Data> {
-        let schema = object.raw(schema_name).map(|text| self.schemas.get(text)).transpose()?.and_then(|it| it.1);
+        let schema =
+            object.raw(schema_name).map(|text| self.schemas.get(text)).transpose()?.and_then(|(_, schema)| schema);
         let text = object.raw(name).cloned().unwrap_or(Bytes::from_static(b"null"));
         let options = Options { replace_null_with_default: false, ..Options::default() };
         let value = json::parse_payload(&text, schema.as_ref(), options);
@@ -97,7 +98,7 @@ impl SourceTask for Source {
     async fn poll(&mut self) -> Result<SourceBatch> {
         self.batch += 1;
         let response = self.process.call_json(&json!({ "op": "poll", "batch": self.batch })).await?;
-        let records = list(&response, "records").and_then(|list| list.iter().map(|it| self.record(it)).collect());
+        let records = list(&response, "records").and_then(|list| list.iter().map(|entry| self.record(entry)).collect());
         let (records, offsets): (Vec<Record>, _) = (records.map_err(violation)?, offsets(&response)?);
         let is_empty = records.is_empty() && offsets.is_empty();
         if is_empty {

@@ -140,7 +140,10 @@ impl Acknowledger {
             let mut position = None;
             if let Some(delivery) = delivery {
                 match delivery.await {
-                    Ok(metadata) => (position, written) = (delivered(&metadata), written + 1),
+                    Ok(metadata) => {
+                        position = delivered(&metadata);
+                        written += 1;
+                    }
                     // The rest of the batch only shows whether records were written.
                     Err(_) if outcome.is_err() => {}
                     Err(error) => {
@@ -154,6 +157,7 @@ impl Acknowledger {
                 records.push(position);
             }
         }
+
         if outcome.is_ok() {
             outcome = self.shared.errors.flush().await;
         }
@@ -161,14 +165,17 @@ impl Acknowledger {
             self.shared.control.note_records_to_repeat();
         }
         outcome?;
+
         self.shared.control.metrics.written.add(written);
         self.shared.control.metrics.active.add(-(count as i64));
         self.shared.control.metrics.sample_active();
         self.offsets.add(sent.offsets);
+
         if let Some(ticket) = sent.ticket {
             self.ticket = Some(ticket);
             self.shared.notify(Notice::Delivered(ticket, records));
         }
+
         if std::mem::take(&mut self.is_new) && count == 0 && self.ticket.is_some() {
             // This is the task's starting position. After a crash without it, the task would start at a later one.
             self.due = Some(Instant::now());
@@ -206,6 +213,7 @@ impl Acknowledger {
             self.failed_stores.succeeded();
             metrics.add_commit(began);
         }
+
         self.due = None;
         if let Some(ticket) = self.ticket.take() {
             self.shared.notify(Notice::Stored(ticket));

@@ -163,11 +163,13 @@ impl ErrorHandler {
         metrics.failures.add(1);
         metrics.errors.add(1);
         metrics.last_error_ms.set(self.clock.now_ms());
+
         let message = match record {
             BadRecord::Consumed(record) => format!("{} at offset {}: {failure}", record.partition, record.offset),
             BadRecord::Polled(record) => format!("a record for the topic {}: {failure}", record.topic),
             BadRecord::Sent => failure.to_string(),
         };
+
         if self.logs_all {
             metrics.logged.add(1);
             let content = self.logs_records.then(|| Letter::of(record));
@@ -181,6 +183,7 @@ impl ErrorHandler {
                 "a record failed"
             );
         }
+
         if failure.error.kind == ErrorKind::Data && !self.tolerates {
             let position = match record {
                 BadRecord::Consumed(record) => format!("{} at offset {}", record.partition, record.offset),
@@ -199,6 +202,7 @@ impl ErrorHandler {
             }
             kind => return Err(Error { kind, message }),
         }
+
         if !self.logs_all {
             self.warn(&message, "skipping a record");
         }
@@ -208,6 +212,7 @@ impl ErrorHandler {
                 return Err(Box::pin(self.queue_error(queue, &error)).await);
             }
         }
+
         self.control.monitor.tolerated.lock().add(message);
         metrics.skipped.add(1);
         self.control.set_detail("skipped_records", metrics.skipped.value().into());

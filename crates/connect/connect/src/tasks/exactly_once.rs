@@ -44,11 +44,13 @@ pub(super) async fn producer(start: &Start, mut config: ProducerConfig) -> Resul
     config.transactional_id = Some(id.clone());
     config.idempotence = true;
     config.acks = Acks::All;
+
     let has_timeout =
         settings.client_properties(Client::Producer, &spec.properties).contains_key("transaction.timeout.ms");
     if let (Boundary::Interval(interval), false) = (Boundary::of(start), has_timeout) {
         config.transaction_timeout += interval;
     }
+
     let producer = Producer::new(config).map_err(Error::fatal)?;
     owner.before_init_transactions().await?;
     if let Err(error) = producer.init_transactions().await {
@@ -117,6 +119,7 @@ impl ExactlyOnce {
         self.shared.control.metrics.active.set(open.records as i64);
         self.shared.control.metrics.sample_active();
         open.offsets.add(sent.offsets);
+
         if let Some(ticket) = sent.ticket {
             let count = sent.deliveries.len();
             open.tracked += count;
@@ -126,6 +129,7 @@ impl ExactlyOnce {
                 if open.tracked <= MAX_TRACKED_RECORDS { sent.deliveries } else { Vec::new() },
             ));
         }
+
         let is_due = match self.boundary {
             Boundary::Poll => true,
             Boundary::Interval(interval) => open.began.elapsed() >= interval,
@@ -137,6 +141,7 @@ impl ExactlyOnce {
         if is_due || is_start {
             return self.commit().await;
         }
+
         open.unflushed_bytes += sent.bytes;
         if open.unflushed_bytes > self.shared.max_bytes_in_flight {
             open.unflushed_bytes = 0;
@@ -169,7 +174,9 @@ impl ExactlyOnce {
                 false => Notice::DeliveredUntracked(ticket, count),
             });
         }
-        last.into_iter().for_each(|ticket| self.shared.notify(Notice::Stored(ticket)));
+        for ticket in last {
+            self.shared.notify(Notice::Stored(ticket));
+        }
         Ok(())
     }
 

@@ -121,7 +121,9 @@ pub(crate) fn check_pipeline(
         may_convert.then(|| Pipeline::new(settings, plugins, properties).err()).flatten().unwrap_or_default();
     errors.extend(check_overrides(settings, files, properties));
     for key in [QUEUE_KEY, "offsets.storage.topic"] {
-        errors.extend(config.get(key).map(str::trim).filter(|it| !it.is_empty()).and_then(|it| check_topic(key, it)));
+        errors.extend(
+            config.get(key).map(str::trim).filter(|topic| !topic.is_empty()).and_then(|topic| check_topic(key, topic)),
+        );
     }
     match connector.connector_type() {
         ConnectorType::Sink => errors.extend(check_subscription(&config).err()),

@@ -184,9 +184,9 @@ impl Monitor {
         let stored = Box::pin(self.differences.update(updates.clone())).await;
         stored.map_err(|error| error.context("cannot store that the copy differs"))?;
         let mut left = self.updates.lock();
-        left.added.retain(|key, it| updates.added.get(key) != Some(it));
+        left.added.retain(|key, difference| updates.added.get(key) != Some(difference));
         left.resolved.retain(|key| !updates.resolved.contains(key));
-        left.copied.retain(|table, it| updates.copied.get(table) != Some(it));
+        left.copied.retain(|table, copied| updates.copied.get(table) != Some(copied));
         Ok(())
     }
 

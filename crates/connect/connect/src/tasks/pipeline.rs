@@ -245,7 +245,8 @@ impl Transformer {
             Some((predicate, is_negated)) => predicate.test(record).map(|matches| matches != *is_negated),
             None => Ok(true),
         };
-        let outcome = is_selected.and_then(|it| if it { self.transform.apply(record) } else { Ok(Verdict::Keep) });
+        let outcome = is_selected
+            .and_then(|is_selected| if is_selected { self.transform.apply(record) } else { Ok(Verdict::Keep) });
         outcome.map_err(|error| Failure {
             stage: Stage::Transform(self.alias.clone()),
             class: self.class.clone(),
@@ -280,11 +281,13 @@ impl Pipeline {
         let mut errors = Vec::new();
         let codec = |role| Codec::new(settings, plugins, role, properties).map_err(|found| errors.extend(found));
         let codecs = [Role::Key, Role::Value, Role::Header].map(codec);
+
         for key in ["transforms", "predicates"] {
             let aliases = config.list(key);
             let repeated = aliases.iter().enumerate().find(|(index, alias)| aliases[..*index].contains(alias));
             errors.extend(repeated.map(|(_, alias)| ConfigError::new(key, format!("`{alias}` is listed twice"))));
         }
+
         let mut transformers = Vec::new();
         for alias in config.list("transforms") {
             transformers.extend(Transformer::new(plugins, alias, &config).map_err(|found| errors.extend(found)));
@@ -292,6 +295,7 @@ impl Pipeline {
         for alias in config.list("predicates") {
             errors.extend(plugins.predicate(&format!("predicates.{alias}"), properties).err().unwrap_or_default());
         }
+
         errors.sort_by(|one, other| one.key.cmp(&other.key));
         errors.dedup();
         match codecs {

@@ -83,6 +83,7 @@ pub(super) async fn supervise(
     }
 }
 
+/// Runs the task, and restarts it after each failure that a restart may cure.
 async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, control: &Arc<Control>) {
     let mut attempts = 0;
     let mut caution = Caution::None;
@@ -91,6 +92,7 @@ async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, 
     let mut needs_progress = false;
     // How long the last run worked before it stalled or failed.
     let mut worked = Duration::ZERO;
+
     loop {
         let is_restart = caution != Caution::None;
         match control.target() {
@@ -105,12 +107,14 @@ async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, 
             }
             Target::Run => {}
         }
+
         if is_restart {
             control.metrics.restarts.add(1);
             control.update(|status| status.restarts += 1);
         }
         control.metrics.is_recovering.store(needs_progress, Ordering::Relaxed);
         let started = Instant::now();
+
         let outcome = tokio::select! {
             biased;
             never = clear_after_recovery(control, &failure, needs_progress, worked), if is_restart => match never {},
@@ -118,17 +122,20 @@ async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, 
         };
         let Err(error) = outcome else { return };
         let mut error = super::denial::explain_registry(error, &control.monitor);
+
         let stalled_since = control.monitor.recently_stalled_since();
         worked = stalled_since.unwrap_or_else(Instant::now).saturating_duration_since(started);
         if worked >= HEALTHY_AFTER {
             attempts = 0;
             has_repeated = false;
         }
+
         // One restart shows whether the cause lasts. Further ones would fill the topics with duplicates.
         if control.take_records_to_repeat() && std::mem::replace(&mut has_repeated, true) {
             error =
                 Error::fatal(format!("{error}; each restart repeats records, so the task waits for a user's restart"));
         }
+
         let delay = environment.settings.restart.delay(&error, attempts);
         // A start proves nothing if the task keeps failing after it, or if it has not worked since the last one.
         let has_only_stalled = stalled_since.is_some() && worked < MAX_TIME_TO_STALL;
@@ -139,6 +146,7 @@ async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, 
             Some(delay) => control.sleep(delay).await,
             None => return control.stopped().await,
         };
+
         let may_last = error.kind == ErrorKind::Data || is_restart;
         caution = if may_last { Caution::SingleRecords } else { Caution::Batches };
         attempts = attempts.saturating_add(1);
@@ -254,6 +262,7 @@ async fn start(
     let connector = find_connector(&environment.plugins, &spec.properties)?;
     let direction = connector.connector_type();
     *control.metrics.is_source.lock() = Some(direction == ConnectorType::Source);
+
     let mut properties = spec.properties.clone();
     properties.entry("name".to_owned()).or_insert_with(|| spec.connector.clone());
     let common = Config::parse(&common_keys(direction), &properties).map_err(joined)?;
@@ -262,11 +271,13 @@ async fn start(
     if !errors.is_empty() {
         return Err(joined(errors));
     }
+
     let reporter = control.clone();
     let name = spec.connector.clone();
     let task = spec.task;
     config.warnings().forward(move |key, message| reporter.warn(&name, task, key, message));
     config.warnings().observe(control.clone());
+
     let context = ConnectorContext::new(&spec.connector, config, environment.files.clone());
     let start = Start { environment: environment.clone(), spec, common, connector, context, control: control.clone() };
     Ok(match direction {

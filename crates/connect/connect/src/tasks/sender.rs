@@ -101,6 +101,7 @@ impl Sender {
         let mut originals = if self.errors.needs_originals() { records.clone() } else { Vec::new() };
         let mut deliveries = Vec::with_capacity(records.len());
         let mut filtered = None;
+
         for (index, mut record) in records.into_iter().enumerate() {
             let outcome = match self.send_record(&mut record, now_ms).await {
                 Ok(None) => {
@@ -122,6 +123,7 @@ impl Sender {
                 Err(error) => return Err(error),
             }
         }
+
         if let Some((count, topic)) = filtered {
             self.errors.filtered(count, || format!("a record for the topic {topic}{}", position(&offsets)));
         }
@@ -164,12 +166,14 @@ impl Sender {
             // Such a record does not show whether the others have keys.
             creator.ensure(&record.topic, true).await.map_err(produce_failure)?;
         }
+
         let count = self.producer.partitions_for(&record.topic).await.map_err(|error| send_failure(&error))?;
         let mut copy = record.clone();
         self.broadcast_id = now_ms.max(self.broadcast_id + 1);
         if record.key.value.is_null() && self.outputs.is_compacted(&record.topic).await.map_err(produce_failure)? {
             add_filler_key(&mut copy, self.broadcast_id);
         }
+
         if count > 1 {
             let numbers = [(Record::BROADCAST_ID, self.broadcast_id), (Record::BROADCAST_PARTITIONS, count as i64)];
             copy.headers.extend(numbers.map(|(key, number)| connect_api::Header {
@@ -177,6 +181,7 @@ impl Sender {
                 data: connect_api::Data::new(connect_api::Schema::of(connect_api::Type::Int64), number),
             }));
         }
+
         let mut deliveries = Vec::new();
         for partition in 0..count as i32 {
             deliveries.extend(self.produce(&mut Record { partition: Some(partition), ..copy.clone() }, now_ms).await?);

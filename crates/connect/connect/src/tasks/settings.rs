@@ -124,7 +124,9 @@ impl TaskSettings {
             restart: RestartPolicy {
                 backoff: config.millis("vltava.task.restart.backoff.ms"),
                 max_backoff: config.millis("vltava.task.restart.backoff.max.ms"),
-                max_attempts: config.integer("vltava.task.restart.max.attempts").and_then(|it| it.try_into().ok()),
+                max_attempts: config
+                    .integer("vltava.task.restart.max.attempts")
+                    .and_then(|attempts| attempts.try_into().ok()),
             },
             overridable: overridable(&config).map_err(|error| vec![error])?,
             exactly_once: config.text("exactly.once.source.support") == "enabled",

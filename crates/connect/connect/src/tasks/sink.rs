@@ -99,12 +99,14 @@ impl Sink {
         let mut consumer = Consumer::new(settings.consumer_config(&start.spec)?).map_err(Error::fatal)?;
         settings.clients.add(ClientKind::Consumer, consumer.admin().traffic());
         let errors = ErrorHandler::start(&start, None).await?;
+
         let (commits, requests) = mpsc::channel(1);
-        let group = consumer.group_metadata().map(|it| it.group_id).unwrap_or_default();
+        let group = consumer.group_metadata().map(|metadata| metadata.group_id).unwrap_or_default();
         let services = Services::Sink { commits, admin: consumer.admin().clone(), group };
         let Task::Sink(task) = start.task(errors.clone(), services).await? else {
             return Err(Error::fatal("the sink connector started a source task"));
         };
+
         let (listener, events) = mpsc::unbounded_channel();
         consumer.on_rebalance(Listener(listener));
         let subscribed = match start.common.get("topics.regex") {
@@ -112,11 +114,13 @@ impl Sink {
             None => consumer.subscribe(start.common.list("topics")),
         };
         subscribed.map_err(Error::fatal)?;
+
         // The worker watches its own cluster.
         let properties = settings.client_properties(Client::Consumer, &start.spec.properties);
         let is_other_cluster =
             settings.bootstrap_servers().is_some_and(|own| properties.get("bootstrap.servers") != Some(own));
         let warnings = start.context.config.warnings().clone();
+
         let mut watches = JoinSet::new();
         let watched = Arc::new(Mutex::default());
         watches.spawn(super::leaders::watch_sink(consumer.admin().clone(), control.clone(), watched.clone()));
@@ -133,6 +137,7 @@ impl Sink {
             };
             watches.spawn(watch.run());
         }
+
         Ok(Sink {
             takes_read_ends: task.takes_read_ends(),
             task,
@@ -208,7 +213,7 @@ impl Sink {
         if is_held || self.is_held || !by_task.is_empty() {
             let consumer = &mut self.member.consumer;
             let (paused, running): (Vec<_>, Vec<_>) =
-                consumer.assignment().into_iter().partition(|it| is_held || by_task.contains(it));
+                consumer.assignment().into_iter().partition(|partition| is_held || by_task.contains(partition));
             // Neither fails for assigned partitions.
             let _ = consumer.pause(&paused).and(consumer.resume(&running));
             self.is_held = is_held || !by_task.is_empty();
@@ -289,18 +294,21 @@ impl Sink {
         if partitions.is_empty() {
             return Ok(());
         }
+
         let consumer = &self.member.consumer;
         let admin = consumer.admin().clone();
-        let group = consumer.group_metadata().map(|it| it.group_id);
+        let group = consumer.group_metadata().map(|metadata| metadata.group_id);
         let failed = |error| Error::failed(error).context("cannot read the committed offsets");
         let mut committed =
             admin.list_group_offsets(&group.unwrap_or_default(), Some(&partitions)).await.map_err(failed)?;
+
         let mut opened = Vec::with_capacity(partitions.len());
         for partition in partitions {
             let offset = committed.remove(&partition).transpose().map_err(failed)?.flatten();
             self.progress.opened(&partition, offset.as_ref(), &self.warnings);
             opened.push((partition, offset));
         }
+
         self.member.open.extend(opened.clone());
         self.member.serve(self.task.open(&opened)).await?;
         self.schedule_wake();
@@ -346,21 +354,25 @@ impl Sink {
             }
             return Ok(());
         }
+
         self.control.metrics.add_batch(records.len());
         self.note_first_offsets(&records);
         let converted = self.convert_all(records).await;
         self.errors.flush().await?;
+
         if let Ok(event) = self.events.try_recv() {
             self.rebalance(event).await?;
         }
         if !self.batch.is_empty() && self.retry_at.is_none() {
             self.put().await?;
         }
+
         if converted.is_err() {
             // The next start then begins at the bad record.
             self.commit().await?;
             return converted;
         }
+
         let delay = if self.cautious_batches > 0 { Duration::ZERO } else { self.commit_interval };
         self.cautious_batches = self.cautious_batches.saturating_sub(1);
         self.commit_at.get_or_insert_with(|| Instant::now() + delay);
@@ -379,7 +391,8 @@ impl Sink {
     fn sample_active(&self, consumed: &SinkOffsets) {
         let uncommitted = |(partition, position): (&TopicPartition, &CommittedOffset)| {
             let first = *self.first_offsets.get(partition)?;
-            let committed = self.member.open.get(partition)?.as_ref().map_or(first, |it| it.offset.max(first));
+            let committed =
+                self.member.open.get(partition)?.as_ref().map_or(first, |committed| committed.offset.max(first));
             Some((position.offset - committed).max(0))
         };
         self.control.metrics.active_counts.record(consumed.iter().filter_map(uncommitted).sum::<i64>() as f64);
@@ -391,6 +404,7 @@ impl Sink {
         self.batch.reserve(records.len());
         let mut records = records.into_iter();
         let mut filtered = None;
+
         let outcome = loop {
             let Some(origin) = records.next() else { break Ok(()) };
             self.active.note(&origin.partition.topic);
@@ -413,12 +427,14 @@ impl Sink {
                     Err(error) => Err(error),
                 },
             };
+
             for unread in records.rev().chain([origin]) {
                 // This fails only for a partition that is gone, and whose position is not committed.
                 let _ = self.member.consumer.seek(&unread.partition, unread.offset);
             }
             break outcome;
         };
+
         if let Some((count, first)) = filtered {
             self.errors.filtered(count, || format!("{} at offset {}", first.partition, first.offset));
         }
@@ -445,6 +461,7 @@ impl Sink {
                 self.commit().await?;
                 count = 1;
             }
+
             let began = Instant::now();
             match self.member.serve(self.task.put(&self.batch[..count])).await {
                 Err(error) if error.kind == ErrorKind::Retriable => {
@@ -453,6 +470,7 @@ impl Sink {
                 }
                 outcome => outcome?,
             }
+
             self.errors.call_succeeded(&mut self.attempts);
             if count > 0 {
                 self.control.metrics.batch_times.record_since(began);
@@ -465,6 +483,7 @@ impl Sink {
                 break;
             }
         }
+
         if self.retry_at.take().is_some() {
             self.commit_at.get_or_insert_with(|| Instant::now() + self.commit_interval);
         }
@@ -487,7 +506,10 @@ impl Sink {
     }
 
     fn is_ahead(&self, partition: &TopicPartition, position: &CommittedOffset) -> bool {
-        self.member.open.get(partition).is_some_and(|it| it.as_ref().map_or(0, |it| it.offset) < position.offset)
+        self.member
+            .open
+            .get(partition)
+            .is_some_and(|committed| committed.as_ref().map_or(0, |committed| committed.offset) < position.offset)
     }
 
     /// Flushes the task and commits what it reports as safe. A commit that fails for now is repeated later.
@@ -499,6 +521,7 @@ impl Sink {
             self.failed_commits.succeeded();
             return Ok(());
         }
+
         self.sample_active(&consumed);
         let began = Instant::now();
         let outcome = match self.member.serve(self.task.flush(consumed.clone())).await {
@@ -514,6 +537,7 @@ impl Sink {
             }
             outcome => outcome.inspect(|()| self.failed_commits.succeeded())?,
         }
+
         self.sample_active(&consumed);
         if consumed.iter().any(|(partition, position)| self.is_ahead(partition, position)) {
             self.commit_at = Some(Instant::now() + self.commit_interval.max(MIN_RECOMMIT_DELAY));

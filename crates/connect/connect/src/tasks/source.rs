@@ -111,6 +111,7 @@ impl Source {
         let max_bytes_in_flight = max_bytes_in_flight(&config);
         let stall_timeout = KAFKA_STALL_TIMEOUT + config.linger;
         let prober = Admin::new(AdminConfig::new(config.client.clone())).map_err(Error::fatal)?;
+
         let producer = match environment.settings.exactly_once {
             true => exactly_once::producer(&start, config).await?,
             // The task skips each record that fails, so a valid one must not fail together with its batch.
@@ -120,6 +121,7 @@ impl Source {
             false => Producer::new(config).map_err(Error::fatal)?,
         };
         environment.settings.clients.add(ClientKind::Producer, producer.admin().traffic());
+
         // The previous producer is fenced by now, so its transaction cannot keep the reader of the offsets waiting.
         let offsets = match environment.open_offsets(&spec.connector, &spec.properties).await {
             Ok(offsets) => offsets,
@@ -127,9 +129,11 @@ impl Source {
         };
         let loss_id = Box::pin(start.review_loss(&offsets)).await?;
         let offsets = Arc::new(StoredOffsets::new(offsets));
+
         let errors = ErrorHandler::start(&start, Some(&producer)).await?;
         let outputs = Arc::new(OutputTopics::new(producer.admin(), prober, control.clone(), stall_timeout));
         let sender = Sender::new(&start, producer.clone(), errors.clone(), outputs.clone())?;
+
         let (notifier, notices) = mpsc::unbounded_channel();
         let shared = Shared {
             producer,
@@ -144,11 +148,13 @@ impl Source {
             true => Guarantee::ExactlyOnce(ExactlyOnce::new(&start, shared)),
             false => Guarantee::AtLeastOnce(AtLeastOnce::new(environment.settings.commit_interval, shared)),
         };
+
         let (interrupt, interrupted) = watch::channel(false);
         let services = Services::Source { offsets, interrupt: interrupted, loss_id, outputs: outputs.clone() };
         let Task::Source(task) = start.task(errors.clone(), services).await? else {
             return Err(Error::fatal("the source connector started a sink task"));
         };
+
         let ids = TopicIds::of(&environment.offsets, &spec.connector);
         let id_comparison = tokio::spawn(outputs.clone().keep_comparing_ids(ids));
         Ok(Source {
@@ -197,6 +203,7 @@ impl Source {
         let mut recovery_time = None;
         let interrupt = self.interrupt.clone();
         let outputs = self.outputs.clone();
+
         loop {
             self.pass_notices().await?;
             let target = self.control.target();
@@ -213,6 +220,7 @@ impl Source {
                 self.control.set_state(TaskState::Running);
                 continue;
             }
+
             let began = Instant::now();
             // An idle source that has reconnected returns nothing.
             let recovery = async {
@@ -226,6 +234,7 @@ impl Source {
                 never = recovery => never,
                 never = control.monitor.watch_poll(&interrupt) => match never {},
             };
+
             let batch = match polled {
                 Err(error) if error.kind == ErrorKind::Retriable => {
                     recovery_time = Some((began.elapsed() * 2 + RECOVERY_MARGIN).min(MAX_RECOVERY_TIME));
@@ -238,6 +247,7 @@ impl Source {
                     outcome.inspect(|_| self.errors.call_succeeded(&mut attempts))?
                 }
             };
+
             if !batch.records.is_empty() {
                 control.metrics.batch_times.record_since(began);
             }

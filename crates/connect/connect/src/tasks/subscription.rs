@@ -29,7 +29,7 @@ pub(super) struct Watch {
 
 impl Watch {
     pub async fn run(self) {
-        let pattern = self.common.get("topics.regex").and_then(|it| Pattern::new(it).ok());
+        let pattern = self.common.get("topics.regex").and_then(|text| Pattern::new(text).ok());
         let names = self.common.list("topics");
         let is_subscribed = |name: &str| match &pattern {
             Some(pattern) => pattern.matches(name) == Ok(true),
@@ -81,18 +81,21 @@ impl Watch {
 
     async fn compare_ids(&self, mut listed: Vec<TopicListing>) -> Result<()> {
         let known = self.ids.all();
-        listed.retain(|it| !it.id.is_zero() && known.get(&it.name).is_none_or(|old| old.topic != it.id.to_string()));
+        listed.retain(|topic| {
+            !topic.id.is_zero() && known.get(&topic.name).is_none_or(|old| old.topic != topic.id.to_string())
+        });
         if listed.is_empty() {
             return Ok(());
         }
         let cluster = self.admin.describe_cluster(false).await.map_err(Error::failed)?.cluster_id;
         // A mirror on another cluster has another id, but the same records.
-        for topic in listed.iter().filter(|it| known.get(&it.name).is_some_and(|old| old.cluster == cluster)) {
+        for topic in listed.iter().filter(|topic| known.get(&topic.name).is_some_and(|old| old.cluster == cluster)) {
             report(&topic.name, &self.warnings);
         }
         self.control.monitor.store_differences().await?;
-        let ids =
-            listed.into_iter().map(|it| (it.name, TopicId { cluster: cluster.clone(), topic: it.id.to_string() }));
+        let ids = listed
+            .into_iter()
+            .map(|topic| (topic.name, TopicId { cluster: cluster.clone(), topic: topic.id.to_string() }));
         self.ids.set(ids.collect()).await
     }
 }
@@ -112,7 +115,7 @@ impl Progress {
         if self.was_committed.remove(partition) == Some(true) && committed.is_none() {
             report(&partition.topic, warnings);
         }
-        self.next.insert(partition.clone(), committed.map_or(0, |it| it.offset));
+        self.next.insert(partition.clone(), committed.map_or(0, |committed| committed.offset));
     }
 
     pub fn closed(&mut self, partition: &TopicPartition, is_committed: bool) {

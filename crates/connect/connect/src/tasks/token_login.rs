@@ -14,13 +14,16 @@ const CLIENT_ID: &str = "sasl.oauthbearer.client.credentials.client.id";
 pub(super) fn withhold(inherited: &mut Properties, overrides: &Properties) {
     let worker: Properties = with_java_names(inherited.iter()).into_iter().collect();
     let overrides = with_java_names(overrides).into_iter();
-    let changed: Vec<String> = overrides.filter(|(key, value)| worker.get(key) != Some(value)).map(|it| it.0).collect();
+    let changed: Vec<String> =
+        overrides.filter(|(key, value)| worker.get(key) != Some(value)).map(|(key, _)| key).collect();
     let changes = |wanted: &str| changed.iter().any(|key| key == wanted);
     let changes_request = changes(TOKEN_ENDPOINT) || changed.iter().any(|key| key.starts_with(ASSERTION_PREFIX));
     // A login module can name a proxy, or Strimzi's token endpoint.
     let changes_any = changes_request || changes(JAAS) || changes("bootstrap.servers");
     inherited.retain(|key, value| match key.as_str() {
-        TOKEN_ENDPOINT => !(changes_any && value.trim().get(..5).is_some_and(|it| it.eq_ignore_ascii_case("file:"))),
+        TOKEN_ENDPOINT => {
+            !(changes_any && value.trim().get(..5).is_some_and(|scheme| scheme.eq_ignore_ascii_case("file:")))
+        }
         JAAS if has_strimzi_options(value) => !changes_any,
         // As with a password, a connector may use a client secret for another cluster, but not for another provider.
         JAAS => !(changes_request && value.contains("OAuthBearerLoginModule")),

@@ -79,12 +79,15 @@ impl Group {
             if default.is_none() { key.required() } else { key }
         });
         let config = Config::parse(&keys, properties)?;
-        if let Some(key) = keys.iter().find(|key| config.integer(&key.name).is_some_and(|it| it == 0 || it < -1)) {
+        if let Some(key) =
+            keys.iter().find(|key| config.integer(&key.name).is_some_and(|number| number == 0 || number < -1))
+        {
             return Err(vec![ConfigError::new(&key.name, &key.doc)]);
         }
         let mut template = default.map_or_else(|| NewTopic::with_defaults(""), |default| default.template.clone());
         template.partitions = config.integer(&keys[0].name).map(|count| count as i32).or(template.partitions);
-        template.replication_factor = config.integer(&keys[1].name).map(|it| it as i16).or(template.replication_factor);
+        template.replication_factor =
+            config.integer(&keys[1].name).map(|factor| factor as i16).or(template.replication_factor);
         template.configs = ::config::units::all_plain(with_prefix(properties, &key(""))).into_iter().collect();
         template.configs.retain(|key, _| !["partitions", "replication.factor", "include", "exclude"].contains(&&**key));
         let patterns = |suffix| config.patterns(&key(suffix)).map_err(|error| vec![error]);

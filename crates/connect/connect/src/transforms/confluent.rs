@@ -88,7 +88,7 @@ impl Transform for ExtractTopic {
     fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
         let found = match (self.side, &self.path, self.field.as_deref()) {
             (None, _, name) => {
-                record.headers.iter().rfind(|header| Some(&*header.key) == name).map(|it| &it.data.value)
+                record.headers.iter().rfind(|header| Some(&*header.key) == name).map(|header| &header.data.value)
             }
             (Some(side), Some(path), _) => match path.select(&side.of(record).value)?.unwrap_or_default()[..] {
                 [] => None,

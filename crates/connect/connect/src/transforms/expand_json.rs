@@ -74,7 +74,9 @@ impl Expander {
             Value::String(text) if text.starts_with('{') => Losses::of(|| json::parse(text.as_bytes())),
             _ => return Err("it is not the text of a JSON object"),
         };
-        losses.for_each(|loss| self.warnings.warn(&format!("{EXPAND} ({})", loss.name()), loss));
+        for loss in losses {
+            self.warnings.warn(&format!("{EXPAND} ({})", loss.name()), loss);
+        }
         let mut value = parsed.map_err(|_| "it is not valid JSON")?;
         self.name_bytes.set(0);
         let schema = self.infer(Some(name), &mut value)?.ok_or(MIXED)?;
@@ -174,9 +176,11 @@ impl Expander {
 
     fn convert(&self, value: Value, schema: &Schema, budget: &mut usize) -> Result<Value> {
         match (value, &schema.kind) {
-            (Value::Array(items), Type::Array(item)) => {
-                items.into_iter().map(|it| self.convert(it, item, budget)).collect::<Result<_>>().map(Value::Array)
-            }
+            (Value::Array(items), Type::Array(item)) => items
+                .into_iter()
+                .map(|element| self.convert(element, item, budget))
+                .collect::<Result<_>>()
+                .map(Value::Array),
             (Value::Map(entries), Type::Struct(members)) => {
                 *budget = budget.checked_sub(members.len()).ok_or(TOO_LARGE)?;
                 let mut values = vec![Value::Null; members.len()];

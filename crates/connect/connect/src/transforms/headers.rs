@@ -111,7 +111,8 @@ impl HeaderFrom {
             Fields::Map(entries) => entries.retain(|(key, _)| !key.as_str().is_some_and(is_moved)),
             Fields::Struct(row) => {
                 self.replace_null.fill(row);
-                let derive = |schema: &_| Projection::new(schema, |it| (!is_moved(&it.name)).then(|| it.name.clone()));
+                let derive =
+                    |schema: &_| Projection::new(schema, |field| (!is_moved(&field.name)).then(|| field.name.clone()));
                 self.remainders.get(&row.schema, derive)?.apply(row);
             }
         }

@@ -101,7 +101,9 @@ impl Transform for InsertField {
                     fields::with_fields(schema, schema.fields().iter().chain(added).cloned().collect())
                 };
                 row.schema = self.schemas.get(&row.schema, derive)?.clone();
-                self.additions.iter().try_for_each(|(source, _)| content(*source, true).map(|it| row.values.push(it)))
+                self.additions
+                    .iter()
+                    .try_for_each(|(source, _)| content(*source, true).map(|value| row.values.push(value)))
             }
         })?;
         Ok(Verdict::Keep)

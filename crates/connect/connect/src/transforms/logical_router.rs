@@ -71,11 +71,13 @@ impl Transform for LogicalRouter {
             Ok(topic.map(|topic| (topic.into(), shard.unwrap_or_else(|| old.to_string()).into())))
         })?;
         let Some((topic, shard)) = route else { return Ok(Verdict::Keep) };
+
         let rename = |schema: &Schema, suffix: &str, members: Vec<Field>| {
             let name = format!("{topic}.{suffix}");
             let name = if config.text("schema.name.adjustment.mode") == "avro" { avro_name(&name, "_.") } else { name };
             Ok::<_, Error>(fields::with_fields(schema, members)?.with_optional(schema.optional).named(name))
         };
+
         fields::edit(&mut record.key, |key| {
             match (key, &self.field) {
                 (Fields::Struct(key), field) => {
@@ -89,6 +91,7 @@ impl Transform for LogicalRouter {
             }
             Ok(())
         })?;
+
         if let Value::Struct(event) = &mut record.value.value
             && fields::is_envelope(&event.schema)
         {
@@ -104,8 +107,10 @@ impl Transform for LogicalRouter {
                     row.schema = field.schema.clone();
                 }
             }
-            (event.schema, record.value.schema) = (schema.clone(), Some(schema.clone()));
+            event.schema = schema.clone();
+            record.value.schema = Some(schema.clone());
         }
+
         record.topic = topic;
         Ok(Verdict::Keep)
     }

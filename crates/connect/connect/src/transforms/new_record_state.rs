@@ -206,9 +206,11 @@ impl NewRecordState {
         if is_truncate || (is_delete && self.on_delete == OnDelete::Drop) {
             return Ok(Verdict::Drop);
         }
+
         let rewrites = self.on_delete == OnDelete::Rewrite;
         let derive = |schema: &Schema| Plan::new(schema, &self.fields, &self.headers, rewrites);
-        let plan = if let Value::Struct(it) = &event { Some(self.plans.get(&it.schema, derive)?) } else { None };
+        let plan =
+            if let Value::Struct(envelope) = &event { Some(self.plans.get(&envelope.schema, derive)?) } else { None };
         for (index, header) in self.headers.iter().enumerate() {
             let schema = plan.and_then(|plan| plan.headers[index].clone());
             let value = header.value(&event).cloned();
@@ -218,17 +220,20 @@ impl NewRecordState {
                     .push(Header { key: header.new_name.clone(), data: Data { schema, value: value.into() } });
             }
         }
+
         let fields = self.fields.iter().enumerate().filter(|(index, _)| plan.is_none_or(|plan| plan.has_field[*index]));
         let deleted = Text::from_static(if is_delete { "true" } else { "false" });
         let added: Vec<(Text, Value)> = (rewrites.then(|| (Text::from_static(DELETED), deleted.into())).into_iter())
             .chain(fields.map(|(_, field)| (field.new_name.clone(), field.value(&event).cloned().into())))
             .collect();
+
         let row = take_field(&mut event, if is_delete { "before" } else { "after" });
         route(record, &row, self.route_by.as_deref())?;
         if is_delete && (!rewrites || row.is_null()) {
             record.value.schema = plan.filter(|_| self.on_delete != OnDelete::Tombstone).map(|plan| plan.row.clone());
             return Ok(Verdict::Keep);
         }
+
         record.value.value = row;
         fields::edit(&mut record.value, |fields| {
             match (fields, plan) {
@@ -241,7 +246,7 @@ impl NewRecordState {
                 }
                 (Fields::Map(row), None) => added
                     .into_iter()
-                    .for_each(|(name, it)| fields::insert(row, &name, it, &self.warnings, "add.fields.prefix")),
+                    .for_each(|(name, value)| fields::insert(row, &name, value, &self.warnings, "add.fields.prefix")),
                 _ => return Err(Error::data("the row of the change event does not match the schema of `after`")),
             }
             Ok(())

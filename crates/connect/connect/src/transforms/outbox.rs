@@ -175,26 +175,34 @@ impl EventRouter {
             let topic = self.pattern.replace(&route, self.config.text("route.topic.replacement"))?;
             Ok(topic.unwrap_or_else(|| route.to_string()).into())
         })?;
+
         record.key = data(self.column(row, KEY)?);
         record.partition = None;
         record.headers.push(Header { key: Text::from_static("id"), data: data(self.column(row, ID)?) });
+
         let payload = self.column(row, PAYLOAD)?;
         let is_empty = payload.1.is_null() || payload.1.as_str().is_some_and(|text| text.trim().is_empty());
         let expander = self.expander.as_mut().filter(|_| !is_empty);
         let payload =
             expander.and_then(|expander| expander.expand(self.config.text(PAYLOAD), &payload.1)).unwrap_or(payload);
+
         let mut envelope = Vec::new();
-        for it in self.additional.iter().filter(|it| !self.ignores_missing || row.get(&it.column).is_some()) {
-            let (schema, value) = column(row, ADDITIONAL, &it.column)?;
-            match it.placement {
-                Placement::Header => record.headers.push(Header { key: it.alias.clone(), data: data((schema, value)) }),
-                Placement::Envelope => envelope.push((Field::new(it.alias.clone(), schema), value)),
+        for addition in
+            self.additional.iter().filter(|addition| !self.ignores_missing || row.get(&addition.column).is_some())
+        {
+            let (schema, value) = column(row, ADDITIONAL, &addition.column)?;
+            match addition.placement {
+                Placement::Header => {
+                    record.headers.push(Header { key: addition.alias.clone(), data: data((schema, value)) })
+                }
+                Placement::Envelope => envelope.push((Field::new(addition.alias.clone(), schema), value)),
                 Placement::Partition => record.partition = int32(ADDITIONAL, &value)?,
             }
         }
+
         record.value = if is_empty && self.config.flag("route.tombstone.on.empty.payload") {
             Data::NULL
-        } else if self.additional.iter().any(|it| it.placement == Placement::Envelope) {
+        } else if self.additional.iter().any(|addition| addition.placement == Placement::Envelope) {
             envelope.insert(0, (Field::new("payload", payload.0), payload.1));
             self.envelope(row, &route, envelope)?
         } else {

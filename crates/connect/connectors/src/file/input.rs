@@ -123,17 +123,20 @@ impl Follower {
             Ok(metadata) if !metadata.is_file() => return Err(not_regular(&self.name).into()),
             _ => {}
         }
+
         let mut file = File::open(&path).await.map_err(|error| failed("open", &path, error))?;
         let stored = self.stored.take().filter(|_| self.position > 0);
         if file.metadata().await.is_ok_and(|metadata| metadata.len() < self.position) {
             self.report_unread();
             return Ok(Some(Progress::Truncated));
         }
+
         self.head = Head::read(&mut file, 0).await.map_err(|error| failed("read", &path, error))?;
         if stored.is_some_and(|stored| !self.head.starts_with(&stored)) {
             self.report_unread();
             return Ok(Some(Progress::Replaced));
         }
+
         self.head.truncate(self.position);
         if let Some(before) = self.position.checked_sub(1)
             && file.seek(SeekFrom::Start(before)).await.is_ok()
@@ -143,6 +146,7 @@ impl Follower {
             let remedy = "if the file was replaced, reset the offsets to read all of it";
             self.warnings.warn(FILE, format_args!("the stored position {position} is inside a line; {remedy}"));
         }
+
         file.seek(SeekFrom::Start(self.position)).await.map_err(|error| failed("seek in", &path, error))?;
         self.file = Some(file);
         Ok(None)

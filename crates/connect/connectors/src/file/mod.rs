@@ -23,7 +23,9 @@ async fn validate(context: &ConnectorContext) -> Vec<ConfigError> {
         return Vec::from_iter((!context.files.allows_standard_streams()).then(|| ConfigError::new(FILE, problem)));
     };
     match context.files.resolve(FILE, file) {
-        Ok(path) if tokio::fs::metadata(&path).await.is_ok_and(|it| !it.is_file()) => vec![not_regular(file)],
+        Ok(path) if tokio::fs::metadata(&path).await.is_ok_and(|metadata| !metadata.is_file()) => {
+            vec![not_regular(file)]
+        }
         Ok(_) => Vec::new(),
         Err(error) => vec![error],
     }

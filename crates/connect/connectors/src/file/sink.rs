@@ -59,8 +59,8 @@ impl Connector for FileSink {
 async fn missing_directory(context: &ConnectorContext) -> Option<ConfigError> {
     let file = context.config.get(FILE)?;
     let path = context.files.resolve(FILE, file).ok()?;
-    let directory = path.parent().filter(|it| !it.as_os_str().is_empty())?;
-    let exists = tokio::fs::metadata(directory).await.is_ok_and(|it| it.is_dir());
+    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty())?;
+    let exists = tokio::fs::metadata(directory).await.is_ok_and(|metadata| metadata.is_dir());
     (!exists).then(|| {
         ConfigError::new(FILE, format!("the directory of {file} does not exist; create it, or the task fails"))
     })
@@ -78,7 +78,7 @@ fn open(path: &Path) -> io::Result<File> {
         file.write_all(b"\n")?;
     }
     // The name of a new file is durable only after an fsync of its directory.
-    if let Some(directory) = path.parent().filter(|it| !it.as_os_str().is_empty()) {
+    if let Some(directory) = path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
         File::open(directory)?.sync_all()?;
     }
     Ok(file)
@@ -138,6 +138,7 @@ impl SinkTask for Appender {
         if !self.is_dirty {
             self.follow_name().await?;
         }
+
         let mut lines = std::mem::take(&mut self.lines);
         let file = self.file.clone();
         lines.clear();
@@ -146,15 +147,19 @@ impl SinkTask for Appender {
                 Value::String(text) => lines.extend_from_slice(text.as_bytes()),
                 value => {
                     let (written, losses) = Losses::of(|| write!(lines, "{value}"));
-                    losses.for_each(|loss| self.warnings.warn(FILE, loss));
+                    for loss in losses {
+                        self.warnings.warn(FILE, loss);
+                    }
                     written.map_err(Error::failed)?;
                 }
             }
             lines.push(b'\n');
         }
+
         if memchr::memchr_iter(b'\n', &lines).count() > records.len() {
             self.warnings.warn(FILE, "a value contains a line break, so it takes several lines");
         }
+
         self.is_dirty = true;
         let write = move || {
             match file {

@@ -97,7 +97,7 @@ impl Connector for FileSource {
 }
 
 fn position_of(offset: &SourceOffset) -> Result<u64> {
-    let position = offset.get("position").and_then(|it| it.as_i64()?.try_into().ok());
+    let position = offset.get("position").and_then(|position| position.as_i64()?.try_into().ok());
     position.ok_or_else(|| Error::fatal("the offset needs a `position` that is a whole number of bytes, from 0"))
 }
 

@@ -90,11 +90,13 @@ impl Endpoint {
         let mut retries = self.config.count("max.retries");
         let mut may_renew = self.oauth.is_some();
         let mut retrying = self.config.warnings().retrying("send a request to the server");
+
         loop {
             let mut request = self.client.request(self.method.clone(), url.clone()).headers(self.headers.clone());
             if let Some(token) = self.token().await? {
                 request = request.header(AUTHORIZATION, token);
             }
+
             let (cause, wait) = match request.body(body.clone()).send().await {
                 Err(error) => (describe(error), None),
                 Ok(response) => {
@@ -119,6 +121,7 @@ impl Endpoint {
                     }
                 }
             };
+
             retrying.failed(&cause);
             retries = retries.checked_sub(1).ok_or_else(|| Error::failed(cause))?;
             tokio::time::sleep(wait.unwrap_or(self.config.millis("retry.backoff.ms"))).await;

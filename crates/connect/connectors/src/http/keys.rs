@@ -92,12 +92,12 @@ pub(super) fn keys() -> Vec<Key> {
 /// Whether a body has a prefix, separators and a suffix. Confluent's connector has no switch, and frames single records.
 pub(super) fn is_batched(config: &Config) -> bool {
     let is_confluent = config.text("connector.class").trim() == CONFLUENT;
-    config.get("batching.enabled").map_or(is_confluent || config.count("batch.max.size") > 1, |it| it == "true")
+    config.get("batching.enabled").map_or(is_confluent || config.count("batch.max.size") > 1, |value| value == "true")
 }
 
 pub(super) fn is_array(config: &Config) -> bool {
     let is_json = config.text("request.body.format") == "json";
-    let is_wanted = config.get("batch.json.as.array").map_or(is_json, |it| it == "true");
+    let is_wanted = config.get("batch.json.as.array").map_or(is_json, |value| value == "true");
     is_wanted
         && is_batched(config)
         && (is_json || config.flag("batching.enabled") || config.count("batch.max.size") > 1)

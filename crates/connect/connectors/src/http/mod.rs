@@ -116,11 +116,15 @@ impl Sender {
                 let (written, losses) =
                     Losses::of(|| json::write_payload(&mut body, schema.as_ref(), value, self.json));
                 written?;
-                losses.for_each(|loss| self.warnings.warn("request.body.format", loss));
+                for loss in losses {
+                    self.warnings.warn("request.body.format", loss);
+                }
             }
         }
         let (url, losses) = Losses::of(|| self.endpoint.url(&record.record));
-        losses.for_each(|loss| self.warnings.warn("http.url", loss));
+        for loss in losses {
+            self.warnings.warn("http.url", loss);
+        }
         Ok(Prepared { record, url: url?, body })
     }
 
@@ -188,7 +192,7 @@ impl Sender {
 
     async fn send(&self, batch: &[Prepared<'_>]) -> Result<()> {
         let [prefix, separator, suffix] = &self.framing;
-        let bodies: Vec<&[u8]> = batch.iter().map(|it| it.body.as_slice()).collect();
+        let bodies: Vec<&[u8]> = batch.iter().map(|request| request.body.as_slice()).collect();
         let body = [prefix.as_bytes(), &bodies.join(separator.as_bytes()), suffix.as_bytes()].concat();
         self.endpoint.send(&batch[0].url, body.into()).await
     }
@@ -200,7 +204,7 @@ impl SinkTask for Sender {
         let mut done = std::mem::take(&mut self.done);
         for same in records.chunk_by(|one, next| one.origin.partition == next.origin.partition) {
             done.extend(
-                same.last().map(|it| (it.origin.partition.clone(), CommittedOffset::new(it.origin.offset + 1))),
+                same.last().map(|last| (last.origin.partition.clone(), CommittedOffset::new(last.origin.offset + 1))),
             );
         }
         let (outcome, left) = self.send_all(records).await;
@@ -209,7 +213,8 @@ impl SinkTask for Sender {
             return outcome;
         }
         for SinkRecord { origin, .. } in left {
-            done.entry(origin.partition.clone()).and_modify(|it| it.offset = it.offset.min(origin.offset));
+            done.entry(origin.partition.clone())
+                .and_modify(|committed| committed.offset = committed.offset.min(origin.offset));
         }
         // The restart then sends no accepted record again. The first error is the one to report.
         let _ = self.host.commit(done).await;

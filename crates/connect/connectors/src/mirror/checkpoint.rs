@@ -53,8 +53,11 @@ impl Connector for MirrorCheckpoint {
         let filter = Filter::new(&context.config, "groups")?;
         let listed = Flow::new(context)?.admin("source")?.list_groups(&GroupFilter::default()).await;
         let listed = listed.map_err(|error| Error::failed(error).context("the source cluster"))?;
-        listed.failed.iter().for_each(|(broker, error)| tracing::warn!(broker, %error, "cannot list groups"));
-        let consumers = listed.found.into_iter().filter(|it| matches!(&*it.protocol_type, "" | "consumer" | "streams"));
+        for (broker, error) in listed.failed.iter() {
+            tracing::warn!(broker, %error, "cannot list groups");
+        }
+        let consumers =
+            listed.found.into_iter().filter(|group| matches!(&*group.protocol_type, "" | "consumer" | "streams"));
         let mut groups: Vec<String> =
             consumers.map(|consumer| consumer.group_id).filter(|id| filter.selects(id)).collect();
         groups.sort_unstable();
@@ -119,9 +122,11 @@ impl Syncs {
             self.consumer.assign(partitions.clone())?;
             self.consumer.seek_to_beginning(&partitions)?;
         }
+
         let listed =
             admin.list_offsets([(self.partition.clone(), OffsetSpec::Latest)], IsolationLevel::ReadCommitted).await;
         let end = listed.into_values().next().transpose()?.and_then(|listed| listed.offset).unwrap_or(0);
+
         let mut advanced = Instant::now();
         while self.consumer.position(&self.partition).await? < end {
             let records = match self.consumer.poll(POLL_TIMEOUT).await {
@@ -206,6 +211,7 @@ impl SourceTask for CheckpointTask {
             () = tokio::time::sleep_until(self.due) => {}
             () = self.host.interrupted() => return Ok(batch),
         }
+
         self.syncs.read_to_end().await.map_err(Error::failed)?;
         let reported = std::mem::take(&mut self.untranslated);
         let mut failures = serde_json::Map::new();
@@ -219,16 +225,18 @@ impl SourceTask for CheckpointTask {
                 failures.insert(group, error.message.into());
             }
         }
-        let untranslated = Some(self.untranslated.clone()).filter(|it| !it.is_empty());
-        if let Some(offsets) = untranslated.as_ref().filter(|it| it.len() != reported.len()) {
+
+        let untranslated = Some(self.untranslated.clone()).filter(|offsets| !offsets.is_empty());
+        if let Some(offsets) = untranslated.as_ref().filter(|offsets| offsets.len() != reported.len()) {
             tracing::warn!(?offsets, "no offset sync covers these offsets of groups, so they are not translated");
         }
         self.host.set_detail("untranslated_offsets", untranslated.into());
+
         match failures.values().next() {
             Some(error) => self.translating.failed(error),
             None => self.translating.succeeded(),
         }
-        self.host.set_detail("failed_groups", Some(failures).filter(|it| !it.is_empty()).into());
+        self.host.set_detail("failed_groups", Some(failures).filter(|failures| !failures.is_empty()).into());
         self.due = Instant::now() + interval(self.flow.config()).unwrap_or(READ_TIMEOUT);
         Ok(batch)
     }

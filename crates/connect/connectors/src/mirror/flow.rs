@@ -86,7 +86,8 @@ pub(super) fn matches_any(patterns: &[Pattern], name: &str) -> bool {
 pub(super) fn warn_of_unmatched(config: &Config, key: &str, selected: &[String]) -> Result<()> {
     let is_unmatched = |pattern: &Pattern| !selected.iter().any(|name| pattern.matches(name) == Ok(true));
     let patterns = config.list(key).into_iter().zip(config.patterns(key)?);
-    let unmatched: Vec<&str> = patterns.filter(|(text, it)| *text != ".*" && is_unmatched(it)).map(|it| it.0).collect();
+    let unmatched: Vec<&str> =
+        patterns.filter(|(text, pattern)| *text != ".*" && is_unmatched(pattern)).map(|(text, _)| text).collect();
     if !unmatched.is_empty() {
         let remedy = format!("check the pattern, `{key}.exclude` and the source's ACLs");
         let message = format!("nothing is copied for {}; {remedy}", unmatched.join(", "));
@@ -212,7 +213,9 @@ impl Flow {
             format!("{side}.cluster.{kind}."),
             format!("{side}.{kind}."),
         ];
-        prefixes.iter().for_each(|prefix| properties.extend(self.config().with_prefix(prefix)));
+        for prefix in prefixes.iter() {
+            properties.extend(self.config().with_prefix(prefix));
+        }
         properties.retain(|key, _| key != "alias" && !key.starts_with("override."));
         if properties.get("bootstrap.servers").is_none_or(String::is_empty) {
             let key = format!("{side}.cluster.bootstrap.servers");

@@ -17,7 +17,7 @@ const CLIENTS: [&str; 3] = ["consumer.", "producer.", "admin."];
 /// The three connectors often share one configuration, so each accepts the keys of the others.
 pub(super) fn describe(name: &str, alias: &str, own: Vec<Key>) -> Description {
     let class = format!("org.apache.kafka.connect.mirror.{name}");
-    let own = own.into_iter().map(|key| match APACHE_DEFAULTS.iter().find(|it| it.0 == key.name) {
+    let own = own.into_iter().map(|key| match APACHE_DEFAULTS.iter().find(|(overridden, _)| *overridden == key.name) {
         Some((_, default)) => key.default_under(&class, default).default_under(name, default),
         None => key,
     });
@@ -33,7 +33,10 @@ pub(super) fn describe(name: &str, alias: &str, own: Vec<Key>) -> Description {
 
 /// The defaults of the short names that differ from Apache's. A dedicated process uses them.
 pub(super) fn own_defaults() -> impl Iterator<Item = (String, String)> {
-    let keys = source().into_iter().chain(checkpoint()).filter(|key| APACHE_DEFAULTS.iter().any(|it| it.0 == key.name));
+    let keys = source()
+        .into_iter()
+        .chain(checkpoint())
+        .filter(|key| APACHE_DEFAULTS.iter().any(|(overridden, _)| *overridden == key.name));
     let isolation = ("source.cluster.isolation.level".to_owned(), "read_committed".to_owned());
     keys.filter_map(|key| Some((key.name, key.default?))).chain([isolation])
 }

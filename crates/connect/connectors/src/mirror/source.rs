@@ -130,6 +130,7 @@ impl CopyTask {
             let message = "read_committed is used, because Apache's default copies aborted records; set the key";
             config.warnings().warn("source.consumer.isolation.level", message);
         }
+
         let parse = |name: &String| {
             name.rsplit_once('-').and_then(|(topic, number)| Some(TopicPartition::new(topic, number.parse().ok()?)))
         };
@@ -138,6 +139,7 @@ impl CopyTask {
         consumer.assign(sources.clone()).map_err(Error::failed)?;
         let origins =
             Origins::new(consumer.admin().clone(), sources.iter().map(|source| source.topic.to_string())).await?;
+
         let mut partitions = Vec::new();
         let mut resumed = BTreeSet::new();
         let mut renewed = Vec::new();
@@ -148,10 +150,11 @@ impl CopyTask {
                 ("topic".to_owned(), (*source.topic).into()),
             ]);
             let stored = context.host.offset(&offset_key).await?;
-            let origin = stored.as_ref().map_or(Origin::Same, |it| origins.of(&source.topic, it));
+            let origin = stored.as_ref().map_or(Origin::Same, |stored| origins.of(&source.topic, stored));
             report_origin(config.warnings(), &source.topic, &origin);
             let last = stored.as_ref().and_then(last_copied);
             resumed.extend(last.filter(|last| *last >= 0).map(|_| flow.copy_name(&source.topic)));
+
             let next = match origin {
                 // With -1, such a task would skip the new topic's records after a restart.
                 Origin::Recreated => (!flow.starts_at_end()).then_some(-1),
@@ -162,6 +165,7 @@ impl CopyTask {
             {
                 renewed.push((offset_key.clone(), Some(origins.offset(&source.topic, next))));
             }
+
             let moved = match last {
                 _ if origin == Origin::Recreated => consumer.seek_to_beginning(std::slice::from_ref(source)),
                 Some(offset @ 0..) => consumer.seek(source, offset + 1),
@@ -169,6 +173,7 @@ impl CopyTask {
                 _ => consumer.seek_to_beginning(std::slice::from_ref(source)),
             };
             moved.map_err(Error::failed)?;
+
             let name = flow.copy_name(&source.topic).into();
             partitions.push(Copied {
                 source: source.clone(),
@@ -179,6 +184,7 @@ impl CopyTask {
                 has_grown: false,
             });
         }
+
         let mut jobs = JoinSet::new();
         let mut syncs = None;
         if !context.is_trial {
@@ -192,6 +198,7 @@ impl CopyTask {
             jobs.spawn(watch_source(consumer.admin().clone(), config.warnings().retrying("reach the source cluster")));
             syncs = sync_producer(&flow).await?;
         }
+
         Ok(CopyTask {
             host: context.host,
             warnings: config.warnings().clone(),
@@ -213,6 +220,7 @@ impl CopyTask {
         let mut origins = Vec::new();
         let mut last = BTreeMap::new();
         let data = |bytes: Option<Bytes>| Data::new(self.schema.clone(), bytes);
+
         for record in records {
             let Some(&index) = self.indices.get(&record.partition) else { continue };
             origins.push((index, record.offset));
@@ -223,6 +231,7 @@ impl CopyTask {
             if record.timestamp_ms < 0 {
                 changed("the record has no timestamp, and its copy got the current time");
             }
+
             let header = |header: vltava_client::Header| Header {
                 key: Text::try_from(header.key.clone()).unwrap_or_else(|_| {
                     changed("the name of a header is not UTF-8, and its invalid bytes became U+FFFD");
@@ -238,6 +247,7 @@ impl CopyTask {
                 ..Record::new(self.partitions[index].name.clone(), data(record.value))
             });
         }
+
         for (index, offset) in last {
             let Copied { source, offset_key, .. } = &self.partitions[index];
             batch.offsets.push((offset_key.clone(), Some(self.origins.offset(&source.topic, offset))));

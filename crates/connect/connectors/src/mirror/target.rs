@@ -25,13 +25,17 @@ pub(super) async fn keep_compacted(admin: &Admin, name: &str) -> Result<()> {
         return Ok(());
     }
     let change = (ConfigResource::topic(name), vec![ConfigChange::set("cleanup.policy", "compact")]);
-    admin.alter_configs(vec![change], Execution::Apply).await.into_values().try_for_each(|it| it.map_err(Error::failed))
+    admin
+        .alter_configs(vec![change], Execution::Apply)
+        .await
+        .into_values()
+        .try_for_each(|result| result.map_err(Error::failed))
 }
 
 /// Returns the names of the topics that did not exist.
 async fn create(admin: &Admin, mut topics: Vec<NewTopic>, factor: Option<i64>) -> Result<Vec<String>> {
     let existing = admin.list_topics().await.map_err(Error::failed)?;
-    topics.retain(|topic| existing.iter().all(|it| it.name != topic.name));
+    topics.retain(|topic| existing.iter().all(|other| other.name != topic.name));
     let missing: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
     if topics.is_empty() {
         return Ok(missing);
@@ -98,7 +102,9 @@ impl Copies {
     async fn source_configs(&self) -> Result<BTreeMap<String, Properties>> {
         let excluded = self.config.patterns("config.properties.exclude")?;
         let mut found = own_configs(&self.source, self.names.keys()).await?;
-        found.values_mut().for_each(|configs| configs.retain(|key, _| !matches_any(&excluded, key)));
+        for configs in found.values_mut() {
+            configs.retain(|key, _| !matches_any(&excluded, key));
+        }
         Ok(found)
     }
 
@@ -113,13 +119,15 @@ impl Copies {
             let unset = present.keys().filter(|key| !wanted.contains_key(*key) && !matches_any(&excluded, key));
             let own: Vec<ConfigChange> =
                 set.map(|(key, value)| ConfigChange::set(key, value)).chain(unset.map(ConfigChange::delete)).collect();
-            changes.extend((!own.is_empty()).then(|| (ConfigResource::topic(name), own)));
+            if !own.is_empty() {
+                changes.push((ConfigResource::topic(name), own));
+            }
         }
         self.target
             .alter_configs(changes, Execution::Apply)
             .await
             .into_values()
-            .try_for_each(|it| it.map_err(Error::failed))
+            .try_for_each(|result| result.map_err(Error::failed))
     }
 
     /// Copies the topics' ACLs. Only MirrorMaker may write to a copy, so Write is left out and All becomes Read.

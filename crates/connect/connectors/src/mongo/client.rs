@@ -57,8 +57,11 @@ pub(super) fn keys(default_uri: &str) -> Vec<Key> {
 fn split_options(config: &Config) -> (String, Vec<&str>) {
     let uri = config.text(URI).trim();
     let Some((start, options)) = uri.split_once('?') else { return (uri.to_owned(), Vec::new()) };
-    let is_ignored = |it: &&str| it.split_once('=').is_some_and(|it| IGNORED_OPTIONS.contains(&&*it.0.to_lowercase()));
-    let (ignored, kept): (Vec<_>, Vec<_>) = options.split(['&', ';']).filter(|it| !it.is_empty()).partition(is_ignored);
+    let is_ignored = |option: &&str| {
+        option.split_once('=').is_some_and(|(name, _)| IGNORED_OPTIONS.contains(&&*name.to_lowercase()))
+    };
+    let (ignored, kept): (Vec<_>, Vec<_>) =
+        options.split(['&', ';']).filter(|option| !option.is_empty()).partition(is_ignored);
     (if kept.is_empty() { start.to_owned() } else { format!("{start}?{}", kept.join("&")) }, ignored)
 }
 
@@ -91,9 +94,10 @@ impl Client {
         let config = &context.config;
         let mut uri = ConnectionString::parse(split_options(config).0).map_err(failure)?;
         #[allow(deprecated, reason = "the driver parses this option only to reject it")]
-        let timeout = uri.socket_timeout.take().filter(|it| !it.is_zero()).unwrap_or(Duration::MAX);
+        let timeout = uri.socket_timeout.take().filter(|timeout| !timeout.is_zero()).unwrap_or(Duration::MAX);
         let mut options = ClientOptions::parse(uri).await.map_err(failure)?;
         options.server_selection_timeout = options.server_selection_timeout.or(default);
+
         // Sockets and the token files of OIDC would escape the worker's check of paths.
         let mechanism = options.credential.as_ref().and_then(|credential| credential.mechanism.as_ref());
         if mechanism == Some(&AuthMechanism::MongoDbOidc) {
@@ -101,12 +105,14 @@ impl Client {
         } else if !options.hosts.iter().all(|host| matches!(host, ServerAddress::Tcp { .. })) {
             return Err(Error::fatal("Unix sockets are not supported; name a host and a port"));
         }
+
         options.app_name.get_or_insert_with(|| "vltava-connect".to_owned());
         if config.get("server.api.version").is_some() {
             let api = options.server_api.insert(ServerApi::builder().version(ServerApiVersion::V1).build());
             api.strict = Some(config.flag("server.api.strict"));
             api.deprecation_errors = Some(config.flag("server.api.deprecation.errors"));
         }
+
         let _open_files = match &mut options.tls {
             Some(Tls::Enabled(tls)) => prepare_tls(context, tls).await?,
             _ if config.get(TRUST_STORE).or(config.get(KEY_STORE)).is_some() => {
@@ -212,7 +218,7 @@ fn pem_file(chain: &[CertificateDer<'_>], key: Option<&PrivateKeyDer<'_>>, path:
         _ => ("PRIVATE KEY", key.secret_der()),
     });
     let written = tempfile::tempfile().and_then(|mut file| {
-        for (label, der) in chain.iter().map(|it| ("CERTIFICATE", &**it)).chain(key) {
+        for (label, der) in chain.iter().map(|certificate| ("CERTIFICATE", &**certificate)).chain(key) {
             let text = base64::engine::general_purpose::STANDARD.encode(der);
             writeln!(file, "-----BEGIN {label}-----\n{text}\n-----END {label}-----")?;
         }
@@ -225,7 +231,7 @@ fn pem_file(chain: &[CertificateDer<'_>], key: Option<&PrivateKeyDer<'_>>, path:
 
 /// The first document of a response with a cursor.
 pub(super) fn first_document(response: &RawDocument) -> Option<&RawDocument> {
-    response.get_document("cursor").and_then(|it| it.get_array("firstBatch")?.get_document(0)).ok()
+    response.get_document("cursor").and_then(|cursor| cursor.get_array("firstBatch")?.get_document(0)).ok()
 }
 
 /// The server's error code, or 0.

@@ -44,7 +44,10 @@ fn simple_name(class: &str) -> &str {
 
 /// The connector's own tolerance, or else the worker's.
 fn tolerates_errors(config: &Config) -> bool {
-    config.get(TOLERANCE).or(config.get("errors.tolerance")).is_some_and(|it| !it.trim().eq_ignore_ascii_case("none"))
+    config
+        .get(TOLERANCE)
+        .or(config.get("errors.tolerance"))
+        .is_some_and(|tolerance| !tolerance.trim().eq_ignore_ascii_case("none"))
 }
 
 /// The value of a key that has a JSON array of objects.
@@ -72,7 +75,9 @@ fn encode(document: &Document) -> Result<RawDocumentBuf> {
 /// Runs a conversion, and warns under `key` if it changes a value.
 fn reporting<T>(config: &Config, key: &str, convert: impl FnOnce() -> T) -> T {
     let (result, losses) = Losses::of(convert);
-    losses.for_each(|loss| config.warnings().warn(&format!("{key} ({})", loss.name()), loss));
+    for loss in losses {
+        config.warnings().warn(&format!("{key} ({})", loss.name()), loss);
+    }
     result
 }
 

@@ -99,11 +99,13 @@ impl Connection {
         connect.keep_alive = config.count("mqtt.keepalive.time.interval.seconds") as u16;
         connect.clean_session = is_trial || config.flag("mqtt.clean.session.enabled");
         connect.login = config.get("mqtt.username").map(|user| Login::new(user, config.text("mqtt.password")));
+
         let keep_alive = Duration::from_secs(connect.keep_alive.into());
         let stream = server.dial().await.map_err(Error::failed)?;
         let next_ping = Instant::now() + keep_alive;
         let mut connection =
             Connection { stream, input: BytesMut::new(), keep_alive, next_ping, is_silent: false, is_resumed: false };
+
         connection.send([Packet::Connect(connect)]).await?;
         loop {
             match connection.buffered()? {
@@ -121,6 +123,7 @@ impl Connection {
                 None => connection.read().await?,
             }
         }
+
         // Kafka can get a message twice after a failure anyway, so QoS 2 would add only round trips.
         let qos = if config.integer("mqtt.qos") == Some(0) { QoS::AtMostOnce } else { QoS::AtLeastOnce };
         let paths = config.list("mqtt.topics").into_iter().map(|path| if is_trial { unshared(path) } else { path });

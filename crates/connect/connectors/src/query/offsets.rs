@@ -32,6 +32,7 @@ pub(super) fn write(position: &Position) -> SourceOffset {
         let words: Vec<_> = position.firing.iter().map(|hash| format!("{hash:x}")).collect();
         offset.insert(FIRING.to_owned(), words.join(" ").into());
     }
+
     for (table, topic) in &position.topics {
         let fields: Vec<Value> = topic.fields.iter().map(|(name, kind)| json!([name, kind.name()])).collect();
         offset.insert(format!("{table}/id"), topic.id.clone().into());
@@ -46,6 +47,7 @@ pub(super) fn write(position: &Position) -> SourceOffset {
             }
         }
     }
+
     offset
 }
 

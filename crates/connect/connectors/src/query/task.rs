@@ -77,7 +77,9 @@ impl QueryTask {
         let options = Options {
             tolerates_invalid_values: !config.text(super::INVALID_VALUES).eq_ignore_ascii_case("fail"),
             text_columns: config.list("text.columns").into_iter().map(str::to_owned).collect(),
-            skips_errors: config.get("errors.tolerance").is_some_and(|it| it.trim().eq_ignore_ascii_case("all")),
+            skips_errors: config
+                .get("errors.tolerance")
+                .is_some_and(|tolerance| tolerance.trim().eq_ignore_ascii_case("all")),
             is_alert: config.flag("alert"),
             limits: LIMITS,
             has_untyped_json: !config.flag("typed.json"),

@@ -19,7 +19,9 @@ use super::shape::{Kind, Shape};
 pub(super) fn schema(shape: &Shape) -> Result<Arc<AvroSchema>> {
     match Parsed::parse_stored(SchemaType::Avro, &Names::default().schema(shape).to_string(), &[]) {
         Ok(Parsed::Avro(schema)) => Ok(schema),
-        other => Err(Error::data(other.err().map(|it| it.reason).unwrap_or_default()).context("the file's schema")),
+        other => {
+            Err(Error::data(other.err().map(|error| error.reason).unwrap_or_default()).context("the file's schema"))
+        }
     }
 }
 
@@ -60,10 +62,10 @@ fn project(shape: &Shape, value: &Value) -> Result<Value> {
             String::from_utf8(text).map_err(Error::data)?.into()
         }
         (Kind::List(item), Value::Array(items)) => {
-            Value::Array(items.iter().map(|it| project(item, it)).collect::<Result<_>>()?)
+            Value::Array(items.iter().map(|element| project(item, element)).collect::<Result<_>>()?)
         }
         (Kind::Map(key, item), Value::Map(entries)) => {
-            let entries = entries.iter().map(|it| Ok((project(key, &it.0)?, project(item, &it.1)?)));
+            let entries = entries.iter().map(|(name, value)| Ok((project(key, name)?, project(item, value)?)));
             Value::Map(entries.collect::<Result<_>>()?)
         }
         (Kind::Record { fields, .. }, Value::Struct(_) | Value::Map(_)) => {

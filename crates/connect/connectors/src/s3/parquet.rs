@@ -23,9 +23,11 @@ pub(super) fn file(shape: &Shape, blocks: Vec<Block>, compression: Compression) 
         Kind::Record { fields, .. } => fields.iter().map(|(name, shape)| schema(name, shape)).collect::<Result<_>>()?,
         _ => vec![schema("value", shape)?],
     };
+
     let root = Arc::new(Type::group_type_builder("schema").with_fields(fields).build()?);
     let properties = WriterProperties::builder().set_compression(compression).build();
     let mut writer = ParquetWriter::new(root, properties)?;
+
     let mut columns: Vec<Column> = (0..leaves(shape)).map(|_| Column::default()).collect();
     let mut group_bytes = 0;
     let mut blocks = blocks.into_iter().peekable();
@@ -41,6 +43,7 @@ pub(super) fn file(shape: &Shape, blocks: Vec<Block>, compression: Compression) 
             group_bytes = 0;
         }
     }
+
     writer.finish().map(|(file, _)| file)
 }
 

@@ -150,6 +150,7 @@ fn client(config: &Config, retries: usize, timeout: Duration) -> Result<bucket_c
     store.timeout = timeout;
     set_credentials(&mut store, config)?;
     store.region = Some(host_part(config, "s3.region")?.to_owned());
+
     let is_virtual = !config.flag("s3.path.style.access.enabled");
     if let Some(mut url) = url(config, "store.url")? {
         if is_virtual {
@@ -159,6 +160,7 @@ fn client(config: &Config, retries: usize, timeout: Duration) -> Result<bucket_c
         }
         store.endpoint = Some(url.as_str().trim_end_matches('/').to_owned());
     }
+
     let proxy = url(config, "s3.proxy.url")?;
     // `private` is S3's default.
     let acl = config.get("s3.acl.canned").filter(|acl| *acl != "private");
@@ -172,6 +174,7 @@ fn client(config: &Config, retries: usize, timeout: Duration) -> Result<bucket_c
         ("sse_customer_key_base64", config.get("s3.sse.customer.key")),
     ];
     store.options.extend(options.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned()))));
+
     // On the worker's threads, so that large objects do not delay the uploads of a broker in the same process.
     bucket_client::Store::open_on(&store, Handle::current())
         .map_err(|error| ConfigError::new("s3.bucket.name", error.problem()))

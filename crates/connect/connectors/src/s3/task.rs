@@ -165,6 +165,7 @@ impl Writer {
                 ));
             }
         }
+
         let clock_ms = partition.plan.as_ref().map_or(now_ms, |plan| plan.clock_ms);
         let time_ms = self.settings.partitioner.time(record, clock_ms)?;
         self.settings.partitioner.directory(record, time_ms, directory)?;
@@ -173,12 +174,16 @@ impl Writer {
         if partition.plan.is_none() && self.starts_window(&entry, &partition.window, now_ms) {
             self.upload(&record.origin.partition, partition).await?;
         }
+
         let before = partition.window.memory;
         let (added, losses) =
             Losses::of(|| partition.window.add(&entry, &self.settings, &mut self.encoder, partition.plan.as_ref()));
         added?;
-        losses.chain(in_headers).for_each(|loss| self.warnings.warn(loss.name(), loss));
+        for loss in losses.chain(in_headers) {
+            self.warnings.warn(loss.name(), loss);
+        }
         self.unreported += partition.window.memory.saturating_sub(before);
+
         if partition.window.records == 1 {
             partition.window.clock_ms = clock_ms;
             partition.deadline_ms = self.deadline(now_ms);
@@ -229,6 +234,7 @@ impl Writer {
             (true, 0) => Attempt::RepeatedAtStart,
             (true, _) => Attempt::Repeated,
         };
+
         if partition.is_conditional.is_none() {
             let mut writes = Vec::new();
             for objects in partition.objects.chunks(MAX_CONCURRENT_UPLOADS) {
@@ -240,12 +246,15 @@ impl Writer {
             partition.objects.retain(|object| unfinished.contains(&object.first_offset));
             partition.is_conditional = Some(writes.contains(&Write::Conditional));
         }
+
         self.host.commit([(name.clone(), plan.to_commit())].into()).await?;
         let is_conditional = partition.is_conditional == Some(true);
         while !partition.objects.is_empty() {
             let rest = partition.objects.len().saturating_sub(MAX_CONCURRENT_UPLOADS);
-            let uploads = partition.objects[rest..].iter().map(|it| self.uploader.upload(it, attempt, is_conditional));
+            let uploads =
+                partition.objects[rest..].iter().map(|object| self.uploader.upload(object, attempt, is_conditional));
             let outcomes = join_all(uploads).await;
+
             // Only the failed uploads are repeated, because a sink that may not read cannot recognize the others.
             let mut errors = Vec::new();
             for (object, outcome) in partition.objects.split_off(rest).into_iter().zip(outcomes) {

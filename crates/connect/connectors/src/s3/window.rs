@@ -125,6 +125,7 @@ impl Window {
             None => entry.parts.iter().enumerate().map(|(at, data)| Buffer::new(encoder.layout(at, data))).collect(),
         };
         let buffers = open.map_or(&fresh, |index| &self.files[index].buffers);
+
         let outputs = || {
             let all = settings.outputs.iter().zip(&entry.parts).enumerate();
             all.filter(|(_, ((content, _), data))| *content != Content::Values || !data.value.is_null())
@@ -133,6 +134,7 @@ impl Window {
             encoder.rows[at].clear();
             format.encode(buffers[at].layout.as_deref(), data, &mut encoder.rows[at])?;
         }
+
         let plan = plan.filter(|_| known.is_none());
         let index = open.unwrap_or_else(|| self.start_file(entry, fresh, plan));
         let file = &mut self.files[index];
@@ -142,7 +144,9 @@ impl Window {
             self.largest_file = self.largest_file.max(file.buffers[at].length);
         }
         self.memory += file.memory();
-        (file.last_offset, file.records) = (entry.offset, file.records + 1);
+
+        file.last_offset = entry.offset;
+        file.records += 1;
         self.records += 1;
         Ok(())
     }

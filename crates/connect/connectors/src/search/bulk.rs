@@ -46,7 +46,8 @@ pub(super) struct Writer {
 fn is_malformed(response: &Response) -> bool {
     let is_about_target = || {
         let error = &response.body["error"];
-        let reasons = [&error["reason"], &error["caused_by"]["reason"]].map(|it| it.as_str().unwrap_or_default());
+        let reasons =
+            [&error["reason"], &error["caused_by"]["reason"]].map(|reason| reason.as_str().unwrap_or_default());
         // An error that quotes the record's value is about that value.
         !reasons[0].contains("Preview of field's value")
             && ABOUT_TARGET.iter().any(|phrase| reasons.iter().any(|reason| reason.contains(phrase)))
@@ -72,6 +73,7 @@ impl Writer {
         let mut retries = 0;
         let mut retrying = self.config.warnings().retrying("write documents");
         let is_conditional = lane.iter().any(Operation::is_conditional);
+
         while !lane.is_empty() {
             let ready = if is_conditional { move_first_of_each_id_to_front(&mut lane) } else { lane.len() };
             let mut body = Vec::new();
@@ -80,10 +82,16 @@ impl Writer {
                 lane[count].write(&mut body);
                 count += 1;
             }
-            if lane.iter().take(count).any(|it| matches!(it.version, Version::Present(..) | Version::Absent(_))) {
+
+            if lane
+                .iter()
+                .take(count)
+                .any(|operation| matches!(operation.version, Version::Present(..) | Version::Absent(_)))
+            {
                 // This fails if another task has taken the partitions, whose writes the read may have seen.
                 self.host.commit(start.clone()).await?;
             }
+
             let response = self.server.bulk(body, is_conditional).await?;
             let items = match is_malformed(&response) {
                 // The server has rejected the whole request, and does not say for which document.
@@ -94,6 +102,7 @@ impl Writer {
                 true => vec![response],
                 false => items(response.into_success()?, count)?,
             };
+
             limit = (limit * 2).min(self.config.count("batch.size"));
             let sent = lane.drain(..count).zip(items).collect();
             let (again, cause) = self.settle(sent, &mut results, start).await?;
@@ -101,7 +110,10 @@ impl Writer {
                 retries = 0;
                 retrying.succeeded();
             }
-            again.into_iter().rev().for_each(|operation| lane.push_front(operation));
+
+            for operation in again.into_iter().rev() {
+                lane.push_front(operation);
+            }
             if let Some(cause) = cause {
                 retrying.failed(&cause);
                 self.server.back_off(&mut retries, cause).await?;
@@ -122,6 +134,7 @@ impl Writer {
         let mut repeated = HashSet::new();
         let mut cause = None;
         let mut existing = Vec::new();
+
         for (mut operation, item) in sent {
             // The document is deleted already. A delete with a higher version has no alias to fence it, so a late copy
             // could remove a document that starts at version 0 after `index.gc_deletes`.
@@ -137,6 +150,7 @@ impl Writer {
                 again.push(operation);
                 continue;
             }
+
             let is_ordered_by_server = operation.action == "create" || matches!(operation.version, Version::Header(_));
             let is_absent = operation.action == "delete" && item.status == 404;
             let is_conflict = operation.version == Version::Offset && item.status == 409;
@@ -167,6 +181,7 @@ impl Writer {
             repeated.extend(operation.id.clone());
             again.push(operation);
         }
+
         if !existing.is_empty() {
             super::existing::check(self, &existing, start).await?;
         }
@@ -177,7 +192,7 @@ impl Writer {
 /// Returns their number. The condition of a document's next operation depends on the result of the first.
 fn move_first_of_each_id_to_front(lane: &mut VecDeque<Operation<'_>>) -> usize {
     let mut seen = HashSet::new();
-    let (first, later): (Vec<_>, Vec<_>) = lane.drain(..).partition(|it| seen.insert(it.id.clone()));
+    let (first, later): (Vec<_>, Vec<_>) = lane.drain(..).partition(|operation| seen.insert(operation.id.clone()));
     lane.extend(first.into_iter().chain(later));
     seen.len()
 }
@@ -193,9 +208,10 @@ fn next_condition(sent: Version, item: &Response) -> Result<Option<Version>> {
         }
         Version::Present(..) if is_missing || item.status == 409 => Some(Version::Unread(0)),
         // Only a conflict shows the version of a deleted document.
-        Version::Absent(version) if item.status == 409 => {
-            stored_version(item).filter(|it| *it >= version).and_then(|it| it.checked_add(1)).map(Version::Unread)
-        }
+        Version::Absent(version) if item.status == 409 => stored_version(item)
+            .filter(|stored| *stored >= version)
+            .and_then(|stored| stored.checked_add(1))
+            .map(Version::Unread),
         _ => return Ok(None),
     };
     let message = "the response lacks a document's version; upgrade the server, or use inserts without `overwrite`";

@@ -72,7 +72,9 @@ impl Operation<'_> {
             }
         };
         out.extend(version.bytes().chain(*b"}}\n"));
-        lines.into_iter().for_each(|part| out.extend_from_slice(part));
+        for part in lines {
+            out.extend_from_slice(part);
+        }
     }
 }
 
@@ -142,7 +144,9 @@ impl Encoder {
         if action != "delete" {
             let (written, losses) = Losses::of(|| self.document(&mut body, record));
             written?;
-            losses.for_each(|loss| self.config.warnings().warn(&format!("schema.ignore ({})", loss.name()), loss));
+            for loss in losses {
+                self.config.warnings().warn(&format!("schema.ignore ({})", loss.name()), loss);
+            }
         }
         Ok(Operation { record: whole, action, index, alias: None, id, has_key: uses_key, version, body })
     }
@@ -170,9 +174,11 @@ impl Encoder {
         let value = &record.value.value;
         let time = match fields.is_empty() {
             true => record.timestamp_ms.map(Value::from),
-            false => {
-                fields.into_iter().chain([TIMESTAMP]).find_map(|it| value.get(it).filter(|it| !it.is_null())).cloned()
-            }
+            false => fields
+                .into_iter()
+                .chain([TIMESTAMP])
+                .find_map(|name| value.get(name).filter(|found| !found.is_null()))
+                .cloned(),
         };
         let time =
             time.ok_or_else(|| Error::data(format!("the record has no timestamp; check `{TIMESTAMP_FIELD}`")))?;
@@ -191,11 +197,11 @@ impl Encoder {
             (Value::Struct(row), _) => {
                 let members = row.schema.fields().iter().zip(&row.values);
                 let members =
-                    members.map(|(field, it)| Ok((Value::from(field.name.clone()), inner(&field.schema, it)?)));
+                    members.map(|(field, value)| Ok((Value::from(field.name.clone()), inner(&field.schema, value)?)));
                 Value::Map(members.collect::<Result<_>>()?)
             }
             (Value::Array(items), Some(Type::Array(item))) => {
-                Value::Array(items.iter().map(|it| inner(item, it)).collect::<Result<_>>()?)
+                Value::Array(items.iter().map(|element| inner(item, element)).collect::<Result<_>>()?)
             }
             (Value::Map(entries), Some(Type::Map(keys, values))) => {
                 let entries = entries.iter().map(|(key, value)| Ok((inner(keys, key)?, inner(values, value)?)));

@@ -48,12 +48,18 @@ impl Fences {
     }
 
     /// Gives the operation its alias. `start` has offsets that are safe to commit.
-    pub(super) async fn guard(&mut self, writer: &Writer, it: &mut Operation<'_>, start: &SinkOffsets) -> Result<()> {
-        let key = (it.record.origin.partition.clone(), it.index.clone());
+    pub(super) async fn guard(
+        &mut self,
+        writer: &Writer,
+        operation: &mut Operation<'_>,
+        start: &SinkOffsets,
+    ) -> Result<()> {
+        let key = (operation.record.origin.partition.clone(), operation.index.clone());
         if let Some(alias) = self.aliases.get(&key) {
-            it.alias.clone_from(alias);
+            operation.alias.clone_from(alias);
             return Ok(());
         }
+
         // A commit fails if the partition has a newer owner, whose alias must stay.
         writer.host.commit(start.clone()).await?;
         let alias = self.replace(&writer.server, &key.0, &key.1).await;
@@ -61,18 +67,20 @@ impl Fences {
             // A node that does not respond may leave the cluster with the request, which `_tasks` then omits.
             raise_gc_deletes(&writer.server, &key.1).await?;
         }
-        it.alias = alias?;
-        if it.alias.is_some() {
+
+        operation.alias = alias?;
+        if operation.alias.is_some() {
             // An owner that comes after this commit removes the alias.
             writer.host.commit(start.clone()).await?;
         } else {
             check_gc_deletes(&writer.server, &key.1).await?;
         }
+
         if self.aliases.len() >= MAX_CACHED_ALIASES {
             self.aliases.clear();
         }
-        self.busy.insert(it.index.clone());
-        self.aliases.insert(key, it.alias.clone());
+        self.busy.insert(operation.index.clone());
+        self.aliases.insert(key, operation.alias.clone());
         Ok(())
     }
 
@@ -133,8 +141,8 @@ async fn check_gc_deletes(server: &Server, index: &str) -> Result<()> {
 /// Returns whether `index.gc_deletes` is long enough afterwards.
 async fn raise_gc_deletes(server: &Server, index: &str) -> Result<bool> {
     let response = server.call(Method::GET, &[index, "_settings"], Vec::new()).await?;
-    let is_long = |it: &serde_json::Value| {
-        it["settings"]["index"]["gc_deletes"].as_str().and_then(millis) >= Some(MIN_GC_DELETES_MS)
+    let is_long = |index: &serde_json::Value| {
+        index["settings"]["index"]["gc_deletes"].as_str().and_then(millis) >= Some(MIN_GC_DELETES_MS)
     };
     if response.body.as_object().is_some_and(|indices| !indices.is_empty() && indices.values().all(is_long)) {
         return Ok(true);

@@ -33,7 +33,7 @@ impl Indices {
             Some(known) => known,
             None => self.add(server, topic).await?,
         };
-        let schema = record.value.schema.as_ref().filter(|it| matches!(it.kind, Type::Struct(_)));
+        let schema = record.value.schema.as_ref().filter(|schema| matches!(schema.kind, Type::Struct(_)));
         if let Some(schema) = schema.filter(|_| needs_mapping) {
             self.map(server, &index, schema).await.map_err(|error| error.context(format!("the mapping of {index}")))?;
             self.known.insert(topic.to_owned(), (index.clone(), false));
@@ -98,7 +98,7 @@ impl Indices {
     async fn map(&self, server: &Server, index: &str, schema: &Schema) -> Result<()> {
         let path = [index, "_mapping"];
         let existing = server.call(Method::GET, &path, Vec::new()).await?.into_success()?;
-        if existing.as_object().is_some_and(|all| all.values().all(|it| it["mappings"] == json!({}))) {
+        if existing.as_object().is_some_and(|all| all.values().all(|index| index["mappings"] == json!({}))) {
             let body = mapping(schema, self.config.flag("compact.map.entries")).to_string();
             server.call(Method::PUT, &path, body.into()).await?.into_success()?;
         }

@@ -111,7 +111,7 @@ pub(super) fn check(config: &Config) -> Vec<ConfigError> {
     let has_type = has("data.stream.type") && !config.text("data.stream.type").eq_ignore_ascii_case("none");
     let deletes = config.text(NULLS) == "delete";
     let upserts = config.text("write.method") == "upsert";
-    let renames = |it: &str| it.split_once(':').is_none_or(|(topic, index)| topic.to_lowercase() != index);
+    let renames = |item: &str| item.split_once(':').is_none_or(|(topic, index)| topic.to_lowercase() != index);
     let rules = [
         (config.list(INDEX_MAP).into_iter().any(renames), INDEX_MAP, "rename the topic with RegexRouter instead"),
         (has("connection.username") != has("connection.password"), "connection.password", "set a user and a password"),
@@ -122,7 +122,7 @@ pub(super) fn check(config: &Config) -> Vec<ConfigError> {
             "set it together with `external.resource.usage`",
         ),
         (has(RESOURCES) && has_type, RESOURCES, "it excludes `data.stream.type`; remove one of them"),
-        (config.list(RESOURCES).iter().any(|it| !it.contains(':')), RESOURCES, "write each item as TOPIC:RESOURCE"),
+        (config.list(RESOURCES).iter().any(|item| !item.contains(':')), RESOURCES, "write each item as TOPIC:RESOURCE"),
         (is_stream && upserts, "write.method", "a data stream only appends; use `insert`"),
         (is_stream && deletes, NULLS, "a data stream only appends; use `fail` or `ignore`"),
     ];

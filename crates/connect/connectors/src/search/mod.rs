@@ -110,9 +110,11 @@ impl SearchTask {
         let start = self.targets.stamps.stamp(self.conflicts.limit(start));
         self.writer.earlier_doubts = self.writer.server.requests_in_doubt();
         self.guard(&mut lanes, &start).await?;
+
         let waits = self.writer.config.text(keys::CONFLICTS) == "fail";
         let sending: Vec<_> = lanes.into_iter().map(|lane| self.writer.send(lane.into(), &start)).collect();
         let lanes = join_all(sending).await;
+
         let is_in_doubt = self.writer.server.requests_in_doubt() > self.in_doubt;
         let mut last = BTreeMap::new();
         for results in lanes {
@@ -125,9 +127,12 @@ impl SearchTask {
                 self.conflicts.note(operation, is_conflict && waits);
             }
         }
+
         // Until it is fenced or has ended, a late request can undo the deletes of this batch. So they are repeated.
-        let mut deletes = [Vec::from_iter(last.into_values().filter(|it| it.action == "delete"))];
-        deletes[0].iter_mut().filter(|it| it.is_conditional()).for_each(|it| it.version = Version::Unread(0));
+        let mut deletes = [Vec::from_iter(last.into_values().filter(|operation| operation.action == "delete"))];
+        for operation in deletes[0].iter_mut().filter(|operation| operation.is_conditional()) {
+            operation.version = Version::Unread(0);
+        }
         self.guard(&mut deletes, &start).await?;
         let [deletes] = deletes;
         self.writer.send(deletes.into(), &start).await.map(drop)
@@ -165,6 +170,7 @@ impl SinkTask for SearchTask {
         let Writer { server, config, host, .. } = &self.writer;
         let count = config.count("max.in.flight.requests");
         let mut lanes: Vec<Vec<Operation<'_>>> = std::iter::repeat_with(Vec::new).take(count).collect();
+
         for record in records {
             if let Some(reason) = self.encoder.skips(&record.record) {
                 host.skip(record, reason);
@@ -183,6 +189,7 @@ impl SinkTask for SearchTask {
                 Err(error) => self.writer.reject(record, error, config.flag("drop.invalid.message")).await?,
             }
         }
+
         self.send(lanes, records).await.inspect_err(|_| self.writer.replays.failed(records))?;
         self.writer.replays.written(records);
         self.conflicts.check(records.is_empty(), &self.writer.config)

@@ -24,10 +24,11 @@ pub(super) async fn wait(server: &Server, index: &str) -> Result<bool> {
         if list["node_failures"][0].is_null() && list["task_failures"][0].is_null() {
             let is_older = |task: &&Value| match &older {
                 // The sink's aliases start with the name of their index.
-                None => task["description"].as_str().is_none_or(|it| it.contains(index)),
+                None => task["description"].as_str().is_none_or(|description| description.contains(index)),
                 // A shard's task can outlive its parent on the coordinating node.
                 Some(ids) => {
-                    ids.contains(&id(task)) || task["parent_task_id"].as_str().is_some_and(|it| ids.contains(it))
+                    ids.contains(&id(task))
+                        || task["parent_task_id"].as_str().is_some_and(|parent| ids.contains(parent))
                 }
             };
             let running: HashSet<_> = tasks.iter().filter(is_older).map(id).collect();

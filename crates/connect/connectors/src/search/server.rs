@@ -167,16 +167,19 @@ impl Server {
             let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
             body = encoder.write_all(&body).and_then(|()| encoder.finish()).map_err(Error::failed)?;
         }
+
         let body = Bytes::from(body);
         let first = self.next_url.fetch_add(1, Ordering::Relaxed);
         let mut retries = 0;
         let mut retrying = self.config.warnings().retrying("send a request to the cluster");
+
         loop {
             let mut request = self.authenticated(method.clone(), self.url(first.wrapping_add(retries), path, query));
             if is_compressed {
                 request = request.header(CONTENT_ENCODING, "gzip");
             }
             let outcome = send(request.header(CONTENT_TYPE, "application/json").body(body.clone())).await;
+
             let may_still_run = match &outcome {
                 Ok(response) => {
                     matches!(response.status, 502 | 504) || (response.status >= 500 && response.error_type().is_empty())
@@ -186,6 +189,7 @@ impl Server {
             if may_still_run && path == ["_bulk"] {
                 self.note_request_in_doubt();
             }
+
             let cause = match outcome {
                 Ok(response) if response.is_retriable() => response.describe(),
                 Ok(response) => return Ok(response),

@@ -45,7 +45,9 @@ impl Targets {
         if self.is_stream || self.last.as_ref().is_some_and(|last| last.0 == *partition && last.1 == *index) {
             return Ok(());
         }
-        if let Some(former) = self.stamps.target(&partition.topic).filter(|it| operation.has_key && **it != **index) {
+        if let Some(former) =
+            self.stamps.target(&partition.topic).filter(|target| operation.has_key && **target != **index)
+        {
             let message = format_args!(
                 "records with keys go to {former} and to {index}, and an update or a delete reaches only one of them; \
                  route each key to one index, or set `key.ignore=true` if the records are events"

@@ -100,7 +100,8 @@ impl Address {
             Dialect::MySql => "user password sslMode useSSL requireSSL verifyServerCertificate serverSslCert",
             Dialect::Sqlite => "",
         };
-        let is_read = |name: &str| known.split(' ').chain(["url", "username"]).any(|it| it.eq_ignore_ascii_case(name));
+        let is_read =
+            |name: &str| known.split(' ').chain(["url", "username"]).any(|option| option.eq_ignore_ascii_case(name));
         let known = if known.is_empty() { "none".to_owned() } else { known.replace(' ', ", ") };
         let report = |name: &String| {
             let key = config.properties().keys().find(|key| key.eq_ignore_ascii_case(&format!("connection.{name}")));

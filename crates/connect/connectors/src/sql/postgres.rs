@@ -60,7 +60,8 @@ impl Postgres {
         // After a failover, a writer may still be connected to the standby.
         let is_on_standby = code == "25006" && self.access == Access::Write;
         // An exhausted sequence and a missing partition are errors of the table, whatever the row.
-        let lacks_partition = code == "23514" && error.as_db_error().is_some_and(|it| it.constraint().is_none());
+        let lacks_partition =
+            code == "23514" && error.as_db_error().is_some_and(|details| details.constraint().is_none());
         if code != "2200H" && !lacks_partition && is_in(&["21", "22", "23", "44", "54", "P0001"]) {
             Error::data(describe(error))
         } else if is_on_standby || is_in(&["08", "40", "53", "55P03", "57"]) {

@@ -272,15 +272,15 @@ impl<'a> Survey<'a> {
             return Err(fault);
         }
 
-        for (it, _) in stores.iter().zip(&remedies).filter(|(_, remedy)| !is_standby && remedy.is_none()) {
-            if let Some(position) = last_position(commits, &inputs, it) {
-                self.check_position(it, position, &inputs).await?;
-            } else if own().all(String::is_empty) && !it.range.is_empty() {
+        for (store, _) in stores.iter().zip(&remedies).filter(|(_, remedy)| !is_standby && remedy.is_none()) {
+            if let Some(position) = last_position(commits, &inputs, store) {
+                self.check_position(store, position, &inputs).await?;
+            } else if own().all(String::is_empty) && !store.range.is_empty() {
                 tracing::warn!(
                     "{} has records, but the task's offsets have expired or were reset. Store {} keeps its rows, so \
                      input that is read again counts twice; `{}` empties it",
-                    it.changelog,
-                    it.store.name,
+                    store.changelog,
+                    store.store.name,
                     reset_command(instance)
                 );
             }
@@ -305,15 +305,15 @@ impl<'a> Survey<'a> {
     /// Stops at a changelog that does not fit the position of the last exactly-once commit.
     async fn check_position(
         &self,
-        it: &Evidence<'_>,
+        evidence: &Evidence<'_>,
         position: Position,
         inputs: &[TopicPartition],
     ) -> Result<(), Fault> {
-        let Some(event) = compare_position(self.instance, it, position).await? else { return Ok(()) };
+        let Some(event) = compare_position(self.instance, evidence, position).await? else { return Ok(()) };
         // If this thread was paused, another one may have taken over the task and committed.
         let latest = self.consumer.committed(inputs).await?;
-        if last_position(&latest, inputs, it) != Some(position) {
-            return Err(Fault::Retry(format!("another member has committed to {}", it.changelog)));
+        if last_position(&latest, inputs, evidence) != Some(position) {
+            return Err(Fault::Retry(format!("another member has committed to {}", evidence.changelog)));
         }
         let problem = format!("{}, the changelog of store {}, {event}", it.changelog, it.store.name);
         if self.instance.config.lost_state == LostState::Stop {
@@ -375,11 +375,14 @@ impl<'a> Survey<'a> {
 
     /// Whether the first remaining record of a changelog is older than the store's retention. If it is not, the deleted
     /// records were current or a pause followed them. Their timestamps are gone, so this is no reason to stop.
-    async fn has_expired_head(&self, it: &Evidence<'_>, stream_time: Option<i64>) -> bool {
-        let Some(time) = stream_time.filter(|_| it.store.retention > 0 && !it.range.is_empty()) else { return false };
-        let request = (it.changelog.clone(), OffsetSpec::Timestamp(time.saturating_sub(it.store.retention).max(0)));
+    async fn has_expired_head(&self, evidence: &Evidence<'_>, stream_time: Option<i64>) -> bool {
+        let Some(time) = stream_time.filter(|_| evidence.store.retention > 0 && !evidence.range.is_empty()) else {
+            return false;
+        };
+        let request =
+            (evidence.changelog.clone(), OffsetSpec::Timestamp(time.saturating_sub(evidence.store.retention).max(0)));
         let listed = self.consumer.admin().list_offsets([request], IsolationLevel::ReadUncommitted).await;
-        listed.into_values().flatten().any(|first| first.offset.is_none_or(|offset| offset > it.range.start))
+        listed.into_values().flatten().any(|first| first.offset.is_none_or(|offset| offset > evidence.range.start))
     }
 
     fn evidence(&self, task: TaskId, claim: &mut Claim) -> Result<Vec<Evidence<'a>>, Fault> {
@@ -473,33 +476,36 @@ fn saved_definitions<'a>(
 }
 
 /// The position of a store in the last commit of its task, unless another program has moved the offsets since.
-fn last_position(commits: &Commits, inputs: &[TopicPartition], it: &Evidence<'_>) -> Option<Position> {
+fn last_position(commits: &Commits, inputs: &[TopicPartition], evidence: &Evidence<'_>) -> Option<Position> {
     let own = || inputs.iter().filter_map(|input| commits.get(input));
     // A copy may have lowered the offsets to the ends of its topics. That makes the positions no less valid.
-    let is_current = it.has_moved || own().all(|commit| Position::belongs_to(&commit.metadata, commit.offset));
-    own().filter_map(|commit| Position::read(&commit.metadata, &it.store.name)).max().filter(|_| is_current)
+    let is_current = evidence.has_moved || own().all(|commit| Position::belongs_to(&commit.metadata, commit.offset));
+    own().filter_map(|commit| Position::read(&commit.metadata, &evidence.store.name)).max().filter(|_| is_current)
 }
 
 /// Returns the problem unless a changelog has the records of the last exactly-once commit, and no later ones.
 async fn compare_position(
     instance: &Instance,
-    it: &Evidence<'_>,
+    evidence: &Evidence<'_>,
     position: Position,
 ) -> Result<Option<&'static str>, Fault> {
     let Position { offset, records } = position;
     let end = offset.saturating_add(records);
     // A marker follows the records, and that of the previous commit may precede them.
     let markers = if records > 0 { 2 } else { 1 };
-    let is_other_topic = it.mark.is_some_and(|mark| !mark.has_id(it.id));
-    if !instance.config.is_exactly_once() || (!it.has_moved && (is_other_topic || it.range.end - markers <= end)) {
+    let is_other_topic = evidence.mark.is_some_and(|mark| !mark.has_id(evidence.id));
+    if !instance.config.is_exactly_once()
+        || (!evidence.has_moved && (is_other_topic || evidence.range.end - markers <= end))
+    {
         return Ok(None);
     }
-    let range = offset.max(it.range.start)..it.range.end;
-    let (count, last) = moves::committed_records(instance, &it.changelog, range, records.saturating_add(1)).await?;
+    let range = offset.max(evidence.range.start)..evidence.range.end;
+    let (count, last) =
+        moves::committed_records(instance, &evidence.changelog, range, records.saturating_add(1)).await?;
     // Compaction can hide later records from the count.
-    let is_newer = count > records || (it.has_moved && last >= Some(end.saturating_add(MAX_MARKERS)));
+    let is_newer = count > records || (evidence.has_moved && last >= Some(end.saturating_add(MAX_MARKERS)));
     // An operator can repair a row with a plain producer, which writes no marker.
-    let is_repaired = !it.has_moved && last == Some(it.range.end - 1);
+    let is_repaired = !evidence.has_moved && last == Some(evidence.range.end - 1);
     if is_newer && !is_repaired {
         return Ok(Some("is newer than the committed offsets, so records would count twice"));
     }

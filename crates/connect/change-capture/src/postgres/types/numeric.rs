@@ -66,7 +66,7 @@ impl Numeric {
             (Form::Double, Some(scale)) => digits::fits::<f64>(&self.plain_money(text, scale)?),
             (Form::Fixed(wanted), Some(scale)) => {
                 let dropped = usize::try_from(scale - wanted).ok()?;
-                let is_rounded = text.bytes().rev().filter(u8::is_ascii_digit).take(dropped).any(|it| it != b'0');
+                let is_rounded = text.bytes().rev().filter(u8::is_ascii_digit).take(dropped).any(|digit| digit != b'0');
                 return is_rounded.then_some("digits; raise `money.fraction.digits`");
             }
             _ => true,

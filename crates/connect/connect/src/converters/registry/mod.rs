@@ -104,15 +104,19 @@ impl Converter for RegistryConverter {
             Value::Struct(row) => Some(data.schema.as_ref().unwrap_or(&row.schema)),
             _ => data.schema.as_ref(),
         };
+
         let format = self.format;
         let options = self.options;
         let derived = self.written.get(schema.unwrap_or(&self.no_schema), |_| derive(format, schema, options))?;
         if self.is_offline {
             SchemaId::Id(0).write(out);
-            out.extend((format == SchemaType::Protobuf).then_some(0));
+            if format == SchemaType::Protobuf {
+                out.push(0);
+            }
             let codec = Codec::new(derived.schema.schema(), None).map_err(Error::data)?;
             return values::write(&codec, schema, &data.value, options, out).map(|()| Step::Done(Encoded::Written));
         }
+
         let Some(writer) = self.encoder.cached(topic, Some(&derived.schema)) else {
             self.missing = Some(Missing::Writer {
                 topic: topic.to_owned(),
@@ -125,6 +129,7 @@ impl Converter for RegistryConverter {
             check(&writer.codec().schema(), writer.id(), &derived.schema)?;
             derived.checked.set(Some(writer.id()));
         }
+
         // A header that was copied from another record would override the prefix.
         headers.retain(|header| header.key != self.header);
         headers.extend(writer.header().map(|(key, value)| RawHeader { key: key.into(), value: Some(value) }));
@@ -134,7 +139,8 @@ impl Converter for RegistryConverter {
 
     fn decode(&mut self, _topic: &str, bytes: Option<&Bytes>, headers: &[RawHeader]) -> Result<Step<Data>> {
         let Some(bytes) = bytes else { return Ok(Step::Done(Data::NULL)) };
-        let header = headers.iter().rfind(|header| header.key == self.header).and_then(|it| it.value.as_deref());
+        let header =
+            headers.iter().rfind(|header| header.key == self.header).and_then(|header| header.value.as_deref());
         match self.decoder.open_cached(bytes, header).map_err(Error::data)? {
             Lookup::Ready(payload) => self.read(&payload, &bytes.slice_ref(payload.bytes)).map(Step::Done),
             Lookup::Missing(id) => {
@@ -184,7 +190,9 @@ impl RegistryConverter {
     /// `None` if Connect cannot express the payload's schema.
     fn connect_schema(&mut self, payload: &Payload<'_>) -> Option<Schema> {
         let name = payload.codec.message().map_or("", |message| message.full_name());
-        if let Some((_, schema)) = self.read.get(&payload.id).and_then(|all| all.iter().find(|it| it.0 == name)) {
+        if let Some((_, schema)) =
+            self.read.get(&payload.id).and_then(|all| all.iter().find(|(known, _)| *known == name))
+        {
             return schema.clone();
         }
         let schema = values::schema_of(&payload.codec, self.options);

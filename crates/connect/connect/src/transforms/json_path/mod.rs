@@ -51,9 +51,9 @@ const OPERATORS: &[(&str, Operator)] = &[
     ("contains", |left, right| {
         left.as_str().zip(right.as_str()).map_or_else(|| is_in(right, left), |(text, part)| text.contains(part))
     }),
-    ("subsetof", |left, right| items(left).is_some_and(|all| all.iter().all(|it| is_in(it, right)))),
-    ("anyof", |left, right| items(left).is_some_and(|all| all.iter().any(|it| is_in(it, right)))),
-    ("noneof", |left, right| items(left).is_some_and(|all| !all.iter().any(|it| is_in(it, right)))),
+    ("subsetof", |left, right| items(left).is_some_and(|all| all.iter().all(|item| is_in(item, right)))),
+    ("anyof", |left, right| items(left).is_some_and(|all| all.iter().any(|item| is_in(item, right)))),
+    ("noneof", |left, right| items(left).is_some_and(|all| !all.iter().any(|item| is_in(item, right)))),
     ("size", |left, right| size(left).is_some_and(|size| right.as_i64() == Some(size as i64))),
     ("empty", |left, right| size(left).is_some_and(|size| *right == Value::Boolean(size == 0))),
 ];
@@ -83,7 +83,9 @@ impl Path {
                         for item in items(value).unwrap_or(std::slice::from_ref(value)) {
                             let outcome = condition.test(item, root)?;
                             is_missing |= outcome.is_none();
-                            found.extend((outcome == Some(true)).then_some(item));
+                            if outcome == Some(true) {
+                                found.push(item);
+                            }
                         }
                     }
                     _ => match step.child(value) {

@@ -47,7 +47,7 @@ pub(super) fn construct(name: &str, arguments: &[Bson]) -> Option<Bson> {
         ("ISODate" | "Date" | "$date", [Bson::String(text)]) => DateTime::from_millis(parse_time(text)?).into(),
         ("Date" | "$date", [ms]) => DateTime::from_millis(integer(ms)?).into(),
         ("UUID" | "$uuid", [Bson::String(text)]) => {
-            Binary { subtype: 4.into(), bytes: unhex(&text.replace('-', "")).filter(|it| it.len() == 16)? }.into()
+            Binary { subtype: 4.into(), bytes: unhex(&text.replace('-', "")).filter(|bytes| bytes.len() == 16)? }.into()
         }
         ("BinData", [subtype, data]) => binary(data, subtype)?,
         ("Timestamp", [time, increment]) => timestamp(time, increment)?,
@@ -62,7 +62,7 @@ pub(crate) fn parse_time(text: &str) -> Option<i64> {
     let local: jiff::civil::DateTime = text.replacen('Z', "+00", 1).parse().ok()?;
     let offset = match jiff::fmt::temporal::Pieces::parse(text).ok()? {
         pieces if pieces.time_zone_annotation().is_some() => pieces.to_numeric_offset()?.seconds(),
-        pieces => pieces.to_numeric_offset().map_or(0, |it| it.seconds()),
+        pieces => pieces.to_numeric_offset().map_or(0, |offset| offset.seconds()),
     };
     Loss::TruncatedTime.note_if(local.subsec_nanosecond() % 1_000_000 != 0);
     // A `jiff::Timestamp` cannot hold the last day of the year 9999.
@@ -77,7 +77,7 @@ pub(super) fn regex(pattern: &str, options: &str) -> Option<Bson> {
 }
 
 fn pair<'a>(value: &'a Bson, first: &str, second: &str) -> Option<(&'a Bson, &'a Bson)> {
-    let document = value.as_document().filter(|it| it.len() == 2)?;
+    let document = value.as_document().filter(|document| document.len() == 2)?;
     document.get(first).zip(document.get(second))
 }
 

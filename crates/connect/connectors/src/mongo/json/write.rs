@@ -79,7 +79,7 @@ impl Writer {
         for (index, member) in document.iter().enumerate() {
             let (name, value) = member.map_err(Error::data)?;
             if let Some(name) = name.as_str().strip_prefix('$') {
-                self.changes.note_if(WRAPPERS.split(' ').any(|it| it == name), changes::WRAPPER);
+                self.changes.note_if(WRAPPERS.split(' ').any(|wrapper| wrapper == name), changes::WRAPPER);
             }
             self.separate(index).string(name.as_str()).raw(": ").value(value, depth + 1)?;
         }

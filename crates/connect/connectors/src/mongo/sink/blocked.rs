@@ -88,8 +88,8 @@ impl Queue {
 
     fn reject_first(&mut self, round: &mut Round<'_>, error: Error) {
         let Some((record, _)) = self.writes.pop_front() else { return };
-        let is_same = |it: &SinkRecord| {
-            it.origin.offset == record.origin.offset && it.origin.partition == record.origin.partition
+        let is_same = |other: &SinkRecord| {
+            other.origin.offset == record.origin.offset && other.origin.partition == record.origin.partition
         };
         self.writes.retain(|(other, _)| !is_same(other));
         round.rejected.push((self.route.clone(), record, error));
@@ -100,7 +100,9 @@ impl Queue {
     async fn make_way(&mut self, round: &mut Round<'_>, namespace: &Namespace) -> Result<()> {
         let Some((_, write)) = self.writes.front().filter(|(_, write)| write.is_whole) else { return Ok(()) };
         // An upsert by a business key would give the document a new `_id`.
-        let Some(query) = write.query().filter(|it| it.get(ID).is_ok_and(|id| id.is_some())) else { return Ok(()) };
+        let Some(query) = write.query().filter(|query| query.get(ID).is_ok_and(|id| id.is_some())) else {
+            return Ok(());
+        };
         let find = rawdoc! {"find": namespace.1.as_str(), "filter": query.to_owned(), "limit": 1, "singleBatch": true};
         let response = round.commands.client.command(&namespace.0, find, None).await.map_err(failure)?;
         let Some(Ok(former)) = first_document(&response).map(Document::try_from) else { return Ok(()) };
@@ -153,7 +155,9 @@ impl Blocked {
     /// The first offset of each partition that must not be committed.
     pub(super) fn start(&self) -> SinkOffsets {
         let mut start = SinkOffsets::new();
-        self.queues.values().for_each(|queue| super::lease::lower(&mut start, &queue.start));
+        for queue in self.queues.values() {
+            super::lease::lower(&mut start, &queue.start);
+        }
         start
     }
 
@@ -181,10 +185,12 @@ impl Blocked {
         if self.wake_after().is_none_or(|wait| !wait.is_zero() && !self.is_full()) {
             return Ok(());
         }
+
         let began = Instant::now();
         self.retry_each(round).await?;
         // The retries take at most half of the task's time.
         let interval = RETRY_INTERVAL.max(began.elapsed());
+
         let is_full = self.is_full();
         for ((namespace, _), queue) in &mut self.queues {
             if !queue.has_yielded && (is_full || queue.since.elapsed() >= YIELD_TIME) {
@@ -192,12 +198,14 @@ impl Blocked {
                 queue.has_yielded = true;
             }
         }
+
         let end = Instant::now() + YIELD_TIME;
         while self.queues.values().any(|queue| queue.undo.is_some() && !queue.writes.is_empty()) && Instant::now() < end
         {
             tokio::time::sleep(RETRY_INTERVAL).await;
             self.retry_each(round).await?;
         }
+
         let is_full = self.is_full();
         for ((namespace, _), queue) in &mut self.queues {
             if let Some(undo) = &queue.undo {
@@ -215,6 +223,7 @@ impl Blocked {
                 queue.retry(round, namespace).await?;
             }
         }
+
         self.queues.retain(|_, queue| !queue.writes.is_empty());
         self.retry_at = Some(Instant::now() + interval);
         Ok(())

@@ -57,8 +57,8 @@ fn write_concern(client: &Client) -> Document {
         Some(Acknowledgment::Custom(name)) => doc! {"w": name},
         _ => doc! {"w": "majority"},
     };
-    concern.extend(given.journal.map(|it| ("j".to_owned(), Bson::Boolean(it))));
-    concern.extend(given.w_timeout.map(|it| ("wtimeout".to_owned(), Bson::Int64(it.as_millis() as i64))));
+    concern.extend(given.journal.map(|journal| ("j".to_owned(), Bson::Boolean(journal))));
+    concern.extend(given.w_timeout.map(|timeout| ("wtimeout".to_owned(), Bson::Int64(timeout.as_millis() as i64))));
     concern
 }
 
@@ -124,10 +124,12 @@ impl Commands {
             super::running::wait(&self.client, &route.config, &self.comment).await?;
             self.wait_until = None;
         }
+
         let (database, collection) = namespace;
         let (name, list) = writes[0].command;
         let mut command = doc! {name: collection, "ordered": true, "writeConcern": self.write_concern.clone()};
         command.insert("comment", &self.comment);
+
         let deadline = self.lease.begin(&self.client, namespace, writes[0].command, records).await?;
         let mut statements = RawArrayBuf::new();
         for write in writes {
@@ -136,6 +138,7 @@ impl Commands {
                 _ => statements.push(&write.statement),
             }
         }
+
         if let Some(Deadline::InCommand(check)) = deadline {
             command.insert("let", doc! {"lease": check});
         }
@@ -147,11 +150,13 @@ impl Commands {
         }
         let mut command = encode(&command)?;
         command.append(CString::try_from(list).map_err(Error::failed)?, &statements);
+
         let response = self.client.command(database, command, self.session.as_mut()).await;
         // Only an error of the server has a code.
         if !response.as_ref().is_err_and(|error| client::code(error) == 0) {
             self.lease.responded();
         }
+
         let is_about_record =
             |code: i32| DOCUMENT_CODES.contains(&code) && (code != INVALID_NAMESPACE || route.is_mapped());
         let response = match response {
@@ -161,16 +166,18 @@ impl Commands {
             }
             response => response.map_err(|error| self.lease.retry_if_expired(failure(error)))?,
         };
+
         if let Ok(error) = response.get_document("writeConcernError") {
             return Err(describe(error).1);
         }
-        let error = response.get_array("writeErrors").and_then(|it| it.get_document(0)).ok();
+        let error = response.get_array("writeErrors").and_then(|errors| errors.get_document(0)).ok();
         if let Some((_, error)) = error.map(describe).filter(|(code, _)| !is_about_record(*code)) {
             return Err(self.lease.retry_if_expired(error));
         }
+
         self.start_again();
         let applied =
-            error.map_or(writes.len(), |it| (it.get_i32("index").unwrap_or(0) as usize).min(writes.len() - 1));
+            error.map_or(writes.len(), |failed| (failed.get_i32("index").unwrap_or(0) as usize).min(writes.len() - 1));
         let unmatched = response.get_i32("n").map_or(0, |matched| applied.saturating_sub(matched as usize));
         Ok(Outcome::Executed { applied, unmatched, rejection: error.map(describe) })
     }

@@ -83,7 +83,7 @@ fn decode(value: RawBsonRef<'_>, depth: usize) -> Result<Bson> {
             items.into_iter().map(|item| decode(item.map_err(Error::data)?, depth + 1)).collect()
         }
         _ => {
-            value.as_javascript_with_scope().map(|it| decode(it.scope.into(), depth + 1)).transpose()?;
+            value.as_javascript_with_scope().map(|code| decode(code.scope.into(), depth + 1)).transpose()?;
             value.try_into().map_err(Error::data)
         }
     }
@@ -110,7 +110,11 @@ fn convert(value: &Value) -> Result<Bson> {
         Value::Timestamp(ms) => DateTime::from_millis(*ms).into(),
         Value::Array(items) => Bson::Array(items.iter().map(convert).collect::<Result<_>>()?),
         Value::Struct(row) => collect(
-            row.schema.fields().iter().zip(&row.values).map(|(field, it)| Ok((field.name.to_string(), convert(it)?))),
+            row.schema
+                .fields()
+                .iter()
+                .zip(&row.values)
+                .map(|(field, value)| Ok((field.name.to_string(), convert(value)?))),
         )?,
         Value::Map(entries) => {
             let named: Option<Vec<_>> = entries.iter().map(|(key, value)| Some((key.as_str()?, value))).collect();

@@ -34,7 +34,7 @@ pub(super) fn writes(config: &Config, documents: &mut Documents<'_>) -> Result<V
     } else if event.is_empty() || (event.contains_key("ddl") && !event.contains_key("op")) {
         return Ok(Vec::new());
     }
-    let operation = ["c", "r", "u", "d"].into_iter().find(|it| event.get_str("op").ok() == Some(it));
+    let operation = ["c", "r", "u", "d"].into_iter().find(|code| event.get_str("op").ok() == Some(code));
     let operation = operation.ok_or_else(|| lacks("op"))?;
     let key = documents.get(Side::Key)?.map(std::mem::take).unwrap_or_default();
     Ok(vec![if class.contains("rdbms") { row(operation, key, event)? } else { debezium(operation, key, event)? }])
@@ -54,7 +54,7 @@ fn take(event: &mut Document, name: &str) -> Result<Document> {
 }
 
 fn has(event: &Document, name: &str) -> bool {
-    event.get(name).is_some_and(|it| *it != Bson::Null)
+    event.get(name).is_some_and(|value| *value != Bson::Null)
 }
 
 fn has_dotted_name(value: &Bson) -> bool {
@@ -91,6 +91,7 @@ fn deltas(config: &Config, key: Document, mut description: Document) -> Result<V
     if paths.values().filter_map(Bson::as_array).flatten().filter_map(Bson::as_str).any(|name| name.contains('.')) {
         return Err(Error::data(DOTS));
     }
+
     let mut writes = Vec::new();
     let mut removed = Document::new();
     let check = |path: &str| {
@@ -99,18 +100,21 @@ fn deltas(config: &Config, key: Document, mut description: Document) -> Result<V
         }
         Ok::<_, Error>(())
     };
+
     // One update cannot both shorten an array and change its items.
     for truncation in description.get_array("truncatedArrays").into_iter().flatten() {
-        let found = truncation.as_document().and_then(|it| it.get_str("field").ok().zip(it.get("newSize")));
+        let found = truncation.as_document().and_then(|fields| fields.get_str("field").ok().zip(fields.get("newSize")));
         let (path, size) = found.ok_or_else(|| lacks("truncatedArrays"))?;
         check(path)?;
         writes.push(Write::delta(key.clone(), doc! {"$push": {path: {"$each": [], "$slice": size}}})?);
     }
+
     for path in description.get_array("removedFields").map_err(|_| lacks("removedFields"))? {
         removed.insert(path.as_str().ok_or_else(|| lacks("removedFields"))?, "");
     }
+
     let mut update = doc! {"$set": take(&mut description, "updatedFields")?, "$unset": removed};
-    retain(&mut update, &|_, paths| paths.as_document().is_some_and(|it| !it.is_empty()));
+    retain(&mut update, &|_, paths| paths.as_document().is_some_and(|paths| !paths.is_empty()));
     update.values().filter_map(Bson::as_document).flat_map(Document::keys).try_for_each(|path| check(path))?;
     if !update.is_empty() {
         writes.push(Write::delta(key, update)?);
@@ -145,7 +149,9 @@ fn is_unavailable(value: &Bson) -> bool {
             Bson::String(text) => text.as_str().into(),
             Bson::Binary(binary) => Value::Bytes(binary.bytes.clone().into()),
             Bson::Array(items) => Value::Array(items.iter().map(plain).collect()),
-            Bson::Document(map) => Value::Map(map.iter().map(|(key, it)| (key.as_str().into(), plain(it))).collect()),
+            Bson::Document(map) => {
+                Value::Map(map.iter().map(|(key, value)| (key.as_str().into(), plain(value))).collect())
+            }
             _ => value.as_i64().or(value.as_i32().map(i64::from)).into(),
         }
     }

@@ -75,7 +75,9 @@ impl Ids {
                 if let Some(path) = projection.as_ref().and_then(|projection| projection.emptied(&fields)) {
                     return Err(Error::data(format!("the id would omit all fields of `{path}`; list `{path}.**`")));
                 }
-                projection.iter().for_each(|it| it.apply(&mut fields));
+                for projection in projection.iter() {
+                    projection.apply(&mut fields);
+                }
                 Some(Bson::Document(fields)).filter(has_value)
             }
             Ids::Provided { side, is_uuid } => match (documents.require(*side)?.get(ID), is_uuid) {

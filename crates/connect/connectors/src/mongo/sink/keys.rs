@@ -124,8 +124,8 @@ pub(super) fn ineffective(config: &Config) -> Vec<ConfigError> {
     let mut found = unused(config);
     for (topic, own) in overrides(config).unwrap_or_default() {
         let unused = unused(&own);
-        found.retain(|it| it.key.starts_with(OVERRIDE) || unused.contains(it));
-        found.extend(unused.into_iter().map(|it| for_topic(&topic, it)));
+        found.retain(|error| error.key.starts_with(OVERRIDE) || unused.contains(error));
+        found.extend(unused.into_iter().map(|error| for_topic(&topic, error)));
     }
     let is_read = |topic: &str| {
         config.get("transforms").or(config.get("topics.regex")).is_some() || config.list("topics").contains(&topic)

@@ -69,12 +69,14 @@ async fn find_form(client: &Client, (database, collection): &Namespace, command:
         let statement = doc! {"q": {"_id": nothing}, "u": {"$unset": {"vltava-lease": 1}}};
         probes.push((Deadline::InCommand, doc! {name: collection, list: [statement], "let": {"lease": expired}}));
     }
+
     for (form, probe) in probes {
         let is_checked = match client.command(database, encode(&probe)?, None).await.map_err(failure) {
             Err(error) if error.kind == ErrorKind::Retriable => return Err(error),
             Err(error) => error.message.contains(EXPIRED),
             Ok(response) => {
-                let message = response.get_array("writeErrors").and_then(|it| it.get_document(0)?.get_str("errmsg"));
+                let message =
+                    response.get_array("writeErrors").and_then(|errors| errors.get_document(0)?.get_str("errmsg"));
                 message.is_ok_and(|message| message.contains(EXPIRED))
             }
         };
@@ -117,7 +119,7 @@ impl Lease {
     }
 
     fn age(&self) -> Duration {
-        self.start.map_or(Duration::MAX, |it| it.0.elapsed())
+        self.start.map_or(Duration::MAX, |(began, _)| began.elapsed())
     }
 
     /// Call it before each command. It fails if the group has fenced the task.
@@ -141,7 +143,8 @@ impl Lease {
         if self.age() >= self.term {
             return Err(self.retry_if_expired(Error::failed(EXPIRED)));
         }
-        let start = self.start.and_then(|it| it.1).zip(self.forms.get(&command).copied().flatten());
+        let start =
+            self.start.and_then(|(_, server_time)| server_time).zip(self.forms.get(&command).copied().flatten());
         if start.is_none() || self.term > TERM {
             self.in_doubt = self.first_offsets(records);
         }

@@ -54,12 +54,12 @@ fn below<'a>(name: &str, paths: &[&'a [String]]) -> Option<Vec<&'a [String]>> {
 
 fn emptied(document: &Document, paths: &[&[String]]) -> Option<String> {
     document.iter().find_map(|(name, value)| {
-        let rests = below(name, paths).filter(|it| !it.is_empty())?;
+        let rests = below(name, paths).filter(|rests| !rests.is_empty())?;
         let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
-        let mut children = items.iter().filter_map(Bson::as_document).filter(|it| !it.is_empty());
+        let mut children = items.iter().filter_map(Bson::as_document).filter(|child| !child.is_empty());
         match rests.iter().all(|rest| rest.is_empty()) {
             true => children.next().map(|_| name.clone()),
-            false => children.find_map(|it| emptied(it, &rests)).map(|path| format!("{name}.{path}")),
+            false => children.find_map(|child| emptied(child, &rests)).map(|path| format!("{name}.{path}")),
         }
     })
 }
@@ -68,7 +68,9 @@ fn emptied(document: &Document, paths: &[&[String]]) -> Option<String> {
 fn allow(document: &mut Document, paths: &[&[String]]) {
     retain(document, &|name, value| {
         let Some(rests) = below(name, paths) else { return true };
-        children(value).for_each(|child| allow(child, &rests));
+        for child in children(value) {
+            allow(child, &rests);
+        }
         !rests.is_empty()
     });
 }
@@ -78,7 +80,9 @@ fn block(document: &mut Document, path: &[String]) {
     let Some((first, rest)) = path.split_first() else { return };
     retain(document, &|name, value| {
         if first == name || first == "*" {
-            children(value).for_each(|child| block(child, rest));
+            for child in children(value) {
+                block(child, rest);
+            }
         }
         match first.as_str() {
             "**" => false,

@@ -56,7 +56,7 @@ impl Route {
             return Err(ConfigError::new(MAPPER, "name one field for the database, one for the collection, or both"));
         }
         let strategy = config.get(HANDLER).is_none().then(|| Strategy::new(&config)).transpose()?;
-        Ok(Arc::new(Route { config, strategy, fields: fields.map(|mut it| it.pop()) }))
+        Ok(Arc::new(Route { config, strategy, fields: fields.map(|mut names| names.pop()) }))
     }
 
     /// Whether records name their database or collection.

@@ -25,7 +25,8 @@ pub(super) async fn wait(client: &Client, config: &Config, comment: &str) -> Res
                 document; check `server.api.strict`";
             return connector_support::inexact::report_risk(config, &format!("{URI} ($currentOp)"), message);
         };
-        let batch = response.get_document("cursor").and_then(|it| it.get_array("firstBatch")).map_err(Error::failed)?;
+        let batch =
+            response.get_document("cursor").and_then(|cursor| cursor.get_array("firstBatch")).map_err(Error::failed)?;
         let Ok(running) = batch.get_document(0) else { return Ok(()) };
         filter.insert("opid", doc! {"$in": Document::try_from(running).map_err(Error::failed)?.remove("ids")});
         tokio::time::sleep(POLL_INTERVAL).await;

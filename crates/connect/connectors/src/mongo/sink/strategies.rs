@@ -93,7 +93,7 @@ impl Strategy {
             }
             (Some(value), INSERT) => Write::insert(value),
             (Some(value), _)
-                if self.keeps_positions && value.get_str(ID).is_ok_and(|it| it == ids::position(documents.record)) =>
+                if self.keeps_positions && value.get_str(ID).is_ok_and(|id| id == ids::position(documents.record)) =>
             {
                 Write::insert(value)
             }

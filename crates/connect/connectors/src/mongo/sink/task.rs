@@ -119,13 +119,13 @@ impl WriteTask {
     fn next_count(&self) -> usize {
         let first = &self.pending[0];
         let mut bytes = 0;
-        let limit = Some(first.route.config.count("max.batch.size")).filter(|it| *it > 0).unwrap_or(MAX_STATEMENTS);
-        let fitting = self.pending.iter().take(limit.min(self.limit)).take_while(|it| {
-            bytes += it.write.statement.as_bytes().len();
+        let limit = Some(first.route.config.count("max.batch.size")).filter(|size| *size > 0).unwrap_or(MAX_STATEMENTS);
+        let fitting = self.pending.iter().take(limit.min(self.limit)).take_while(|pending| {
+            bytes += pending.write.statement.as_bytes().len();
             bytes <= MAX_COMMAND_BYTES
-                && it.namespace == first.namespace
-                && it.write.command == first.write.command
-                && !self.blocked.has(&it.namespace, &it.write)
+                && pending.namespace == first.namespace
+                && pending.write.command == first.write.command
+                && !self.blocked.has(&pending.namespace, &pending.write)
         });
         fitting.count().max(1)
     }
@@ -134,7 +134,7 @@ impl WriteTask {
     async fn send(&mut self, records: &[SinkRecord]) -> Result<Option<Rejection>> {
         let count = self.next_count();
         let first = &self.pending[0];
-        let writes = Vec::from_iter(self.pending.range(..count).map(|it| &it.write));
+        let writes = Vec::from_iter(self.pending.range(..count).map(|pending| &pending.write));
         if !first.route.is_mapped() {
             let (database, collection) = &first.namespace;
             let target = format!("{database}.{collection}");
@@ -142,6 +142,7 @@ impl WriteTask {
             self.commands.lease.stamps.set_target(&records[first.record].origin.partition.topic, &target);
             self.written.insert(first.namespace.clone(), first.route.clone());
         }
+
         match self.commands.send(&first.route, &first.namespace, &writes, records).await? {
             Outcome::Rejected(rejection) => {
                 self.limit = count.div_ceil(2);
@@ -207,7 +208,7 @@ impl WriteTask {
                 }),
             }
         } else if !is_replay {
-            self.pending.retain(|it| it.record != record);
+            self.pending.retain(|pending| pending.record != record);
             self.reject(&route, &records[record], error).await.map_err(without_retry)?;
         }
         Ok(())
@@ -233,6 +234,7 @@ impl WriteTask {
                 self.block(records, Error::data("an earlier write of the document waits"))?;
                 continue;
             }
+
             if route.config.get(TIME_FIELD).is_some() && !self.time_series.contains(namespace) {
                 timeseries::create(&self.commands.client, namespace, &route.config).await?;
                 if self.time_series.len() >= MAX_KNOWN_TIME_SERIES {
@@ -240,6 +242,7 @@ impl WriteTask {
                 }
                 self.time_series.push(namespace.clone());
             }
+
             let rejected = self.send(records).await?;
             self.sent += 1;
             if let Some((code, error)) = rejected {
@@ -251,6 +254,7 @@ impl WriteTask {
                     tokio::time::timeout(route.config.millis("rate.limiting.timeout"), self.host.interrupted()).await;
             }
         }
+
         self.retry_blocked(records).await
     }
 
@@ -260,7 +264,8 @@ impl WriteTask {
             let list = doc! {"listCollections": 1, "filter": {"name": collection}};
             let Some(response) = self.commands.client.if_allowed(database, list).await? else { continue };
             let Some(found) = client::first_document(&response) else { continue };
-            let id = found.get_document("info").and_then(|it| it.get_binary("uuid")).ok().map(|it| hex(it.bytes));
+            let id =
+                found.get_document("info").and_then(|info| info.get_binary("uuid")).ok().map(|uuid| hex(uuid.bytes));
             self.commands.lease.stamps.set_id(&route.config, &format!("{database}.{collection}"), id.as_deref())?;
         }
         self.written.clear();
@@ -291,7 +296,9 @@ impl WriteTask {
 impl SinkTask for WriteTask {
     async fn open(&mut self, partitions: &[(TopicPartition, Option<CommittedOffset>)]) -> Result<()> {
         for (partition, committed) in partitions {
-            committed.iter().for_each(|it| self.commands.lease.stamps.open(partition, it));
+            for offset in committed.iter() {
+                self.commands.lease.stamps.open(partition, offset);
+            }
         }
         self.commands.wait_for_former_owner();
         Ok(())
@@ -313,7 +320,7 @@ impl SinkTask for WriteTask {
         self.commands.lease.release();
         self.blocked.close(partitions);
         self.note_blocked();
-        if self.batch.iter().any(|it| partitions.contains(&it.0)) {
+        if self.batch.iter().any(|(partition, ..)| partitions.contains(partition)) {
             // Another owner may repeat the start of the batch, so the task must not continue in its middle.
             self.batch.clear();
         }

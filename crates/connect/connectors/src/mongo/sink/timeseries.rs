@@ -17,7 +17,8 @@ impl TimeField {
     /// `None` without the conversion.
     pub(super) fn new(config: &Config) -> Result<Option<TimeField>, ConfigError> {
         // The original's default describes ISO 8601 with optional sections, which `DatePattern` lacks.
-        let pattern = config.get(TIME_FORMAT).filter(|it| !(it.starts_with("yyyy-MM-dd") && it.contains('[')));
+        let pattern =
+            config.get(TIME_FORMAT).filter(|pattern| !(pattern.starts_with("yyyy-MM-dd") && pattern.contains('[')));
         let pattern = pattern.map(DatePattern::new).transpose().map_err(|why| ConfigError::new(TIME_FORMAT, why))?;
         let name = config.get(TIME_FIELD).filter(|_| config.flag("timeseries.timefield.auto.convert"));
         Ok(name.map(|name| TimeField { name: name.to_owned(), pattern }))
@@ -50,7 +51,10 @@ impl TimeField {
 pub(super) async fn create(client: &Client, (database, collection): &Namespace, config: &Config) -> Result<()> {
     let list = doc! {"listCollections": 1, "nameOnly": true, "filter": {"name": collection}};
     let response = client.command(database, encode(&list)?, None).await.map_err(failure)?;
-    match response.get_document("cursor").and_then(|it| it.get_array("firstBatch")?.get_document(0)?.get_str("type")) {
+    match response
+        .get_document("cursor")
+        .and_then(|cursor| cursor.get_array("firstBatch")?.get_document(0)?.get_str("type"))
+    {
         Ok("timeseries") => return Ok(()),
         Ok(_) => return Err(Error::fatal(format!("{database}.{collection} is no time series; remove `{TIME_FIELD}`"))),
         Err(_) => {}

@@ -35,7 +35,7 @@ fn equal(fields: Document) -> Result<Document> {
 }
 
 fn has_zero_timestamp(document: &Document) -> bool {
-    document.values().any(|it| *it == Bson::Timestamp(Timestamp { time: 0, increment: 0 }))
+    document.values().any(|value| *value == Bson::Timestamp(Timestamp { time: 0, increment: 0 }))
 }
 
 impl Write {

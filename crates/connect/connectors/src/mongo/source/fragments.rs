@@ -33,7 +33,7 @@ impl Fragments {
         }
         let id = event.get_document(ID).map_err(Error::failed)?;
         let mut whole = rawdoc! {"_id": id.to_owned()};
-        for member in self.0.iter().flat_map(|it| it.iter()).chain(event.iter()) {
+        for member in self.0.iter().flat_map(|fragment| fragment.iter()).chain(event.iter()) {
             let (name, value) = member.map_err(Error::data)?;
             if !matches!(name.as_str(), ID | SPLIT) {
                 whole.append(name, value);

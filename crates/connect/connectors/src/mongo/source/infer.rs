@@ -61,7 +61,9 @@ impl<'a> Shape<'a> {
             (own @ Shape::Unknown, other) => *own = other,
             (Shape::Array(own), Shape::Array(other)) => own.merge(*other),
             (Shape::Struct(own), Shape::Struct(other)) => {
-                other.into_iter().for_each(|(name, shape)| own.entry(name).or_insert(Shape::Unknown).merge(shape));
+                for (name, shape) in other {
+                    own.entry(name).or_insert(Shape::Unknown).merge(shape);
+                }
             }
             (own, other) if *own == other => {}
             (own, _) => {

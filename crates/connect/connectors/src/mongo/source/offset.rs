@@ -21,7 +21,7 @@ pub(super) const NOTHING_COPIED: &str = "none";
 
 pub(super) fn partition(config: &Config) -> SourcePartition {
     let (scheme, rest) = config.text(URI).trim().split_once("://").unwrap_or_default();
-    let hosts = rest.split(['/', '?']).next().and_then(|it| it.rsplit('@').next()).unwrap_or_default();
+    let hosts = rest.split(['/', '?']).next().and_then(|authority| authority.rsplit('@').next()).unwrap_or_default();
     let mut hosts = Vec::from_iter(hosts.split(','));
     hosts.sort_unstable();
     let collection = config.get("collection").map(|name| format!(".{name}")).unwrap_or_default();
@@ -35,7 +35,7 @@ pub(super) fn check_hosts(config: &Config, stored: &[SourcePartition]) -> Result
         Some(partition.get("ns")?.as_str()?.split_once("://")?.1.split_once('/')?.1)
     }
     let own = partition(config);
-    match stored.iter().find(|it| path(it) == path(&own)) {
+    match stored.iter().find(|partition| path(partition) == path(&own)) {
         Some(old) if config.get("offset.partition.name").is_none() => Err(Error::fatal(format!(
             "the hosts of `{URI}` have changed. To resume, set `offset.partition.name` to {}. To start again, reset \
              the offsets",
@@ -48,7 +48,8 @@ pub(super) fn check_hosts(config: &Config, stored: &[SourcePartition]) -> Result
 /// `None` if the source copies nothing.
 pub(super) fn selection(config: &Config) -> Option<String> {
     // Other whitespace in a pipeline selects the same documents.
-    let compact = |text: &str| text.parse::<serde_json::Value>().map_or_else(|_| text.to_owned(), |it| it.to_string());
+    let compact =
+        |text: &str| text.parse::<serde_json::Value>().map_or_else(|_| text.to_owned(), |json| json.to_string());
     let texts = ["database", "collection", "pipeline", COPY_PIPELINE, COPY_REGEX].map(|key| compact(config.text(key)));
     keys::copies(config).then(|| connector_support::hex::hex(&Md5::digest(texts.join("\0"))[..4]))
 }
@@ -76,7 +77,7 @@ pub(super) fn token(offset: &SourceOffset) -> Result<Option<RawDocumentBuf>> {
         true => RESUME,
         false => ID,
     };
-    let token = offset.get(field).and_then(|it| json::parse_document(it.as_str()?).ok());
+    let token = offset.get(field).and_then(|value| json::parse_document(value.as_str()?).ok());
     let invalid = || Error::fatal(format!(r#"the offset's `{field}` must be a string with a token: {{"_data": "…"}}"#));
-    encode(&token.filter(|it| it.contains_key("_data")).ok_or_else(invalid)?).map(Some)
+    encode(&token.filter(|token| token.contains_key("_data")).ok_or_else(invalid)?).map(Some)
 }

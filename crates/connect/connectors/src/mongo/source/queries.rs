@@ -70,12 +70,14 @@ impl Queries {
             Start::At(time) => doc! {"startAtOperationTime": time},
             Start::After(token) => doc! {"startAfter": Document::try_from(token)?},
         };
+
         let full = if config.flag(FULL_ONLY) { "updateLookup" } else { config.text(FULL) };
         for (name, value) in [("fullDocument", full), ("fullDocumentBeforeChange", config.text(BEFORE))] {
             if !matches!(value, "" | "default") {
                 options.insert(name, value);
             }
         }
+
         let database = config.get("database");
         for (name, is_set) in
             [("allChangesForCluster", database.is_none()), ("showExpandedEvents", config.flag(EXPANDED))]
@@ -84,6 +86,7 @@ impl Queries {
                 options.insert(name, true);
             }
         }
+
         let target = database.and(config.get("collection")).map_or(Bson::Int32(1), Bson::from);
         let pipeline = [&[doc! {"$changeStream": options}], &self.pipeline[..]].concat();
         let mut command = doc! {"aggregate": target, "pipeline": pipeline, "cursor": {"batchSize": 0}};
@@ -147,7 +150,9 @@ impl Queries {
                 self.config.warnings().warn(DOCUMENT_KEY, message);
                 break;
             };
-            let Some(key) = first_document(&response).and_then(|it| it.get_document("key").ok()) else { continue };
+            let Some(key) = first_document(&response).and_then(|collection| collection.get_document("key").ok()) else {
+                continue;
+            };
             let mut paths = Vec::from_iter(key.iter().flatten().map(|(path, _)| path.as_str().to_owned()));
             if paths.iter().all(|path| path != ID) {
                 paths.push(ID.to_owned());
@@ -202,7 +207,7 @@ impl Queries {
         for database in databases {
             let only = self.config.get("database").and(self.config.get("collection"));
             for (name, has_changes) in collections(client, &database, only).await.map_err(failure)? {
-                if self.copied.as_ref().map_or(Ok(true), |it| it.matches(&format!("{database}.{name}")))? {
+                if self.copied.as_ref().map_or(Ok(true), |pattern| pattern.matches(&format!("{database}.{name}")))? {
                     if !has_changes {
                         let message =
                             format!("{database}.{name} is a view or a time series, so only its copy has events");
@@ -219,7 +224,7 @@ impl Queries {
 
 /// The names in a list, each with whether it is a plain collection.
 fn names(list: &RawArray) -> impl Iterator<Item = (String, bool)> {
-    let entries = list.into_iter().filter_map(|it| it.ok()?.as_document());
+    let entries = list.into_iter().filter_map(|entry| entry.ok()?.as_document());
     entries.filter_map(|entry| {
         Some((entry.get_str("name").ok()?.to_owned(), entry.get_str("type").ok() == Some("collection")))
     })
@@ -248,7 +253,7 @@ pub(super) async fn oldest_change(client: &Client) -> Result<Option<(Timestamp, 
     let find = doc! {"find": "oplog.rs", "limit": 1, "projection": {"ts": 1, "o.msg": 1}};
     Ok(client.if_allowed("local", find).await?.and_then(|response| {
         let entry = first_document(&response)?;
-        let message = entry.get_document("o").and_then(|it| it.get_str("msg"));
+        let message = entry.get_document("o").and_then(|operation| operation.get_str("msg"));
         Some((entry.get_timestamp("ts").ok()?, message.ok() == Some("initiating set")))
     }))
 }
@@ -266,6 +271,7 @@ pub(super) async fn initiation(client: &Client) -> Result<Option<Timestamp>> {
     }
     // `$replData` is undocumented, so it may be absent.
     let response = client.if_allowed("admin", doc! {"ping": 1, "$replData": 1}).await?;
-    Ok(response
-        .and_then(|it| created(it.get_document("$replData").and_then(|it| it.get_object_id("replicaSetId")).ok()?)))
+    Ok(response.and_then(|document| {
+        created(document.get_document("$replData").and_then(|data| data.get_object_id("replicaSetId")).ok()?)
+    }))
 }

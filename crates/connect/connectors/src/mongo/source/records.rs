@@ -122,21 +122,25 @@ impl Records {
                 _ => {}
             }
         }
+
         // The event goes to the topic of the old name, so the consumers of the new one do not see it.
         if let (Some("rename"), Some(target)) = (parts.operation, parts.to) {
             replacements::report(&self.config, target);
         }
+
         let position = || format!("the event {}", parts.id.map(readable).unwrap_or_default());
         let skip = |reason: &str| host.skip_at(&position(), 1, reason);
         let Some(topic) = parts.ns.map_or(Ok(None), |ns| self.topics.get(ns))? else {
             skip("it has no `ns.db`, from which its topic is made");
             return Ok(None);
         };
+
         let is_removed = matches!(parts.operation, Some("drop" | "dropDatabase" | "rename"));
         if self.is_document_only && is_removed && !parts.ns.is_some_and(replacements::is_temporary) {
             let message = "a collection was dropped or renamed, and its documents get no records; copy it again";
             self.config.warnings().copy_differs(&format!("{topic} (dropped)"), None, message);
         }
+
         let value = match parts.full {
             _ if !self.is_document_only => Some(event),
             Some(RawBsonRef::Document(document)) => Some(document),
@@ -146,6 +150,7 @@ impl Records {
                 return Ok(None);
             }
         };
+
         let wrapped;
         let key = match (parts.key.filter(|_| self.uses_document_key), parts.id) {
             _ if matches!(self.key.format, Format::Given(_)) => event,
@@ -156,7 +161,8 @@ impl Records {
             }
             (None, None) => return Err(Error::fatal("`pipeline` must keep the `_id` of each event")),
         };
-        let data = value.map_or(Ok(Data::NULL), |it| self.value.data(it, &self.config));
+
+        let data = value.map_or(Ok(Data::NULL), |document| self.value.data(document, &self.config));
         match data.and_then(|data| Ok(Record { key: self.key.data(key, &self.config)?, ..Record::new(topic, data) })) {
             Ok(record) => {
                 let reported = self.key.report_changes(&self.config).and(self.value.report_changes(&self.config));

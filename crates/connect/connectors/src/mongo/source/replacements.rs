@@ -57,7 +57,8 @@ impl Watcher {
         ];
         // Only the conditions on the namespace say which collections `pipeline` selects.
         let conditions = pipeline.iter().map_while(|stage| stage.get_document("$match").ok()).flatten();
-        let on_namespace = conditions.filter_map(|(path, it)| Some((path.strip_prefix("ns.")?.to_owned(), it.clone())));
+        let on_namespace =
+            conditions.filter_map(|(path, condition)| Some((path.strip_prefix("ns.")?.to_owned(), condition.clone())));
         let mut selected = Vec::from_iter(on_namespace.map(|(part, condition)| doc! {part: condition}));
         selected.push(doc! {"coll": {"$not": {"$regex": r"^tmp\.agg_out\."}}});
         stages.push(doc! {"$match": {"both": {"$elemMatch": {"$and": selected}}}});
@@ -72,7 +73,9 @@ impl Watcher {
                 Err(error) if code(&error) == HISTORY_LOST => self.time = None,
                 Err(error) => retrying.failed(error),
                 // The database was dropped.
-                Ok(()) => self.time = self.time.map(|it| Timestamp { increment: it.increment.saturating_add(1), ..it }),
+                Ok(()) => {
+                    self.time = self.time.map(|time| Timestamp { increment: time.increment.saturating_add(1), ..time })
+                }
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
@@ -99,7 +102,7 @@ impl Watcher {
             let token = response
                 .as_raw_document()
                 .get_document("cursor")
-                .and_then(|it| it.get_document("postBatchResumeToken"));
+                .and_then(|cursor| cursor.get_document("postBatchResumeToken"));
             self.time = token.ok().and_then(offset::time).or(self.time);
         }
         Ok(())

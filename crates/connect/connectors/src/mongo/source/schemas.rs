@@ -107,7 +107,9 @@ impl Parser {
             // The original gives an optional field no default.
             if !schema.optional && !field["default"].is_null() {
                 let default = match (&schema.kind, field["default"].as_str()) {
-                    (Type::Bytes, Some(text)) => connect_api::Value::Bytes(text.chars().map(|it| it as u8).collect()),
+                    (Type::Bytes, Some(text)) => {
+                        connect_api::Value::Bytes(text.chars().map(|character| character as u8).collect())
+                    }
                     _ => json::parse_payload(&field["default"].to_string().into(), Some(&schema), Default::default())?,
                 };
                 schema = schema.with_default(default);

@@ -83,8 +83,10 @@ pub(super) struct ChangeTask {
 
 /// The token after a response's events, and after those that the pipeline has filtered out.
 fn end_token(response: &RawBatch) -> Result<&RawDocument> {
-    let token =
-        response.as_raw_document().get_document("cursor").and_then(|it| it.get_document("postBatchResumeToken"));
+    let token = response
+        .as_raw_document()
+        .get_document("cursor")
+        .and_then(|cursor| cursor.get_document("postBatchResumeToken"));
     token.map_err(|_| Error::fatal("the server sends no `postBatchResumeToken`; use MongoDB 4.4 or later"))
 }
 
@@ -121,6 +123,7 @@ impl ChangeTask {
         if stored.is_none() {
             offset::check_hosts(&config, &context.host.stored_partitions().await?)?;
         }
+
         let resume = stored.as_ref().map(offset::token).transpose()?.flatten();
         let was_copying = stored.as_ref().is_some_and(|stored| stored.contains_key(offset::COPY));
         match (was_copying, keys::copies(&config), &resume) {
@@ -134,12 +137,14 @@ impl ChangeTask {
                 inexact::report_risk(&config, "startup.mode", message)?;
             }
         }
+
         let selection = check_selection(&config, stored.as_ref().filter(|_| !was_copying));
         let first_offset = if resume.is_some() || context.is_trial { FirstOffset::Stored } else { FirstOffset::Unsent };
         let token = match resume {
             Some(token) => token,
             None => locate(&queries, &client, queries.start_time.map_or(Start::Now, Start::At)).await?.0,
         };
+
         let mut copy = None;
         if keys::copies(&config) && (stored.is_none() || was_copying) {
             let after = locate(&queries, &client, Start::Now).await?.1;
@@ -149,6 +154,7 @@ impl ChangeTask {
             }
             copy = Some(CopyProgress { remaining: all.clone(), all, after, documents: 0 });
         }
+
         let missing = queries.missing(&client).await;
         match &missing {
             Some(name) => {
@@ -157,10 +163,12 @@ impl ChangeTask {
             }
             None => config.warnings().withdraw(MISSING),
         }
+
         let mut background = JoinSet::new();
         if let Some(watcher) = Watcher::new(&config, &queries.pipeline, &token).filter(|_| !context.is_trial) {
             background.spawn(watcher.run(Client::new(&context.connector).await?));
         }
+
         let records = Records::new(&config)?;
         let host = context.host;
         let last_heartbeat = Instant::now();
@@ -238,14 +246,16 @@ impl ChangeTask {
         let mut last = None;
         let mut has_more = false;
         let is_split = self.queries.splits_events();
+
         // The server closes a stream when its collection or database is dropped, renamed or replaced.
         let cursor_id = response.as_raw_document().get_document("cursor").and_then(|cursor| cursor.get_i64("id"));
         if self.copy.is_none() && cursor_id.is_ok_and(|id| id == 0) {
             replacements::report_all(&self.config);
         }
+
         for event in response.doc_slices().map_err(failure)?.into_iter().skip(done) {
             let event =
-                event.ok().and_then(|it| it.as_document()).ok_or_else(|| Error::failed("a corrupt response"))?;
+                event.ok().and_then(|value| value.as_document()).ok_or_else(|| Error::failed("a corrupt response"))?;
             let whole = if is_split { self.fragments.join(event)? } else { Some(Cow::Borrowed(event)) };
             let Some(whole) = whole else {
                 done += 1;
@@ -260,14 +270,17 @@ impl ChangeTask {
                     break;
                 }
             }
+
             self.fragments.clear();
-            bytes = bytes + whole.as_bytes().len();
+            bytes += whole.as_bytes().len();
             done += 1;
             last = Some(event);
         }
+
         if last.is_some() && std::mem::take(&mut self.is_missing) {
             self.config.warnings().withdraw(MISSING);
         }
+
         let id = last.map(|event| event.get_document(ID)).transpose();
         let id = id.map_err(|_| Error::fatal("`pipeline` must keep the `_id` of each event"))?;
         let batch = match (&mut self.copy, id) {
@@ -286,6 +299,7 @@ impl ChangeTask {
             (None, None) if !self.fragments.is_empty() => Ok(SourceBatch::default()),
             (None, None) => self.advance(end_token(&response)?),
         };
+
         self.rest = has_more.then_some((response, done));
         batch
     }
@@ -379,7 +393,8 @@ impl SourceTask for ChangeTask {
             return self.convert(response, done);
         } else if let Some(copy) = self.copy.as_ref().filter(|copy| copy.remaining.is_empty()) {
             let current = self.queries.namespaces(&self.client).await?;
-            if let Some((database, name)) = copy.all.iter().find(|it| current.binary_search(it).is_err()) {
+            if let Some((database, name)) = copy.all.iter().find(|namespace| current.binary_search(namespace).is_err())
+            {
                 let message = format!("{database}.{name} was renamed or dropped, so its copy may be incomplete");
                 inexact::report_risk(&self.config, "database", message)?;
             }

@@ -45,7 +45,7 @@ impl Topics {
         let Ok(database) = ns.get_str("db") else { return Ok(None) };
         let name = self.name(database, ns.get_str("coll").unwrap_or_default())?;
         let [prefix, suffix, separator] =
-            ["topic.prefix", "topic.suffix", "topic.separator"].map(|it| self.config.text(it));
+            ["topic.prefix", "topic.suffix", "topic.separator"].map(|key| self.config.text(key));
         let topic = Text::from(join(&[prefix, &name, suffix], separator));
         if self.known.len() >= MAX_CACHED_TOPICS {
             self.known.clear();

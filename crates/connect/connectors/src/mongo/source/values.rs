@@ -63,12 +63,12 @@ impl Converter {
             }
             (Type::Bytes, B::Document(document)) => Bytes::copy_from_slice(document.as_bytes()).into(),
             (Type::Array(item), B::Array(items)) => {
-                let items = items.into_iter().map(|it| self.convert(item, it.map_err(Error::data)?));
+                let items = items.into_iter().map(|element| self.convert(item, element.map_err(Error::data)?));
                 Value::Array(items.collect::<Result<_>>()?)
             }
             (Type::Map(_, item), B::Document(document)) => {
-                let entries =
-                    members(document).map(|it| it.and_then(|it| Ok((it.0.into(), self.convert(item, it.1)?))));
+                let entries = members(document)
+                    .map(|member| member.and_then(|(name, value)| Ok((name.into(), self.convert(item, value)?))));
                 Value::Map(entries.collect::<Result<_>>()?)
             }
             (Type::Struct(_), B::Document(document)) => self.structure(schema, document)?,

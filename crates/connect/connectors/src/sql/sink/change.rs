@@ -74,6 +74,7 @@ impl<'a> Change<'a> {
             Some("t" | "m") => return Ok(None),
             Some(_) => (settings.action, part("after")),
         };
+
         match settings.deletes {
             _ if action != Action::Delete => {}
             // The delete event before this tombstone has named the table.
@@ -86,6 +87,7 @@ impl<'a> Change<'a> {
                 ));
             }
         }
+
         let is_event = operation.is_some();
         let mut fields = if action == Action::Truncate { Vec::new() } else { key_fields(record, row, settings)? };
         if operation == Some("d")
@@ -95,6 +97,7 @@ impl<'a> Change<'a> {
         {
             check_old_key(&record.record, &fields)?;
         }
+
         for field in fields
             .iter_mut()
             .filter(|field| field.schema.is_none() || is_bits(field.schema) && !is_varbit(field.schema))
@@ -102,12 +105,14 @@ impl<'a> Change<'a> {
             field.is_varbit_key =
                 is_varbit(field_schema(row, field.name)) || names_varbit_key(&record.record, field.name);
         }
+
         let key_count = fields.len();
         let mut is_complete = true;
         if !matches!(action, Action::Delete | Action::Truncate) {
             is_complete = add_values(&mut fields, row, &record.record.topic, operation, settings)?;
             action = if action == Action::Upsert && !is_complete { Action::Patch } else { action };
         }
+
         let table = settings.naming.table(&record.record.topic, value.get("source"))?;
         let may_evolve = settings.adds_columns && (is_event || is_captured(&record.record));
         let part = part_of(record);
@@ -231,6 +236,7 @@ fn key_fields<'a>(record: &'a SinkRecord, row: &'a Value, settings: &'a Settings
         KeyMode::RecordValue if !row.is_null() => (row, "value"),
         KeyMode::RecordKey | KeyMode::RecordValue => (&key.value, "key"),
     };
+
     let mut fields = match (fields_of(source), &names[..]) {
         (Some(fields), _) => fields,
         (None, [name]) if place == "key" => {
@@ -246,6 +252,7 @@ fn key_fields<'a>(record: &'a SinkRecord, row: &'a Value, settings: &'a Settings
             )));
         }
     };
+
     if !names.is_empty() {
         if place == "key" && names.len() < fields.len() {
             let message = "it names only a part of the record's key, so records with different keys can share a row";
@@ -258,6 +265,7 @@ fn key_fields<'a>(record: &'a SinkRecord, row: &'a Value, settings: &'a Settings
         };
         fields = names.iter().map(take).collect::<Result<_>>()?;
     }
+
     match fields.iter().find(|field| field.value.is_null()) {
         Some(field) => Err(Error::data(format!("the primary key's field `{}` is null in the {place}", field.name))),
         None if fields.is_empty() => Err(Error::data(format!("the {place} has no fields for the primary key"))),
@@ -319,6 +327,7 @@ fn add_values<'a>(
     let values = fields_of(row).ok_or_else(|| {
         Error::data(format!("the value is a {}, not a struct or a JSON object; check value.converter", row.type_name()))
     })?;
+
     let key_count = fields.len();
     let mut is_complete = true;
     let included: Vec<&str> = for_topic(&settings.included, topic).collect();
@@ -329,11 +338,13 @@ fn add_values<'a>(
         if !is_selected {
             continue;
         }
+
         // A snapshot has all values.
         if operation != Some("r") && settings.unavailable.matches(&field.value) {
             is_complete = false;
             continue;
         }
+
         let default = field.schema.and_then(|schema| schema.default.as_ref());
         if let Some(default) =
             default.filter(|_| field.value.is_null() && settings.uses_defaults && operation.is_none())

@@ -265,8 +265,9 @@ impl Settings {
             has_other_router: transforms()
                 .any(|(_, class)| class.contains("Router") && !class.ends_with("RegexRouter")),
             may_drop_rows: config.text("errors.tolerance").trim().eq_ignore_ascii_case("all")
-                || !transforms()
-                    .all(|(_, class)| ["RegexRouter", "ExtractNewRecordState"].iter().any(|it| class.ends_with(it))),
+                || !transforms().all(|(_, class)| {
+                    ["RegexRouter", "ExtractNewRecordState"].iter().any(|name| class.ends_with(name))
+                }),
             database: digest(config.text("connection.url").split('?').next().unwrap_or_default()),
             warnings: config.warnings().clone(),
         };
@@ -326,7 +327,7 @@ impl Naming {
         let format = PLACEHOLDERS.iter().fold(config.text("table.name.format").to_owned(), hide_dot);
         let mut parts: Vec<String> = format.split('.').map(|part| part.replace('\0', ".")).collect();
         let without_placeholders =
-            |part: &String| PLACEHOLDERS.iter().fold(part.clone(), |it, name| it.replace(name, ""));
+            |part: &String| PLACEHOLDERS.iter().fold(part.clone(), |text, name| text.replace(name, ""));
         if parts.iter().any(|part| without_placeholders(part).contains("${")) {
             return Err(invalid(&format!("the placeholders are {}", PLACEHOLDERS.join(", "))));
         }

@@ -57,12 +57,12 @@ impl Conflicts {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Conflict> {
-        self.0.values().map(|it| &**it)
+        self.0.values().map(|conflict| &**conflict)
     }
 
     /// The waiting change of the operation's row.
     pub(super) fn of(&self, operation: &Operation) -> Option<&Conflict> {
-        if self.is_empty() { None } else { self.0.get(&id(operation, old_key(operation))).map(|it| &**it) }
+        if self.is_empty() { None } else { self.0.get(&id(operation, old_key(operation))).map(|conflict| &**conflict) }
     }
 
     /// An operation that lacks TOAST values, with those of its row's waiting change, which the table does not have yet.
@@ -74,7 +74,7 @@ impl Conflicts {
         let mut merged = Operation { is_complete: earlier.is_complete, ..operation.clone() };
         for (position, value) in earlier.columns.iter().zip(&earlier.parameters) {
             let position = find_column(&operation.table.columns, &earlier.table.columns[*position].name);
-            if let Some(position) = position.filter(|it| !operation.columns.contains(it)) {
+            if let Some(position) = position.filter(|position| !operation.columns.contains(position)) {
                 merged.columns.push(position);
                 merged.parameters.push(value.clone());
             }
@@ -86,10 +86,10 @@ impl Conflicts {
     }
 
     pub(super) fn hold(&mut self, operation: &Operation, record: &SinkRecord, error: Error) {
-        let earlier = self.of(operation).filter(|it| it.record.origin.partition == record.origin.partition);
+        let earlier = self.of(operation).filter(|earlier| earlier.record.origin.partition == record.origin.partition);
         let conflict = Conflict {
-            offset: earlier.map_or(record.origin.offset, |it| it.offset.min(record.origin.offset)),
-            since: earlier.map_or_else(Instant::now, |it| it.since),
+            offset: earlier.map_or(record.origin.offset, |earlier| earlier.offset.min(record.origin.offset)),
+            since: earlier.map_or_else(Instant::now, |earlier| earlier.since),
             is_vacated: earlier.is_some_and(|earlier| earlier.is_vacated),
             operation: operation.clone(),
             record: record.clone(),
@@ -112,7 +112,7 @@ impl Conflicts {
     }
 
     pub(super) fn close(&mut self, partitions: &[TopicPartition]) {
-        self.0.retain(|_, it| !partitions.contains(&it.record.origin.partition));
+        self.0.retain(|_, conflict| !partitions.contains(&conflict.record.origin.partition));
     }
 
     /// The partitions that have reached a limit.
@@ -130,12 +130,12 @@ impl Conflicts {
     /// Deletes for the outdated rows of changes that have waited long, and that can restore every column of their rows.
     /// Each is returned once.
     pub(super) fn vacate(&mut self) -> Vec<Operation> {
-        let is_due = |it: &Conflict| {
-            !it.is_vacated
-                && it.since.elapsed() >= VACATE_DELAY
-                && Violation::of(&it.error) == Some(Violation::Unique)
-                && it.operation.action == Action::Upsert
-                && it.operation.columns.len() == it.operation.table.columns.len()
+        let is_due = |conflict: &Conflict| {
+            !conflict.is_vacated
+                && conflict.since.elapsed() >= VACATE_DELAY
+                && Violation::of(&conflict.error) == Some(Violation::Unique)
+                && conflict.operation.action == Action::Upsert
+                && conflict.operation.columns.len() == conflict.operation.table.columns.len()
         };
         let mut deletes = Vec::new();
         for conflict in self.0.values_mut().filter(|it| is_due(it)) {

@@ -187,6 +187,7 @@ impl Converter<'_> {
             let formatted = self.format(temporal, value, kind);
             return formatted.ok_or_else(|| Error::data("the time is outside the years that are supported"));
         }
+
         Ok(match (kind, value) {
             (_, Value::Null) => Value::Null,
             (Kind::Json, Value::String(_)) if matches!(schema.and_then(named_type), Some((Kind::Json, _))) => {
@@ -280,7 +281,7 @@ impl Converter<'_> {
     /// Hex has its letters in one case. Debezium's is lower case.
     fn may_be_hex(&self, text: &str) -> bool {
         let has_only =
-            |letters: RangeInclusive<u8>| text.bytes().all(|it| it.is_ascii_digit() || letters.contains(&it));
+            |letters: RangeInclusive<u8>| text.bytes().all(|digit| digit.is_ascii_digit() || letters.contains(&digit));
         !text.is_empty() && (has_only(b'a'..=b'f') || !self.is_event && has_only(b'A'..=b'F'))
     }
 

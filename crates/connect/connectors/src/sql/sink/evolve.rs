@@ -127,11 +127,11 @@ impl Alteration<'_> {
             (Alteration::Retype(_, kind), _) => {
                 // The key's other strings may have to become shorter.
                 let mut columns = database.table(table).await?.unwrap_or_default();
-                columns.retain(|it| it.is_key && column.is_key && it.name != column.name);
+                columns.retain(|other| other.is_key && column.is_key && other.name != column.name);
                 columns.push(Column { kind: kind.clone(), ..column.clone() });
                 let types = KeyTypes::new(database, &columns, dialect);
-                let changed = columns.iter().filter(|it| it.name == column.name || types.is_too_long(it));
-                Vec::from_iter(changed.map(|it| format!("MODIFY {}", types.definition(it)))).join(", ")
+                let changed = columns.iter().filter(|other| other.name == column.name || types.is_too_long(other));
+                Vec::from_iter(changed.map(|other| format!("MODIFY {}", types.definition(other)))).join(", ")
             }
         };
         Ok(format!("ALTER TABLE {} {action}", dialect.table(table)))
@@ -300,6 +300,7 @@ async fn replace_key(
     };
     let key = Vec::from_iter(key.iter().map(column_of));
     let types = KeyTypes::new(database, &key, dialect);
+
     let mut statements = Vec::new();
     for column in &key {
         if find_column(columns, &column.name).is_none() {
@@ -308,6 +309,7 @@ async fn replace_key(
             statements.push(format!("ALTER TABLE {table} MODIFY {}", types.definition(column)));
         }
     }
+
     if !is_usable {
         let names = Vec::from_iter(key.iter().map(|column| dialect.quote(&column.name))).join(", ");
         // The source has at most one of the rows that share a new key, and the read writes that one again.
@@ -320,6 +322,7 @@ async fn replace_key(
             digest(&format!("{table} {names}"))
         ));
     }
+
     let old = indexes.iter().filter(|(name, index)| (index.is_primary || is_interim(name, index)) && !is_wanted(index));
     let old = Vec::from_iter(old);
     statements.extend(old.iter().map(|(name, index)| drop_index(&change.table, name, index, dialect)));
@@ -339,7 +342,8 @@ async fn replace_key(
     let was_key = |column: &&Column| old.iter().any(|(_, index)| index.columns.contains(&column.name));
     let former = Vec::from_iter(columns.iter().filter(was_key).map(|column| Column { is_key: true, ..column.clone() }));
     let former_types = KeyTypes::new(database, &former, dialect);
-    let freed = former.iter().filter(|it| former_types.has_own_length(it) && find_column(&key, &it.name).is_none());
+    let freed =
+        former.iter().filter(|column| former_types.has_own_length(column) && find_column(&key, &column.name).is_none());
     for column in Vec::from_iter(freed) {
         let sql =
             format!("ALTER TABLE {table} MODIFY {}", types.definition(&Column { is_key: false, ..column.clone() }));

@@ -31,6 +31,7 @@ pub(super) struct Moves {
 pub(super) fn find(records: &[&SinkRecord]) -> Moves {
     let mut moves = Moves::default();
     let mut open: HashMap<&TopicPartition, Vec<usize>> = HashMap::new();
+
     for (index, SinkRecord { record, origin }) in records.iter().copied().enumerate() {
         let header =
             |name: &str| record.headers.iter().find(|header| *header.key == *name).map(|header| &header.data.value);
@@ -47,6 +48,7 @@ pub(super) fn find(records: &[&SinkRecord]) -> Moves {
             moves.deletes.insert(index, if is_pair { deletes } else { Vec::new() });
         }
     }
+
     moves.waiting = open.into_values().flatten().collect();
     moves.waiting.sort_unstable();
     moves

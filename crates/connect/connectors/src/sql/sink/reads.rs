@@ -187,8 +187,9 @@ impl Sides {
                 .columns
                 .iter()
                 .map(|column| &table.columns[*column])
-                .find(|it| find_column(side, &it.name).is_none())
+                .find(|column| find_column(side, &column.name).is_none())
         };
+
         let names = Names::new(&table.full_name, id, dialect);
         if let Some((side, known)) = self.0.get(&names.side)
             && Arc::ptr_eq(known, table)
@@ -210,6 +211,7 @@ impl Sides {
             Vec::from_iter(own.iter().map(|name| format!("t.{name}"))).join(", "),
             table.quoted_name
         );
+
         let mut columns = ensure(database, &names.side, &create).await?;
         while let Some(column) = missing(&columns) {
             let outcome = database.execute(&dialect.add_column(&names.side, column), Vec::new()).await;
@@ -218,6 +220,7 @@ impl Sides {
                 return Err(Error::failed(outcome.err().map(|error| error.message).unwrap_or_default()));
             }
         }
+
         // The sink may have widened the table's column since.
         for column in columns.iter_mut().skip(OWN_COLUMNS).filter(|_| dialect != Dialect::Sqlite) {
             let own = find_column(&table.columns, &column.name).map(|position| &table.columns[position].kind);
@@ -249,7 +252,7 @@ pub(super) async fn create_index(
 ) -> Result<()> {
     let sql = format!("CREATE {kind} INDEX {}_{suffix} ON {} ({columns})", side.name, dialect.table(side));
     let exists =
-        |error: &Error| ["42P07)", "23505)", "1061)", "already exists"].iter().any(|it| error.message.contains(it));
+        |error: &Error| ["42P07)", "23505)", "1061)", "already exists"].iter().any(|text| error.message.contains(text));
     database.execute(&sql, Vec::new()).await.map(drop).or_else(|error| if exists(&error) { Ok(()) } else { Err(error) })
 }
 
@@ -289,8 +292,9 @@ async fn write(
         match (statement::apply(database, run, dialect).await, run) {
             (Err(error), [note]) if error.kind == ErrorKind::Data => {
                 // The old row stays. A keyed record meets the same error in its table.
-                rejected
-                    .extend((key_count == 0 && note.parameters[2] == Value::Int64(1)).then_some((note.index, error)));
+                if key_count == 0 && note.parameters[2] == Value::Int64(1) {
+                    rejected.push((note.index, error));
+                }
                 let mut note = note.clone();
                 note.parameters[3] = Value::Int64(2);
                 for count in [key_count, 0] {

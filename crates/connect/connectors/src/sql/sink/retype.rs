@@ -168,7 +168,7 @@ pub(super) fn adaptation<'a>(
         let name = (column.name != field.name).then(|| settings.naming.fold_case(field.name));
         if let Some(name) = name.filter(|name| *name != column.name)
             && let Some(Value::Array(former)) = former_names(change, field.name)
-            && former.iter().any(|it| it.as_str() == Some(column.name.as_str()))
+            && former.iter().any(|name| name.as_str() == Some(column.name.as_str()))
         {
             return Some(Alteration::Rename(column, name));
         }
@@ -212,7 +212,7 @@ pub(super) async fn promote(
     dialect: Dialect,
 ) -> Result<bool> {
     let columns = database.table(table).await?.unwrap_or_default();
-    let is_written = |column: &Column| written.iter().any(|it| it.name == column.name);
+    let is_written = |column: &Column| written.iter().any(|other| other.name == column.name);
     let mut is_complete = true;
     for column in &columns {
         let (filled, unused): (Vec<_>, Vec<_>) =

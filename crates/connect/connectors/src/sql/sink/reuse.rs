@@ -37,10 +37,12 @@ impl Reuse {
                 *last = offset;
                 continue;
             }
+
             self.0.remove(partition);
             if used.get(partition).is_some_and(|next| *next > offset) {
                 continue;
             }
+
             // The name of a topic has no quotes or backslashes.
             let names = operation.names();
             let table = &operation.table.quoted_name;
@@ -52,6 +54,7 @@ impl Reuse {
                 true => all_rows(database, &format!("SELECT MIN({}) {rows} >= {offset}", names[2])).await,
                 false => Ok(Vec::new()),
             };
+
             // The user may lack SELECT.
             let found =
                 found.or_else(|error| if error.kind == ErrorKind::Failed { Ok(Vec::new()) } else { Err(error) })?;

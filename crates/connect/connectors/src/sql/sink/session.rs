@@ -63,7 +63,7 @@ fn judge(
     conflicts: &mut Conflicts,
     rejected: &mut Rejected,
 ) -> Result<()> {
-    let waiting = conflicts.of(operation).map(|it| it.record.origin.offset);
+    let waiting = conflicts.of(operation).map(|conflict| conflict.record.origin.offset);
     let is_omitted_column = |(position, name): (usize, &str)| {
         !operation.columns.contains(&position)
             && (error.message.contains(&format!("'{name}'"))
@@ -129,6 +129,7 @@ impl Session {
     ) -> Result<(Vec<Operation>, Vec<usize>)> {
         let mut operations = Vec::with_capacity(records.len());
         let mut skipped = Vec::new();
+
         for (index, record) in
             records.iter().enumerate().filter(|(index, _)| moves.waiting.binary_search(index).is_err())
         {
@@ -145,6 +146,7 @@ impl Session {
                     message,
                 );
             }
+
             let prepared = match Change::of(record, settings) {
                 Ok(Some(change))
                     if let Err(error) = topics.owners.check(&record.record.topic, &change.table, settings) =>
@@ -193,6 +195,7 @@ impl Session {
                 }
                 Err(error) => Err(error),
             };
+
             match prepared {
                 Err(error) if error.kind == ErrorKind::Data => rejected.push((index, error)),
                 Ok(Some(mut create)) if matches!(create.action, Action::Patch | Action::Update) => {
@@ -223,8 +226,10 @@ impl Session {
         let runs = statement::runs(operations, settings);
         let dialect = settings.dialect;
         let needs_values = |conflicts: &Conflicts, run: &[Operation]| {
-            !conflicts.is_empty() && run.iter().any(|it| !it.is_complete && conflicts.of(it).is_some())
+            !conflicts.is_empty()
+                && run.iter().any(|operation| !operation.is_complete && conflicts.of(operation).is_some())
         };
+
         if !needs_values(conflicts, operations) {
             self.run(dialect.begin_write()).await?;
             match self.write_all(&runs, dialect).await {
@@ -232,10 +237,12 @@ impl Session {
                 outcome => return outcome.inspect(|_| conflicts.resolve(operations)),
             }
         }
+
         self.run(dialect.begin_write()).await?;
         self.check_deferred_constraints(dialect).await?;
         let mut pending: Vec<&[Operation]> = runs.iter().rev().copied().collect();
         let mut unmatched = Vec::new();
+
         while let Some(original) = pending.pop() {
             // Only updates and patches can lack values, and each of them is a run of its own.
             let completed = conflicts.complete(&original[0]);
@@ -251,7 +258,9 @@ impl Session {
                 }
                 outcome => {
                     let has_all_values = run[0].action == Action::Patch && run[0].is_complete;
-                    unmatched.extend((!outcome? && !has_all_values).then_some(run[0].index));
+                    if !outcome? && !has_all_values {
+                        unmatched.push(run[0].index);
+                    }
                     conflicts.resolve(run);
                 }
             }

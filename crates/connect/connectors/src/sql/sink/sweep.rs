@@ -80,8 +80,11 @@ impl<'a> Sweep<'a> {
             Some((_, name)) => name == dialect.table(&self.table),
             None => may_reach_table(topic),
         };
-        let others = committed.iter().filter(|(it, offset)| !self.is_own(it) && offset.offset > 0);
-        others.into_iter().find(|(it, offset)| is_shared(&it.topic, &offset.metadata)).map(|(it, _)| &*it.topic)
+        let others = committed.iter().filter(|(partition, offset)| !self.is_own(partition) && offset.offset > 0);
+        others
+            .into_iter()
+            .find(|(partition, offset)| is_shared(&partition.topic, &offset.metadata))
+            .map(|(partition, _)| &*partition.topic)
     }
 
     /// The group of another sink that has written another topic to the same table, and that topic.
@@ -158,11 +161,11 @@ impl<'a> Sweep<'a> {
         let logged =
             all_rows(database, &format!("SELECT key_columns, end_offset FROM {log} WHERE {entry}")).await?.concat();
         let key: Vec<String> =
-            logged.first().and_then(|it| serde_json::from_str(it.as_str()?).ok()).unwrap_or_default();
+            logged.first().and_then(|cell| serde_json::from_str(cell.as_str()?).ok()).unwrap_or_default();
         let columns = database.table(&names.side).await?;
 
         // After its own restart the sink has dropped the side table already, and a restarted source repeats only a part.
-        let ended_at = logged.get(1).and_then(|it| it.to_string().parse::<i64>().ok());
+        let ended_at = logged.get(1).and_then(|cell| cell.to_string().parse::<i64>().ok());
         let written = Vec::from_iter(columns.iter().flatten().skip(OWN_COLUMNS).cloned());
         if ended_at.is_some_and(|offset| offset < self.record.origin.offset || columns.is_none()) {
             return Ok(None);
@@ -231,7 +234,9 @@ impl<'a> Sweep<'a> {
         }
         // The keys have three spellings of the table.
         for subject in [table.to_string(), table.name.clone(), settings.dialect.table(table)] {
-            TABLE_KINDS.iter().for_each(|kind| settings.warnings.resolve(&format!("{subject} ({kind})")));
+            for kind in TABLE_KINDS.iter() {
+                settings.warnings.resolve(&format!("{subject} ({kind})"));
+            }
         }
         TOPIC_KINDS.iter().for_each(resolve_topic);
     }
@@ -240,7 +245,7 @@ impl<'a> Sweep<'a> {
     async fn clear_absent(&self, database: &mut dyn Database, written: &[Column]) -> Result<()> {
         let dialect = self.settings.dialect;
         let names = self.member("absent").filter(|_| self.settings.adds_columns);
-        let names: Vec<String> = names.and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default();
+        let names: Vec<String> = names.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();
         if names.is_empty() {
             return Ok(());
         }
@@ -251,7 +256,7 @@ impl<'a> Sweep<'a> {
         let is_plain = |column: &&Column| column.nullable && (!column.has_default || dialect == Dialect::MySql);
         // A column can have been added again during the read.
         let is_written = |column: &Column| find_column(written, &column.name).is_some();
-        for Column { name, .. } in present.filter(is_plain).filter(|it| !is_written(it)) {
+        for Column { name, .. } in present.filter(is_plain).filter(|column| !is_written(column)) {
             let table = dialect.table(&self.table);
             let quoted = dialect.quote(name);
             let sql = format!("UPDATE {table} SET {quoted} = NULL WHERE {quoted} IS NOT NULL");

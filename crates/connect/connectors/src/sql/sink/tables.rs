@@ -99,7 +99,9 @@ impl Tables {
         }
         let key = Vec::from_iter(change.fields[..change.key_count].iter().map(|field| field.name.to_owned()));
         let part = change.part.map(|part| part.id().map_or(part, Part::Row));
-        if let Some((.., fits)) = self.keys.get(&change.table).filter(|it| it.0 == key && it.1 == part) {
+        if let Some((.., fits)) =
+            self.keys.get(&change.table).filter(|(known_key, known_part, _)| *known_key == key && *known_part == part)
+        {
             return Ok(*fits);
         }
 
@@ -125,7 +127,8 @@ impl Tables {
         settings: &Settings,
     ) -> Result<Option<Operation>> {
         let is_marked = change.part.is_some_and(|part| part != Part::Reported);
-        let is_settled = |it: &Logged| it.stage == Stage::Steady && (it.has_seen_row || !change.has_whole_row());
+        let is_settled =
+            |logged: &Logged| logged.stage == Stage::Steady && (logged.has_seen_row || !change.has_whole_row());
         let is_steady = || !is_marked && self.logged.get(&change.table).is_some_and(is_settled);
         if !change.may_evolve || !settings.evolves_types() || is_steady() || !has_valid_name(change, settings) {
             return self.prepare_fields(database, change, index, settings).await;
@@ -186,7 +189,7 @@ impl Tables {
         settings: &Settings,
     ) -> Result<Option<Operation>> {
         let mut change = change.clone();
-        change.logged = match self.logged.get(&change.table).filter(|it| it.stage == Stage::Pending) {
+        change.logged = match self.logged.get(&change.table).filter(|logged| logged.stage == Stage::Pending) {
             Some(logged) => logged.clone(),
             None => {
                 let logged = self.examine(database, &change, is_marked, settings).await?;
@@ -231,6 +234,7 @@ impl Tables {
         if !self.check_key(database, change, settings).await? {
             return Ok(None);
         }
+
         let is_complete = |table: &&Arc<Table>| {
             missing_columns(&table.columns, change, settings).next().is_none()
                 && evolve::alteration(&table.columns, change, settings).is_none()
@@ -245,6 +249,7 @@ impl Tables {
                 let Some(columns) = loaded.map_err(|error| self.blame(change, error, settings))? else {
                     return Ok(None);
                 };
+
                 check_time_zone(database, &columns, change, settings).await?;
                 let deletes_rows = matches!(settings.deletes, Deletes::Apply) || settings.truncates;
                 if deletes_rows && !self.has_created && !self.checked.contains(&change.table) {
@@ -256,6 +261,7 @@ impl Tables {
                 table
             }
         };
+
         if !self.misfits.is_empty() {
             self.misfits.remove(&change.table);
         }
@@ -279,7 +285,7 @@ impl Tables {
 
 /// [`load`] reports an invalid one.
 fn has_valid_name(change: &Change<'_>, settings: &Settings) -> bool {
-    change.table.schema.iter().chain([&change.table.name]).all(|it| settings.dialect.check_name(it).is_ok())
+    change.table.schema.iter().chain([&change.table.name]).all(|part| settings.dialect.check_name(part).is_ok())
 }
 
 /// Warns if a foreign key passes this table's deletes on to other rows.
@@ -373,6 +379,7 @@ async fn load(
         true => error,
         false => Error::fatal(format!("{error}; change `table.name.format` or `topics.to.tables.mapping`")),
     })?;
+
     let mut columns = database.table(name).await?;
     if columns.is_none() && settings.creates_tables && matches!(change.action, Action::Delete | Action::Truncate) {
         return Ok(None);
@@ -380,6 +387,7 @@ async fn load(
     if let Some(columns) = &columns {
         report_rename(columns, change, settings);
     }
+
     loop {
         let addition = next_alteration(database, columns.as_deref(), change, settings)?;
         let sql = match (addition, columns.as_deref()) {
@@ -391,6 +399,7 @@ async fn load(
             }
             (None, _) => break,
         };
+
         let outcome = database.execute(&sql, Vec::new()).await;
         let before = std::mem::replace(&mut columns, database.table(name).await?);
         *has_created |= before.is_none() && outcome.is_ok();
@@ -456,8 +465,11 @@ fn next_alteration(
         (None, Some(_)) => {
             let types = KeyTypes::new(database, &missing, dialect);
             let mut parts: Vec<String> = missing.iter().map(|column| types.definition(column)).collect();
-            let keys: Vec<String> = missing.iter().filter(|it| it.is_key).map(|it| dialect.quote(&it.name)).collect();
-            parts.extend((!keys.is_empty()).then(|| format!("PRIMARY KEY ({})", keys.join(", "))));
+            let keys: Vec<String> =
+                missing.iter().filter(|column| column.is_key).map(|column| dialect.quote(&column.name)).collect();
+            if !keys.is_empty() {
+                parts.push(format!("PRIMARY KEY ({})", keys.join(", ")));
+            }
             Ok(Some(format!("CREATE TABLE {} ({})", dialect.table(&change.table), parts.join(", "))))
         }
     }
@@ -467,12 +479,14 @@ fn bind(table: Arc<Table>, change: &Change<'_>, index: usize, settings: &Setting
     let mut columns = Vec::new();
     let mut parameters = Vec::new();
     let mut is_bound = vec![false; table.columns.len()];
+
     for (expected, field) in change.fields.iter().enumerate() {
         let Some(position) = position(&table.columns, expected, field) else { continue };
         let Column { name, kind, limit, .. } = &table.columns[position];
         if std::mem::replace(&mut is_bound[position], true) {
             return Err(Error::data(format!("two fields would share the column `{name}`")));
         }
+
         // Without a schema the key is base64, also in a tombstone, and only a bit column gets its digits.
         let is_varbit_key = field.is_varbit_key && (field.schema.is_some() || matches!(kind, Kind::Bits(_)));
         let converter = Converter { settings, is_event: change.is_event || is_varbit_key, has_rounded: false.into() };
@@ -481,6 +495,7 @@ fn bind(table: Arc<Table>, change: &Change<'_>, index: usize, settings: &Setting
         if is_varbit_key && parameter.as_str().is_some_and(bits::is_padded) {
             return Err(Error::fatal(format!("the column `{name}` {PADDED_KEY}")));
         }
+
         let limited =
             if matches!(kind, Kind::Array(item) if **item != Kind::Interval) { &*field.value } else { &parameter };
         let exceeds_limit = limit.is_some_and(|limit| limit.changes(limited));
@@ -494,6 +509,7 @@ fn bind(table: Arc<Table>, change: &Change<'_>, index: usize, settings: &Setting
         if matches!(kind, Kind::Bytes | Kind::Any) && bits::is_reversed(field.schema, &field.value) {
             warn("reversed", REVERSED_BITS);
         }
+
         // MySQL's upsert matches rows by the table's keys, whatever the record's key is.
         if settings.dialect == Dialect::MySql && change.action != Action::Insert && expected < change.key_count {
             // A new key has a unique index until its read has ended.
@@ -506,6 +522,7 @@ fn bind(table: Arc<Table>, change: &Change<'_>, index: usize, settings: &Setting
         }
         columns.push(position);
     }
+
     match change.action {
         Action::Insert if columns.is_empty() => Err(Error::data("the value has no fields")),
         action => Ok(Operation {

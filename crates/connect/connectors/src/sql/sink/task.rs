@@ -88,9 +88,13 @@ impl SinkTask for SqlSinkTask {
             self.truncates.open(partition, committed);
             self.identities.open(partition, committed);
             let is_moved = committed.offset > 0 && committed.metadata.is_empty();
-            self.topics.moved.extend(is_moved.then(|| partition.topic.clone()));
+            if is_moved {
+                self.topics.moved.insert(partition.topic.clone());
+            }
             let has_rows = committed.offset > 0 && !committed.metadata.ends_with(NO_ROWS);
-            self.topics.written.extend(has_rows.then(|| partition.topic.clone()));
+            if has_rows {
+                self.topics.written.insert(partition.topic.clone());
+            }
         }
         Ok(())
     }
@@ -230,27 +234,34 @@ impl SqlSinkTask {
         for attempt in 1.. {
             match self.write(&now, &later, move_timeout).await {
                 // Another task or a later record has replaced the key or renamed a column. A new session sees that.
-                Err(error) if ALTERED_TABLE.iter().any(|it| error.message.contains(it)) && attempt < MAX_ATTEMPTS => {}
+                Err(error)
+                    if ALTERED_TABLE.iter().any(|text| error.message.contains(text)) && attempt < MAX_ATTEMPTS => {}
                 outcome => {
                     outcome?;
                     break;
                 }
             }
         }
-        for record in later.iter().filter(|it| is_truncate(&it.record) || end_of(it).is_some()) {
-            self.session.iter_mut().for_each(|session| session.sides.forget());
+        for record in later.iter().filter(|record| is_truncate(&record.record) || end_of(record).is_some()) {
+            for session in self.session.iter_mut() {
+                session.sides.forget();
+            }
             self.identities.expect_truncate(&record.origin.partition.topic);
         }
         self.truncates.hold(&later);
         Ok(())
     }
 
+    /// Writes the records that wait and those of `batch`, in one transaction or several. `later` has the records of the
+    /// batch that are held behind a truncate.
     async fn write(&mut self, batch: &[&SinkRecord], later: &[&SinkRecord], move_timeout: Duration) -> Result<()> {
         if !self.applied.is_empty() {
             self.context.host.commit(self.limit_applied()).await?;
         }
-        let is_due =
-            |it: &SinkRecord| self.applied.get(&it.origin.partition).is_none_or(|next| it.origin.offset >= next.offset);
+
+        let is_due = |record: &SinkRecord| {
+            self.applied.get(&record.origin.partition).is_none_or(|next| record.origin.offset >= next.offset)
+        };
         self.waiting.retain(|(record, _)| is_due(record));
         let waiting = self.waiting.clone();
         let due = batch.iter().copied().filter(|record| is_due(record));
@@ -259,13 +270,16 @@ impl SqlSinkTask {
             self.applied.clear();
             return Ok(());
         }
+
         let arrival = |index: usize| waiting.get(index).map_or_else(Instant::now, |(_, time)| *time);
         let can_wait = self.settings.deletes == Deletes::Apply && self.settings.action != Action::Insert;
         let mut moves = moves::find(&records);
         moves.waiting.retain(|index| {
-            let is_before_truncate = later.iter().any(|it| it.origin.partition == records[*index].origin.partition);
+            let is_before_truncate =
+                later.iter().any(|record| record.origin.partition == records[*index].origin.partition);
             can_wait && !is_before_truncate && arrival(*index).elapsed() < move_timeout
         });
+
         let mut session = self.take_session().await?;
         let mut rejected = Rejected::new();
         let (mut operations, skipped) = session
@@ -278,9 +292,11 @@ impl SqlSinkTask {
         if self.settings.checks_reuse {
             self.reuse.check(&mut *session.database, &operations, &records, self.settings.dialect).await?;
         }
+
         let topic = |operation: &Operation| &records[operation.index].origin.partition.topic;
-        let firsts =
-            Vec::from_iter(operations.chunk_by(|first, second| topic(first) == topic(second)).map(|it| &it[0]));
+        let firsts = Vec::from_iter(
+            operations.chunk_by(|first, second| topic(first) == topic(second)).map(|of_topic| &of_topic[0]),
+        );
         // A batch can alternate between topics.
         let mut tables = BTreeMap::new();
         for first in &firsts {
@@ -289,6 +305,7 @@ impl SqlSinkTask {
         for (topic, table) in &tables {
             self.identities.check(topic, table, &mut *session.database, &self.settings).await?;
         }
+
         let mut rest = &operations[..];
         let mut start = 0;
         while start < records.len() {
@@ -300,13 +317,15 @@ impl SqlSinkTask {
             if has_moves {
                 self.note_moves(current, &records);
             }
+
             let replaces_rows = self.settings.action != Action::Insert
                 || self.settings.deletes == Deletes::Apply
-                || current.iter().any(|it| it.action == Action::Truncate);
+                || current.iter().any(|operation| operation.action == Action::Truncate);
             if has_moves || replaces_rows {
                 // The rows are locked now, so this also stops a task that has lost its partitions.
                 self.context.host.commit(self.limit(moves.offsets(&records, start))).await?;
             }
+
             // Without tolerance this fails, and the transaction must not commit rows that a restart writes again.
             rejected.sort_by_key(|(index, _)| *index);
             for (index, error) in rejected.drain(..rejected.partition_point(|(index, _)| *index < end)) {
@@ -326,6 +345,7 @@ impl SqlSinkTask {
                     self.context.host.reject(record, error).await?;
                 }
             }
+
             session.commit().await?;
             self.set_conflicts(conflicts);
             let skipped: Vec<usize> = skipped.iter().copied().filter(|index| (start..end).contains(index)).collect();
@@ -334,6 +354,7 @@ impl SqlSinkTask {
                 self.skipped += skipped.len();
                 self.context.host.set_detail("skipped_events", self.skipped.into());
             }
+
             if has_moves || !later.is_empty() {
                 self.applied.extend(moves.offsets(&records, end));
                 self.context.host.commit(self.limit_applied()).await?;
@@ -341,6 +362,7 @@ impl SqlSinkTask {
             rest = later;
             start = end;
         }
+
         let has_removed =
             operations.iter().any(|operation| matches!(operation.action, Action::Delete | Action::Truncate));
         for (topic, table) in &tables {
@@ -354,7 +376,7 @@ impl SqlSinkTask {
     }
 
     fn note_moves(&mut self, moves: &[Operation], records: &[&SinkRecord]) {
-        for partition in moves.iter().map(|it| &records[it.index].origin.partition) {
+        for partition in moves.iter().map(|operation| &records[operation.index].origin.partition) {
             if !self.in_doubt.contains(partition) && has_conflict(&self.conflicts, partition) {
                 self.in_doubt.push(partition.clone());
             }
@@ -374,9 +396,9 @@ impl SqlSinkTask {
         }
         while self.advance_truncates().await? {}
         let conflicts = self.conflicts.iter().map(|conflict| (conflict.since, &conflict.record, Some(&conflict.error)));
-        let truncates = self.truncates.held.values().map(|it| (it.since, &it.records[0], it.error.as_ref()));
-        let oldest = conflicts.chain(truncates).min_by_key(|it| (it.2.is_none(), it.0));
-        let waited = oldest.map_or(Duration::ZERO, |it| it.0.elapsed());
+        let truncates = self.truncates.held.values().map(|held| (held.since, &held.records[0], held.error.as_ref()));
+        let oldest = conflicts.chain(truncates).min_by_key(|(since, _, error)| (error.is_none(), *since));
+        let waited = oldest.map_or(Duration::ZERO, |(since, ..)| since.elapsed());
         match oldest.filter(|_| waited >= ROUTINE_WAIT) {
             Some((_, SinkRecord { origin, .. }, Some(error))) => self.stall.failed(format_args!(
                 "the change in {} at offset {} waits for a change of another row: {error}. If all tasks have caught up, \
@@ -404,15 +426,18 @@ impl SqlSinkTask {
     async fn retry_conflicts(&mut self) -> Result<()> {
         let before = self.conflicts.clone();
         let mut conflicts = self.conflicts.clone();
-        let records = Vec::from_iter(before.iter().map(|it| &it.record));
-        let operations =
-            Vec::from_iter(before.iter().zip(0..).map(|(it, index)| Operation { index, ..it.operation.clone() }));
-        let next = |it: &&SinkRecord| (it.origin.partition.clone(), CommittedOffset::new(it.origin.offset));
+        let records = Vec::from_iter(before.iter().map(|conflict| &conflict.record));
+        let operations = Vec::from_iter(
+            before.iter().zip(0..).map(|(conflict, index)| Operation { index, ..conflict.operation.clone() }),
+        );
+        let next = |record: &&SinkRecord| (record.origin.partition.clone(), CommittedOffset::new(record.origin.offset));
         // Committing these offsets stops a task that has lost its partitions.
         let fence = self.limit(records.iter().map(next).collect());
+
         let mut session = self.take_session().await?;
         let mut rejected = Rejected::new();
         let unmatched = session.write(&operations, &records, &self.settings, &mut conflicts, &mut rejected).await?;
+
         let has_progressed = conflicts.iter().count() < records.len();
         if has_progressed {
             self.context.host.commit(fence.clone()).await?;
@@ -420,9 +445,11 @@ impl SqlSinkTask {
         for (index, error) in rejected {
             self.context.host.reject(records[index], error).await?;
         }
+
         session.commit().await?;
         self.report(&records, &operations, &[], &unmatched);
         self.set_conflicts(conflicts.clone());
+
         let deletes = if has_progressed { Vec::new() } else { conflicts.vacate() };
         if !deletes.is_empty() {
             session.vacate(deletes, &self.settings).await?;
@@ -459,7 +486,10 @@ impl SqlSinkTask {
                         match Box::pin(self.end_read(&truncate, &end, has_new_partitions)).await {
                             // The stale rows of the referencing table may go next.
                             Err(error) if Violation::of(&error) == Some(Violation::ForeignKey) => {
-                                self.truncates.held.entry(partition.clone()).and_modify(|it| it.error = Some(error));
+                                self.truncates
+                                    .held
+                                    .entry(partition.clone())
+                                    .and_modify(|held| held.error = Some(error));
                                 continue;
                             }
                             outcome => outcome?,
@@ -478,7 +508,10 @@ impl SqlSinkTask {
                         match self.write(&[&truncate], &[], MOVE_TIMEOUT).await {
                             // The truncate of the referencing table may be the next one in this loop.
                             Err(error) if Violation::of(&error) == Some(Violation::ForeignKey) => {
-                                self.truncates.held.entry(partition.clone()).and_modify(|it| it.error = Some(error));
+                                self.truncates
+                                    .held
+                                    .entry(partition.clone())
+                                    .and_modify(|held| held.error = Some(error));
                                 continue;
                             }
                             outcome => outcome?,
@@ -486,8 +519,11 @@ impl SqlSinkTask {
                     }
                     Step::Announce | Step::Continue => {}
                 }
+
                 // Another task may have replaced columns at the end of a read.
-                self.session.iter_mut().for_each(|session| session.tables.forget());
+                for session in self.session.iter_mut() {
+                    session.tables.forget();
+                }
                 let no_rows = || (!self.topics.written.contains(&partition.topic)).then(|| NO_ROWS.to_owned());
                 let identity = self.identities.metadata(&partition.topic, &self.settings).or_else(no_rows);
                 committed[partition.partition as usize] =
@@ -531,7 +567,8 @@ impl SqlSinkTask {
             sweep.resolve(*is_whole);
             tracing::info!(table = %sweep.table, %result, "applied a new read of the source");
 
-            let oldest = self.last_reads.iter().min_by_key(|(_, it)| it["id"].as_i64()).map(|(topic, _)| topic.clone());
+            let oldest =
+                self.last_reads.iter().min_by_key(|(_, read)| read["id"].as_i64()).map(|(topic, _)| topic.clone());
             oldest
                 .filter(|_| self.last_reads.len() >= MAX_LAST_READS)
                 .inspect(|topic| _ = self.last_reads.remove(topic));
@@ -572,6 +609,7 @@ impl SqlSinkTask {
                 context.host.skip(record, "it is a message, or `delete.enabled` or `truncate.enabled` is false");
             }
         }
+
         for operation in operations {
             let record = records[operation.index];
             let is_unmatched = unmatched.binary_search(&operation.index).is_ok();

@@ -91,13 +91,14 @@ impl Truncates {
         let mut now = Vec::with_capacity(records.len());
         let mut later = Vec::new();
         let mut reached = Vec::new();
+
         for record in records {
             let partition = &record.origin.partition;
             if self.held.contains_key(partition) || reached.contains(&partition) {
                 later.push(record);
                 continue;
             } else if let Some(end) = end_of(record) {
-                let count = copies(&record.record).map_or(1, |it| it.1);
+                let count = copies(&record.record).map_or(1, |(_, count)| count);
                 let partitions = host.committed(&partition.topic).await?.len().max(1);
                 let obstacle = if settings.has_other_router {
                     Some("a transform routes its records")
@@ -126,7 +127,8 @@ impl Truncates {
                 now.push(record);
                 continue;
             }
-            let count = copies(&record.record).map(|it| it.1);
+
+            let count = copies(&record.record).map(|(_, count)| count);
             let partitions = host.committed(&partition.topic).await?.len();
             if count.map_or(partitions > 1, |count| count > partitions || count <= partition.partition as usize) {
                 return Err(Error::fatal(format!(
@@ -187,7 +189,7 @@ impl Truncates {
         let identity = identity.filter(|_| end_of(&held.records[0]).is_some());
         if let Step::Continue | Step::Skip = step {
             offset.offset += 1;
-            self.released.extend(self.held.remove(partition).into_iter().flat_map(|it| it.records).skip(1));
+            self.released.extend(self.held.remove(partition).into_iter().flat_map(|held| held.records).skip(1));
         } else {
             offset.metadata = format!("{}{}", if step == Step::Apply { APPLIED } else { WAITING }, held.id);
         }
@@ -211,7 +213,7 @@ impl Truncates {
 
     /// Keeps offsets before the unwritten records, and keeps their metadata.
     pub(super) fn limit(&self, offsets: &mut SinkOffsets) {
-        for SinkRecord { origin, .. } in self.held.values().map(|it| &it.records[0]).chain(&self.released) {
+        for SinkRecord { origin, .. } in self.held.values().map(|held| &held.records[0]).chain(&self.released) {
             if let Some(next) = offsets.get_mut(&origin.partition).filter(|offset| offset.offset > origin.offset) {
                 *next = CommittedOffset::new(origin.offset);
             }

@@ -62,7 +62,7 @@ impl Sample {
         let start = self.rows.get(MAX_ROWS - 1).map_or(i64::MIN, |row| row.0);
         let is_known = |(number, cells): &&(i64, Vec<u16>)| {
             let Some((_, own)) = self.rows.iter().find(|row| row.0 == *number) else { return false };
-            let own_cell = |column: &u16| own.get(self.columns.iter().position(|it| it == column)?);
+            let own_cell = |column: &u16| own.get(self.columns.iter().position(|known| known == column)?);
             later.columns.iter().zip(cells).all(|(column, cell)| own_cell(column).is_none_or(|own| own == cell))
         };
         let compared = later.rows.iter().filter(|row| row.0 >= start);

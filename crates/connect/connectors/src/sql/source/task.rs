@@ -213,6 +213,7 @@ impl Stream {
         {
             self.report_recreation("the table was created again, and", settings);
         }
+
         let Some(columns) = columns else { return Ok(()) };
         let query = Query::new(self.table.as_ref(), columns, settings).map_err(Error::failed)?;
         self.decoder.take_if(|decoder| decoder.columns != query.columns);
@@ -220,6 +221,7 @@ impl Stream {
         if !settings.suffix.is_empty() {
             query::describe_select(database, &sql).await?;
         }
+
         database.execute(settings.dialect.begin_read(), Vec::new()).await?;
         if let Some(identity) = &mut self.identity
             && identity.has_other_rows(&query, self.position.number, database, settings.dialect).await?
@@ -229,16 +231,19 @@ impl Stream {
                          this. If the table was created again,";
             self.report_recreation(cause, settings);
         }
+
         let (sender, rows) = row_channel();
         let before = self.position;
         let ((), (last, position)) =
             tokio::try_join!(database.select(&sql, sender), self.receive(rows, &query, settings, batches, watch))?;
         database.execute("ROLLBACK", Vec::new()).await?;
+
         // Only now is it known that the last timestamp has no more rows. The table is released, so this may take long.
         watch.set_finished();
         self.send(last, position, batches).await?;
         self.would_repeat = false;
         watch.set_sending(false);
+
         if self.position != before {
             self.next_end_check = Some(Instant::now() + END_CHECK_INTERVAL);
         } else if self.next_end_check.is_some_and(|time| time <= Instant::now()) {
@@ -295,6 +300,7 @@ impl Stream {
         // A restart continues after `complete`, so no unread row may have that position.
         let mut complete = self.position;
         let mut last = self.position;
+
         while let Some(mut row) = rows.recv().await {
             watch.note_progress();
             let position = query.take_position(&mut row, settings)?;
@@ -302,6 +308,7 @@ impl Stream {
                 complete = last;
                 last = position;
             }
+
             if records.len() >= settings.max_rows || bytes >= MAX_BATCH_BYTES {
                 self.would_repeat = complete == self.position;
                 watch.set_sending(true);
@@ -309,6 +316,7 @@ impl Stream {
                 watch.set_sending(false);
                 bytes = 0;
             }
+
             bytes += row.iter().map(cell_bytes).sum::<usize>();
             let name = self.table.as_ref().map(|table| &*table.name);
             let decoder = self.decoder.get_or_insert_with(|| Decoder::new(name, &query.columns, &row, settings));
