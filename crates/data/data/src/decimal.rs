@@ -131,9 +131,13 @@ pub fn write_plain(unscaled: &[u8], scale: i32, out: &mut Vec<u8>) {
     };
     let digits = text.trim_start_matches('-').as_bytes();
     let (whole, fraction) = digits.split_at(digits.len().saturating_sub(scale.max(0) as usize));
-    out.extend(text.starts_with('-').then_some(b'-'));
+    if text.starts_with('-') {
+        out.push(b'-');
+    }
     out.extend_from_slice(if whole.is_empty() { b"0" } else { whole });
-    out.extend((scale > 0).then_some(b'.'));
+    if scale > 0 {
+        out.push(b'.');
+    }
     if scale > 0 || text != "0" {
         out.resize(out.len() + scale.unsigned_abs() as usize - fraction.len(), b'0');
     }
@@ -207,7 +211,7 @@ pub fn keeps_digits<F: Copy + Into<f64> + fmt::LowerExp>(text: &str, float: F) -
         return true;
     }
     let Some(digits) = significant(text).filter(|_| wide.is_finite()) else { return false };
-    let is_same = |printed: String| significant(&printed).is_some_and(|it| it == digits);
+    let is_same = |printed: String| significant(&printed).is_some_and(|printed_digits| printed_digits == digits);
     match digits.len() {
         0 => true,
         count @ ..=17 => significant(&format!("{float:e}")).is_some_and(|shortest| {

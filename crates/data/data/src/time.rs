@@ -87,7 +87,9 @@ pub fn write(kind: Temporal, value: i64, out: &mut Vec<u8>) -> Option<()> {
     if kind != Temporal::Date {
         out.push(b'T');
         write_clock(second_of_day, nanos, out);
-        out.extend(matches!(kind, Temporal::Timestamp(_)).then_some(b'Z'));
+        if matches!(kind, Temporal::Timestamp(_)) {
+            out.push(b'Z');
+        }
     }
     Some(())
 }

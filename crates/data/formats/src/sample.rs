@@ -159,7 +159,7 @@ fn bound(bounds: &[Bound], keyword: &str) -> Option<f64> {
 
 /// The allowed length that is nearest to `usual`.
 fn length(bounds: &[Bound], noun: &str, usual: usize) -> usize {
-    let [min, max] = ["min", "max"].map(|side| bound(bounds, &format!("{side}{noun}")).map(|it| it as usize));
+    let [min, max] = ["min", "max"].map(|side| bound(bounds, &format!("{side}{noun}")).map(|count| count as usize));
     usual.max(min.unwrap_or(0)).min(max.unwrap_or(usize::MAX)).min(MAX_STEPS / 100)
 }
 
@@ -168,6 +168,7 @@ fn number(bounds: &[Bound], is_integer: bool, multiple_of: Option<&str>) -> f64 
     let high = bound(bounds, "exclusiveMaximum").map(f64::next_down).or(bound(bounds, "maximum")).unwrap_or(f64::MAX);
     let step: f64 = multiple_of.and_then(|text| text.parse().ok()).unwrap_or(1.0);
     let nearest = (0_f64.max(low).min(high) / step).round() * step;
-    let fitting = [nearest, nearest + step, nearest - step].into_iter().find(|it| (low..=high).contains(it));
+    let fitting =
+        [nearest, nearest + step, nearest - step].into_iter().find(|candidate| (low..=high).contains(candidate));
     fitting.unwrap_or(if is_integer { nearest } else { low.midpoint(high) })
 }

@@ -9,6 +9,7 @@ pub fn indent_json(text: &str) -> String {
     let mut depth = 0_usize;
     let mut nesting = data::json::Nesting::default();
     let mut previous = ' ';
+
     for character in text.chars() {
         let was_in_string = nesting.is_in_string();
         // Only ASCII characters change the nesting.
@@ -20,6 +21,7 @@ pub fn indent_json(text: &str) -> String {
         if character.is_whitespace() {
             continue;
         }
+
         let has_opened = matches!(previous, '{' | '[');
         let closes = matches!(character, '}' | ']');
         depth = (depth + usize::from(has_opened)).saturating_sub(usize::from(closes));
@@ -29,6 +31,7 @@ pub fn indent_json(text: &str) -> String {
         } else if previous == ':' {
             out.push(' ');
         }
+
         out.push(character);
         previous = character;
     }
@@ -40,12 +43,15 @@ pub fn indent_json(text: &str) -> String {
 /// At most `max_pairs` pairs of lines are compared, with two bytes of memory each. Beyond that, all lines between the
 /// first and the last change are replaced.
 pub fn diff_lines<'a>(old: &'a str, new: &'a str, max_pairs: usize) -> Vec<(char, &'a str)> {
-    let (old, new): (Vec<_>, Vec<_>) = (old.lines().collect(), new.lines().collect());
+    let old: Vec<_> = old.lines().collect();
+    let new: Vec<_> = new.lines().collect();
+
     let same = |(old, new): &(&&str, &&str)| old == new;
     let head = old.iter().zip(&new).take_while(same).count();
     let tail = old[head..].iter().rev().zip(new[head..].iter().rev()).take_while(same).count();
     let removed = &old[head..old.len() - tail];
     let added = &new[head..new.len() - tail];
+
     let marked = |mark: char, lines: &[&'a str]| lines.iter().map(|line| (mark, *line)).collect::<Vec<_>>();
     let mut edits = marked(' ', &old[..head]);
     let mut i = 0;
@@ -53,16 +59,20 @@ pub fn diff_lines<'a>(old: &'a str, new: &'a str, max_pairs: usize) -> Vec<(char
     if removed.len().saturating_mul(added.len()) <= max_pairs.min(MAX_LINE_PAIRS) {
         let common = common_lengths(removed, added);
         while i < removed.len() && j < added.len() {
-            let (edit, steps) = match () {
-                () if removed[i] == added[j] => ((' ', removed[i]), (1, 1)),
-                () if common[i + 1][j] >= common[i][j + 1] => (('-', removed[i]), (1, 0)),
-                () => (('+', added[j]), (0, 1)),
-            };
-            edits.push(edit);
-            i += steps.0;
-            j += steps.1;
+            if removed[i] == added[j] {
+                edits.push((' ', removed[i]));
+                i += 1;
+                j += 1;
+            } else if common[i + 1][j] >= common[i][j + 1] {
+                edits.push(('-', removed[i]));
+                i += 1;
+            } else {
+                edits.push(('+', added[j]));
+                j += 1;
+            }
         }
     }
+
     [edits, marked('-', &removed[i..]), marked('+', &added[j..]), marked(' ', &old[old.len() - tail..])].concat()
 }
 

@@ -102,5 +102,7 @@ pub fn read_message_indexes(bytes: &[u8]) -> Result<(Vec<u32>, &[u8]), Error> {
 pub fn write_message_indexes(indexes: &[u32], out: &mut Vec<u8>) {
     let indexes = if indexes == [0] { &[] } else { indexes };
     write_long(out, indexes.len() as i64);
-    indexes.iter().for_each(|index| write_long(out, (*index).into()));
+    for index in indexes.iter() {
+        write_long(out, (*index).into());
+    }
 }

@@ -132,7 +132,9 @@ pub(crate) fn write_array<T>(out: &mut Vec<u8>, items: &[T], write: impl Fn(&mut
     write_long(out, (!items.is_empty()).into());
     if !items.is_empty() {
         write_long(out, items.len() as i64);
-        items.iter().for_each(|item| write(out, item));
+        for item in items.iter() {
+            write(out, item);
+        }
         out.push(0);
     }
 }

@@ -93,7 +93,9 @@ impl Column {
     /// Turns integers into doubles. They must pass [`Column::fits_double`].
     pub fn make_double(&mut self) {
         debug_assert!(self.fits_double());
-        self.words.iter_mut().for_each(|word| *word = (*word as f64).to_bits().cast_signed());
+        for word in self.words.iter_mut() {
+            *word = (*word as f64).to_bits().cast_signed();
+        }
     }
 
     /// The span of each row.
@@ -116,7 +118,7 @@ impl Column {
     /// The span of the last row.
     pub fn last_span(&self) -> Span {
         let first = self.repetitions.iter().rposition(|repetition| *repetition == 0).unwrap_or(0);
-        let values = self.definitions[first..].iter().filter(|it| **it == self.max_definition).count();
+        let values = self.definitions[first..].iter().filter(|definition| **definition == self.max_definition).count();
         Span { levels: first..self.entries(), values: self.words.len() - values..self.words.len() }
     }
 
@@ -127,7 +129,9 @@ impl Column {
             return;
         }
         hasher.write_i32(id);
-        definitions.iter().for_each(|definition| hasher.write_i16(*definition));
+        for definition in definitions.iter() {
+            hasher.write_i16(*definition);
+        }
         for index in span.values.clone() {
             if self.has_bytes {
                 hasher.write_usize(self.bytes_at(index).len());
@@ -191,7 +195,9 @@ impl Batch {
     pub fn extend(&mut self, source: &Batch, is_selected: impl Fn(usize) -> bool) {
         for (column, source) in self.columns.iter_mut().zip(&source.columns) {
             let selected = source.spans().enumerate().filter(|(row, _)| is_selected(*row));
-            selected.for_each(|(_, span)| column.push_row(source, &span));
+            for (_, span) in selected {
+                column.push_row(source, &span);
+            }
         }
         self.rows += (0..source.rows).filter(|row| is_selected(*row)).count();
     }
@@ -236,14 +242,20 @@ fn fill_missing(parent: &Field, columns: &mut [Option<Column>], rows: usize) {
         }
         let levels: Vec<(i16, i16)> = match columns[parent.columns.clone()].iter().flatten().next() {
             Some(sibling) => {
-                let entries = sibling.definitions.iter().zip(&sibling.repetitions).filter(|(_, it)| **it <= depth);
+                let entries = sibling
+                    .definitions
+                    .iter()
+                    .zip(&sibling.repetitions)
+                    .filter(|(_, repetition)| **repetition <= depth);
                 entries.map(|(known, repetition)| (definition.min(*known), *repetition)).collect()
             }
             None => vec![(0, 0); rows],
         };
         for leaf in child.leaves() {
             let mut column = Column::of(leaf);
-            levels.iter().for_each(|(definition, repetition)| column.push_levels(*definition, *repetition));
+            for (definition, repetition) in levels.iter() {
+                column.push_levels(*definition, *repetition);
+            }
             columns[leaf.columns.start] = Some(column);
         }
     }

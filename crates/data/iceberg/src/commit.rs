@@ -39,6 +39,7 @@ impl Table {
         let metadata = &self.metadata;
         let parent = metadata.snapshot();
         let mut commit = self.conditional_commit();
+
         let mut schema = metadata.schema_json()?.clone();
         if let Some((new, last_id)) = change.schema {
             schema = new.to_json(metadata.next_schema_id());
@@ -47,6 +48,7 @@ impl Table {
             commit.updates.push(Update::AddSchema { schema: schema.clone(), last_column_id: Some(last_id) });
             commit.updates.push(Update::SetCurrentSchema { schema_id: -1 });
         }
+
         let origin = Origin {
             schema: &schema,
             snapshot_id: (self.files.random.next_u64() >> 1).cast_signed().max(1),
@@ -54,13 +56,17 @@ impl Table {
             sequence_number: metadata.last_sequence_number + 1,
         };
         let manifests = self.next_manifests(&origin, &change).await?;
+
         // A query by time finds only the last of several snapshots with one time.
-        let previous_ms = metadata.snapshot_log.last().map(|it| it.timestamp_ms).max(parent.map(|it| it.timestamp_ms));
-        let timestamp_ms = self.files.clock.now_ms().max(previous_ms.map_or(0, |it| it.saturating_add(1)));
+        let previous_ms =
+            metadata.snapshot_log.last().map(|entry| entry.timestamp_ms).max(parent.map(|parent| parent.timestamp_ms));
+        let timestamp_ms =
+            self.files.clock.now_ms().max(previous_ms.map_or(0, |previous_ms| previous_ms.saturating_add(1)));
         let mut summary = summary(&change, parent, &manifests);
         if !summary.contains_key(TOTAL_BYTES) {
             summary.insert(TOTAL_BYTES.to_owned(), self.count_bytes(&manifests).await?.to_string());
         }
+
         let snapshot = Snapshot {
             snapshot_id: origin.snapshot_id,
             parent_snapshot_id: origin.parent_id,
@@ -70,11 +76,13 @@ impl Table {
             summary,
             schema_id: schema["schema-id"].as_i64().map(|id| id as i32),
         };
+
         let mut others = metadata.refs.get(MAIN).map(|main| main.others.clone()).unwrap_or_default();
         others.insert("type".to_owned(), "branch".into());
         let reference = Reference { snapshot_id: snapshot.snapshot_id, others };
         commit.updates.push(Update::AddSnapshot { snapshot });
         commit.updates.push(Update::SetSnapshotRef { ref_name: MAIN.to_owned(), reference });
+
         if !change.properties.is_empty() {
             commit.updates.push(Update::SetProperties { updates: change.properties });
         }
@@ -108,12 +116,13 @@ impl Table {
 
     async fn next_manifests(&self, origin: &Origin<'_>, change: &Change<'_>) -> Result<Vec<Manifest>> {
         let mut current = if change.removes_all { Vec::new() } else { self.manifests().await? };
-        let mut groups: BTreeSet<Group> = current.iter().map(|it| (it.has_deletes, it.spec_id)).collect();
+        let mut groups: BTreeSet<Group> =
+            current.iter().map(|manifest| (manifest.has_deletes, manifest.spec_id)).collect();
         groups.extend(change.added.iter().map(group_of));
 
         let mut manifests = Vec::new();
         for group in groups {
-            let own = current.extract_if(.., |it| (it.has_deletes, it.spec_id) == group).collect();
+            let own = current.extract_if(.., |manifest| (manifest.has_deletes, manifest.spec_id) == group).collect();
             manifests.extend(self.next_manifests_of(origin, change, own, group).await?);
         }
         Ok(manifests)
@@ -127,12 +136,13 @@ impl Table {
         current: Vec<Manifest>,
         group: Group,
     ) -> Result<Vec<Manifest>> {
-        let removed: HashSet<&str> = change.removed.iter().map(|it| it.file.path.as_str()).collect();
-        let affected: HashSet<&str> = change.removed.iter().map(|it| it.manifest.as_str()).collect();
+        let removed: HashSet<&str> = change.removed.iter().map(|live| live.file.path.as_str()).collect();
+        let affected: HashSet<&str> = change.removed.iter().map(|live| live.manifest.as_str()).collect();
         let is_small = |manifest: &Manifest| manifest.live_files() < MAX_MANIFEST_ENTRIES as i64 / 2;
         let merges = current.iter().filter(|manifest| is_small(manifest)).count() >= MAX_SMALL_MANIFESTS;
-        let (rewritten, kept): (Vec<_>, Vec<_>) =
-            current.into_iter().partition(|it| affected.contains(it.path.as_str()) || (merges && is_small(it)));
+        let (rewritten, kept): (Vec<_>, Vec<_>) = current
+            .into_iter()
+            .partition(|manifest| affected.contains(manifest.path.as_str()) || (merges && is_small(manifest)));
         let added: Vec<&DataFile> = change.added.iter().filter(|file| group_of(file) == group).collect();
         if added.is_empty() && rewritten.is_empty() {
             return Ok(kept);
@@ -154,6 +164,7 @@ impl Table {
                 file: file.clone(),
             });
         }
+
         for manifest in rewritten {
             for entry in manifest.entries(&self.files).await? {
                 if entries.len() >= MAX_MANIFEST_ENTRIES {
@@ -169,6 +180,7 @@ impl Table {
                 }
             }
         }
+
         if !entries.is_empty() {
             manifests.push(Manifest::write(&self.files, origin, &spec, &entries).await?);
         }
@@ -188,15 +200,17 @@ fn group_of(file: &DataFile) -> Group {
 type Count = ([&'static str; 3], fn(&DataFile) -> i64);
 
 const COUNTS: [Count; 6] = [
-    (["added-data-files", "deleted-data-files", "total-data-files"], |it| (it.content == Content::Data).into()),
-    (["added-delete-files", "removed-delete-files", "total-delete-files"], |it| (it.content != Content::Data).into()),
-    (["added-files-size", "removed-files-size", TOTAL_BYTES], |it| it.bytes),
-    (["added-records", "deleted-records", "total-records"], |it| rows(it, Content::Data)),
-    (["added-position-deletes", "removed-position-deletes", "total-position-deletes"], |it| {
-        rows(it, Content::PositionDeletes)
+    (["added-data-files", "deleted-data-files", "total-data-files"], |file| (file.content == Content::Data).into()),
+    (["added-delete-files", "removed-delete-files", "total-delete-files"], |file| {
+        (file.content != Content::Data).into()
     }),
-    (["added-equality-deletes", "removed-equality-deletes", "total-equality-deletes"], |it| {
-        rows(it, Content::EqualityDeletes)
+    (["added-files-size", "removed-files-size", TOTAL_BYTES], |file| file.bytes),
+    (["added-records", "deleted-records", "total-records"], |file| rows(file, Content::Data)),
+    (["added-position-deletes", "removed-position-deletes", "total-position-deletes"], |file| {
+        rows(file, Content::PositionDeletes)
+    }),
+    (["added-equality-deletes", "removed-equality-deletes", "total-equality-deletes"], |file| {
+        rows(file, Content::EqualityDeletes)
     }),
 ];
 
@@ -219,7 +233,7 @@ fn summary(change: &Change<'_>, parent: Option<&Snapshot>, manifests: &[Manifest
     summary.insert("operation".to_owned(), operation.to_owned());
     for ([added_name, removed_name, total_name], count) in COUNTS {
         let added: i64 = change.added.iter().map(count).sum();
-        let removed: i64 = change.removed.iter().map(|it| count(&it.file)).sum();
+        let removed: i64 = change.removed.iter().map(|live| count(&live.file)).sum();
         let changes = [(added_name, added), (removed_name, removed)].into_iter().filter(|(_, number)| *number > 0);
         let before = parent.map_or(Some(0), |parent| parent.count(total_name));
         let total = before.map(|before| (total_name, before.saturating_add(added - removed)));

@@ -83,7 +83,8 @@ impl Table {
             id if in_branches.contains(&id) => !retained.contains(&id),
             _ => is_old(snapshot, max_age_ms),
         };
-        let snapshot_ids: Vec<i64> = snapshots.iter().enumerate().filter(expires).map(|it| it.1.snapshot_id).collect();
+        let snapshot_ids: Vec<i64> =
+            snapshots.iter().enumerate().filter(expires).map(|(_, snapshot)| snapshot.snapshot_id).collect();
         if !snapshot_ids.is_empty() {
             commit.updates.push(Update::RemoveSnapshots { snapshot_ids });
         }

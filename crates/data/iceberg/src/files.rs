@@ -59,7 +59,9 @@ impl Warehouse {
     /// The files below a URL.
     pub fn files(&self, location: &str) -> Result<Files> {
         let url = normalize(location.trim_end_matches('/'));
-        if let Some(reserved) = self.reserved.iter().find(|it| is_within(it, &url) || is_within(&url, it)) {
+        if let Some(reserved) =
+            self.reserved.iter().find(|reserved| is_within(reserved, &url) || is_within(&url, reserved))
+        {
             return Err(Error::Invalid(format!(
                 "the location {url} overlaps the cluster's backup in {reserved}, whose secrets the readers of tables \
                  must not reach; choose another one"
@@ -142,7 +144,8 @@ impl Files {
     pub(crate) fn name(&self, path: &str) -> Result<String> {
         let url = normalize(path);
         let relative = url.strip_prefix(&self.url).and_then(|rest| rest.strip_prefix('/'));
-        let name = relative.filter(|it| bucket_client::is_valid_name(it)).map(|it| format!("{}{it}", self.directory));
+        let name =
+            relative.filter(|name| bucket_client::is_valid_name(name)).map(|name| format!("{}{name}", self.directory));
         name.ok_or_else(|| Error::Invalid(format!("the file {path} is outside the table's location {}", self.location)))
     }
 

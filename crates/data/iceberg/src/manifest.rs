@@ -206,6 +206,7 @@ fn write_file(out: &mut Vec<u8>, file: &DataFile, typed: &TypedSpec<'_>) -> Resu
     typed.write(out, &file.partition)?;
     write_long(out, file.rows);
     write_long(out, file.bytes);
+
     for counts in [&file.column_sizes, &file.value_counts, &file.null_counts, &file.nan_counts] {
         write_array(out, counts, |out, (id, count)| {
             write_long(out, (*id).into());
@@ -218,6 +219,7 @@ fn write_file(out: &mut Vec<u8>, file: &DataFile, typed: &TypedSpec<'_>) -> Resu
             write_bytes(out, bound);
         });
     }
+
     // No key metadata.
     out.push(0);
     write_array(out, &file.split_offsets, |out, offset| write_long(out, *offset));
@@ -259,24 +261,28 @@ pub(crate) async fn read_list(files: &Files, path: &str) -> Result<Vec<Manifest>
 /// Stores a manifest list, and returns its URL.
 pub(crate) async fn write_list(files: &Files, origin: &Origin<'_>, manifests: &[Manifest]) -> Result<String> {
     let mut rows = Vec::new();
-    for it in manifests {
-        write_bytes(&mut rows, it.path.as_bytes());
+    for manifest in manifests {
+        write_bytes(&mut rows, manifest.path.as_bytes());
         let numbers = [
-            it.bytes,
-            it.spec_id.into(),
-            it.has_deletes.into(),
-            it.sequence_number,
-            it.min_sequence_number,
-            it.snapshot_id,
+            manifest.bytes,
+            manifest.spec_id.into(),
+            manifest.has_deletes.into(),
+            manifest.sequence_number,
+            manifest.min_sequence_number,
+            manifest.snapshot_id,
         ];
-        numbers.into_iter().chain(it.file_counts).chain(it.row_counts).for_each(|number| write_long(&mut rows, number));
+        for number in numbers.into_iter().chain(manifest.file_counts).chain(manifest.row_counts) {
+            write_long(&mut rows, number);
+        }
         // Java needs an empty array rather than null for an unpartitioned table.
-        match it.partitions.is_empty() {
+        match manifest.partitions.is_empty() {
             true => rows.extend([2, 0]),
-            false => write_array(&mut rows, &it.partitions, |out, summary| {
+            false => write_array(&mut rows, &manifest.partitions, |out, summary| {
                 out.push(summary.has_null.into());
                 write_optional(out, summary.has_nan, |out, flag| out.push(flag.into()));
-                summary.bounds.iter().for_each(|bound| write_optional(out, bound.as_deref(), write_bytes));
+                for bound in summary.bounds.iter() {
+                    write_optional(out, bound.as_deref(), write_bytes);
+                }
             }),
         }
     }

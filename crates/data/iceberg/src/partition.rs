@@ -67,7 +67,8 @@ pub(crate) enum Transform {
 
 impl Transform {
     pub(crate) fn parse(name: &str) -> Option<Transform> {
-        let width = |prefix| name.strip_prefix(prefix)?.strip_suffix(']')?.parse().ok().filter(|it: &i32| *it > 0);
+        let width =
+            |prefix| name.strip_prefix(prefix)?.strip_suffix(']')?.parse().ok().filter(|width: &i32| *width > 0);
         Some(match name {
             "identity" => Transform::Identity,
             "year" => Transform::Year,

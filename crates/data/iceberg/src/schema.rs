@@ -72,7 +72,9 @@ impl Field {
             *last_id += 1;
             self.id = *last_id;
         }
-        self.children.iter_mut().for_each(|child| child.assign_ids(last_id));
+        for child in self.children.iter_mut() {
+            child.assign_ids(last_id);
+        }
     }
 
     /// The highest id in it.

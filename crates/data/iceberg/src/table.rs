@@ -51,8 +51,8 @@ impl LiveFiles {
 
     /// All position delete files that may apply to this data file.
     pub fn all_deletes_of<'a>(&'a self, data: &'a LiveFile) -> impl Iterator<Item = &'a LiveFile> + Send {
-        let applies = |it: &&LiveFile| {
-            it.file.partition.may_equal(&data.file.partition) && it.sequence_number >= data.sequence_number
+        let applies = |deletes: &&LiveFile| {
+            deletes.file.partition.may_equal(&data.file.partition) && deletes.sequence_number >= data.sequence_number
         };
         self.deletes_of(data).iter().chain(&self.shared_deletes).filter(applies)
     }

@@ -276,7 +276,7 @@ impl<'a> Fields<'a> {
         let is_base64 = |text: &[u8]| {
             text.trim_ascii_start()
                 .strip_prefix(b"{")
-                .is_some_and(|it| it.trim_ascii_start().starts_with(b"\"base64\""))
+                .is_some_and(|members| members.trim_ascii_start().starts_with(b"\"base64\""))
         };
         let may_be_json =
             self.parts[part].is_some_and(|text| (is_structure(text) && !is_base64(text)) || Some(text) != raw);

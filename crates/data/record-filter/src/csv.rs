@@ -39,13 +39,13 @@ pub fn quoted(text: &str) -> String {
 /// may trim the second.
 pub fn quoted_if_needed(text: &str) -> String {
     const MAX_UNQUOTED_BYTES: usize = 24;
-    let is_special = |it: char| it <= ',' || it == ';' || it.is_whitespace();
+    let is_special = |character: char| character <= ',' || character == ';' || character.is_whitespace();
     if text.len() > MAX_UNQUOTED_BYTES || text.contains(is_special) { quoted(text) } else { text.to_owned() }
 }
 
 /// Whether a spreadsheet would show other characters for this text, because it takes it for a number, a date or a formula.
 pub fn is_changed_by_spreadsheets(text: &str) -> bool {
-    let looks_numeric = text.contains(|it: char| it.is_ascii_digit())
+    let looks_numeric = text.contains(|character: char| character.is_ascii_digit())
         && text.bytes().all(|byte| byte.is_ascii_digit() || b"+-.eE/%".contains(&byte));
     if !looks_numeric {
         return is_formula(text) && text.trim().len() > 1;
@@ -87,7 +87,8 @@ fn escaped(text: &str, needs_apostrophe: &dyn Fn(usize, &str) -> bool) -> (Strin
 
 /// Skips the apostrophes that the text has itself, so that removing one from each such place restores it.
 fn formula_start(piece: &str) -> &str {
-    piece.trim_start_matches(|it: char| it.is_whitespace() || matches!(it, '"' | '\'' | '\u{feff}'))
+    piece
+        .trim_start_matches(|character: char| character.is_whitespace() || matches!(character, '"' | '\'' | '\u{feff}'))
 }
 
 fn is_formula(piece: &str) -> bool {
@@ -97,13 +98,13 @@ fn is_formula(piece: &str) -> bool {
 fn needs_guard(piece: &str) -> bool {
     let text = formula_start(piece).trim_end().trim_end_matches(';');
     let consists_of = |is_plain: fn(char) -> bool| text.chars().all(|char| is_plain(char) || " +-./@".contains(char));
-    let calls_nothing = consists_of(|it| it.is_alphanumeric() || ",:?".contains(it))
-        || consists_of(|it| it.is_ascii_digit() || "()".contains(it));
+    let calls_nothing = consists_of(|character| character.is_alphanumeric() || ",:?".contains(character))
+        || consists_of(|character| character.is_ascii_digit() || "()".contains(character));
     // After an operator, the formula could continue in the next cell.
-    let is_complete = text.ends_with(|it: char| it.is_alphanumeric() || ".?)".contains(it));
-    let is_amount = consists_of(|it| it.is_ascii_digit() || ",%$€£¥\u{a0}".contains(it))
-        && text.contains(|it: char| it.is_ascii_digit())
-        && text.ends_with(|it: char| it.is_ascii_digit() || "%€£¥".contains(it));
+    let is_complete = text.ends_with(|character: char| character.is_alphanumeric() || ".?)".contains(character));
+    let is_amount = consists_of(|character| character.is_ascii_digit() || ",%$€£¥\u{a0}".contains(character))
+        && text.contains(|character: char| character.is_ascii_digit())
+        && text.ends_with(|character: char| character.is_ascii_digit() || "%€£¥".contains(character));
     is_formula(piece) && !(calls_nothing && is_complete) && !is_amount
 }
 

@@ -149,8 +149,8 @@ impl Condition {
 
     fn holds(&self, record: &ConsumerRecord, parts: [Option<&[u8]>; 2]) -> bool {
         match self {
-            Condition::All(all) => all.iter().all(|it| it.holds(record, parts)),
-            Condition::Any(any) => any.iter().any(|it| it.holds(record, parts)),
+            Condition::All(all) => all.iter().all(|condition| condition.holds(record, parts)),
+            Condition::Any(any) => any.iter().any(|condition| condition.holds(record, parts)),
             Condition::Not(inner) => !inner.holds(record, parts),
             Condition::Key(wanted) => is_key(wanted.as_bytes(), record.key.as_deref(), parts[0]),
             Condition::Test(Field::Part(part, path), test) => match (parts[*part], path.is_empty()) {
@@ -191,7 +191,7 @@ impl Test {
         if let Test::Compare(operator, literal) = self {
             let numbers = match (literal, json) {
                 (Literal::Text(text), _) => {
-                    Number::parse(json).and_then(|it| Some((it, Number::parse(text.as_bytes())?)))
+                    Number::parse(json).and_then(|number| Some((number, Number::parse(text.as_bytes())?)))
                 }
                 (Literal::Number(number), b"\"Infinity\"") => Some((Number::Float(f64::INFINITY), *number)),
                 (Literal::Number(number), b"\"-Infinity\"") => Some((Number::Float(f64::NEG_INFINITY), *number)),
@@ -226,7 +226,9 @@ impl Test {
             Test::Compare(operator, literal) => operator.allows(match (text, literal) {
                 (None, Literal::Null) => Some(Ordering::Equal),
                 (Some(text), Literal::Text(literal)) => Some(compare_texts(text, literal.as_bytes())),
-                (Some(text), Literal::Number(literal)) => Number::parse(text).and_then(|it| it.compare(*literal)),
+                (Some(text), Literal::Number(literal)) => {
+                    Number::parse(text).and_then(|number| number.compare(*literal))
+                }
                 _ => None,
             }),
         }

@@ -270,7 +270,8 @@ impl<'a> Parser<'a> {
         if let Some(word) = ["true", "false"].into_iter().find(|word| self.keyword(word)) {
             return Ok(Literal::Text(word.to_owned()));
         }
-        let length = self.rest.find(|it: char| it.is_whitespace() || it == ')').unwrap_or(self.rest.len());
+        let length =
+            self.rest.find(|character: char| character.is_whitespace() || character == ')').unwrap_or(self.rest.len());
         if let Some(number) = Number::parse(&self.rest.as_bytes()[..length]) {
             self.take(length);
             return Ok(Literal::Number(number));
@@ -327,7 +328,7 @@ impl<'a> Parser<'a> {
     /// `rest` is the end of the text, from the mistake on.
     fn fail_at<T>(&self, rest: &str, message: &str) -> Parsed<T> {
         let position = self.text[..self.text.len() - rest.len()].chars().count() + 1;
-        let excerpt: String = rest.chars().take_while(|it| !it.is_whitespace()).take(20).collect();
+        let excerpt: String = rest.chars().take_while(|character| !character.is_whitespace()).take(20).collect();
         Err(match rest {
             "" => format!("At the end of the filter: {message}."),
             _ => format!("At character {position} ({excerpt}): {message}."),

@@ -197,12 +197,15 @@ impl Reader {
         } else if self.last_round.bytes < ROUND_BYTES / 4 {
             self.width = MAX_PARTITIONS_PER_ROUND.min(self.width * 2);
         }
+
         let round: Vec<Pending> = self.queue.drain(..self.width.min(self.queue.len())).collect();
         if round.iter().any(|pending| pending.empty_responses > 0) {
             tokio::time::sleep(EMPTY_RESPONSE_BACKOFF).await;
         }
+
         self.last_round = Round { partitions: round.len(), ..Round::default() };
-        let offsets: Vec<_> = round.iter().filter_map(|it| Some((it.partition.clone(), it.position()?))).collect();
+        let offsets: Vec<_> =
+            round.iter().filter_map(|pending| Some((pending.partition.clone(), pending.position()?))).collect();
         let mut responses = self.admin.fetch_records(&offsets, ROUND_BYTES / round.len(), self.isolation).await;
         for mut pending in round {
             pending.fetched_at = pending.position();
@@ -213,6 +216,7 @@ impl Reader {
                 self.last_round.bytes += records.size();
                 self.last_round.is_throttled |= !records.throttle_time().is_zero();
             }
+
             let is_out_of_range =
                 response.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::OffsetOutOfRange));
             let may_skip = is_out_of_range && self.skips_deleted;

@@ -83,7 +83,7 @@ fn iso(text: &str) -> Option<WrittenTime> {
     let civil = pieces.date().to_datetime(pieces.time().unwrap_or(Time::midnight()));
     match (pieces.to_numeric_offset(), pieces.to_time_zone().ok()?) {
         (None, Some(zone)) => zone.to_timestamp(civil).ok().map(WrittenTime::of_instant),
-        (offset, _) => Some(WrittenTime::of_civil(civil, offset.map(|it| it.seconds()))),
+        (offset, _) => Some(WrittenTime::of_civil(civil, offset.map(|offset| offset.seconds()))),
     }
 }
 
@@ -104,8 +104,8 @@ fn formatted(text: &str, format: &str) -> Option<WrittenTime> {
         return parsed.to_timestamp().ok().map(WrittenTime::of_instant);
     }
     if parsed.iana_time_zone().is_some() {
-        return parsed.to_zoned_datetime().ok().map(|it| WrittenTime::of_instant(it.timestamp()));
+        return parsed.to_zoned_datetime().ok().map(|zoned| WrittenTime::of_instant(zoned.timestamp()));
     }
     let civil = parsed.to_datetime().ok().filter(|time| time.year() >= MIN_FORMATTED_YEAR)?;
-    Some(WrittenTime::of_civil(civil, parsed.offset().map(|it| it.seconds())))
+    Some(WrittenTime::of_civil(civil, parsed.offset().map(|offset| offset.seconds())))
 }

@@ -27,6 +27,7 @@ fn shape_of(schema: &AvroSchema, id: NodeId, path: &mut Vec<NodeId>, budget: &mu
     if !budget.allows(path.len()) {
         return Shape::default();
     }
+
     let node = schema.node(id);
     // Columns cannot nest without end, so a record within itself becomes JSON text.
     if matches!(node.kind, Avro::Record(_)) && path.contains(&id) {
@@ -36,6 +37,7 @@ fn shape_of(schema: &AvroSchema, id: NodeId, path: &mut Vec<NodeId>, budget: &mu
     if let Some(shape) = logical(node) {
         return shape;
     }
+
     path.push(id);
     let mut inner = |id: NodeId| shape_of(schema, id, path, budget);
     let shape = match &node.kind {
@@ -72,6 +74,7 @@ fn shape_of(schema: &AvroSchema, id: NodeId, path: &mut Vec<NodeId>, budget: &mu
             }
         }
     };
+
     path.pop();
     let connect_name = node.properties().find(|(key, _)| *key == "connect.name").map(|(_, name)| name);
     let name = connect_name.as_deref().map_or(node.label(), |name| name.trim_matches('"'));

@@ -111,7 +111,7 @@ fn read<'a>(shape: &Shape, scanner: &mut Scanner<'a>) -> Result<Datum<'a>> {
             let has_bytes = kind == Some(Kind::Binary) || matches!(shape.encoding, Encoding::Unscaled(_));
             match (kind, &*text) {
                 _ if has_bytes => {
-                    STANDARD.decode(&*text).map_or(Datum::unfit("it is not base64"), |it| Datum::Bytes(it.into()))
+                    STANDARD.decode(&*text).map_or(Datum::unfit("it is not base64"), |bytes| Datum::Bytes(bytes.into()))
                 }
                 (Some(Kind::Float | Kind::Double), "NaN") => Datum::Float(f64::NAN),
                 (Some(Kind::Float | Kind::Double), "Infinity") => Datum::Float(f64::INFINITY),

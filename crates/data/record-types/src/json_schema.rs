@@ -62,7 +62,7 @@ impl<'a> Mapper<'a> {
             (Some("array"), _) => Shape::nested(Kind::List, [self.shape_of(&node["items"], depth + 1)]),
             (Some("object"), Some(properties)) => Shape::nested(
                 Kind::Struct,
-                properties.iter().map(|(name, it)| self.shape_of(it, depth + 1).named(name)),
+                properties.iter().map(|(name, property)| self.shape_of(property, depth + 1).named(name)),
             ),
             (Some("object"), None) if node.get("patternProperties").is_none() => {
                 match self.shape_of(&node["additionalProperties"], depth + 1) {

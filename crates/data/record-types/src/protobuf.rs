@@ -67,7 +67,9 @@ fn message_shape(
             let shape = number("scale").map(|scale| Shape::decimal(number("precision").map(u32::from), scale.into()));
             Shape { encoding: Encoding::VariableScale, ..shape.unwrap_or(Shape::of(Kind::String)) }
         }
-        Some(WellKnown::Wrapper) => message.fields().map(|it| item_shape(&it, path, budget)).next().unwrap_or_default(),
+        Some(WellKnown::Wrapper) => {
+            message.fields().map(|field| item_shape(&field, path, budget)).next().unwrap_or_default()
+        }
         Some(WellKnown::Json) => Shape::of(Kind::String).with_detail(Detail::Substitute),
         // Columns cannot nest without end.
         None if path.contains(message) => Shape::of(Kind::String).with_detail(Detail::Substitute),
@@ -254,8 +256,8 @@ fn value_datum(value: Value, field: &FieldDescriptor, path: &mut Vec<MessageDesc
             let pairs = entries.into_iter();
             Datum::Items(
                 pairs
-                    .flat_map(|(key, it)| {
-                        [value_datum(key.into(), &key_field, path), value_datum(it, &value_field, path)]
+                    .flat_map(|(key, value)| {
+                        [value_datum(key.into(), &key_field, path), value_datum(value, &value_field, path)]
                     })
                     .collect(),
             )

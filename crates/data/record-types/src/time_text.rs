@@ -31,7 +31,9 @@ pub fn time_text(kind: Kind, count: i64, unit_nanos: i64) -> Option<String> {
             write_date(nanos.div_euclid(DAY_NANOS), &mut text)?;
             text.push('T');
             write_clock(nanos.rem_euclid(DAY_NANOS), &mut text)?;
-            text.extend((kind == Kind::TimestampTz).then_some('Z'));
+            if kind == Kind::TimestampTz {
+                text.push('Z');
+            }
         }
     }
     Some(text)

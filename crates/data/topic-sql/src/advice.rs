@@ -49,8 +49,8 @@ pub(crate) fn check_text(text: &str) -> Result<()> {
             _ if is_in("extract substring trim") => {}
             // SQLite would read `shop.orders` as the topic `orders`.
             _ if after(1, "JOIN") || (after(1, "FROM") && !after(2, "DISTINCT")) => {
-                let is_of_topic = |it: char| it.is_ascii_alphanumeric() || "_-.@".contains(it);
-                let name = text[start..].split(|it| !is_of_topic(it)).next().unwrap_or_default();
+                let is_of_topic = |character: char| character.is_ascii_alphanumeric() || "_-.@".contains(character);
+                let name = text[start..].split(|character| !is_of_topic(character)).next().unwrap_or_default();
                 let name = name.split("--").next().unwrap_or_default();
                 if name.contains(['-', '.', '@']) {
                     return Err(needs_quotes(name));
@@ -173,7 +173,7 @@ fn unknown_column(written: &str, is_quoted: bool, tables: &[Arc<Table>]) -> Stri
 
     let list = |table: &Arc<Table>| {
         let shown = table.columns.iter().filter(|column| !column.is_hidden).take(MAX_LISTED_COLUMNS);
-        format!(" {} has {}.", table.name, shown.map(|it| it.name.as_str()).collect::<Vec<_>>().join(", "))
+        format!(" {} has {}.", table.name, shown.map(|column| column.name.as_str()).collect::<Vec<_>>().join(", "))
     };
     let lists: String = tables.iter().map(list).collect();
     format!("{start}.{lists} Text needs single quotes, and _value ->> '{name}' reads a field that the sample lacks")
@@ -183,7 +183,7 @@ pub(crate) fn unknown_topic(session: &Session, name: &str) -> Error {
     let listed = session.wait(async { Ok(session.cluster.admin.list_topics().await.unwrap_or_default()) });
     let topics = listed.unwrap_or_default();
     let names = || topics.iter().map(|topic| topic.name.as_str());
-    match names().find(|it| it.eq_ignore_ascii_case(name)).or_else(|| config::nearest_of(names(), name)) {
+    match names().find(|known| known.eq_ignore_ascii_case(name)).or_else(|| config::nearest_of(names(), name)) {
         Some(nearest) => Error::invalid(format!("there is no topic {name}; did you mean {}?", quoted(nearest))),
         None => match dialect::for_function(name).filter(|advice| advice.starts_with("json_each")) {
             Some(advice) => Error::invalid(format!("there is no topic {name}; {advice}")),

@@ -51,7 +51,7 @@ impl ColumnIds {
     /// The other name that the column `name` has in an event with this header, if that is known.
     pub(crate) fn other_name(&self, name: &str, header: Option<&[u8]>) -> Option<String> {
         let of_event = match header {
-            Some(header) => Self::parse(header).filter(|it| self.is_unset() || it.lineage == self.lineage)?,
+            Some(header) => Self::parse(header).filter(|parsed| self.is_unset() || parsed.lineage == self.lineage)?,
             None => ColumnIds::default(),
         };
         let id = self.ids.get(name).cloned().unwrap_or_else(|| (name.to_owned(), 0));

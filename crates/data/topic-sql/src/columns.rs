@@ -71,7 +71,7 @@ impl Type {
 
     /// The type with this name.
     pub fn named(name: &str) -> Option<Type> {
-        Type::ALL.into_iter().find(|it| it.name() == name)
+        Type::ALL.into_iter().find(|kind| kind.name() == name)
     }
 
     /// The type of a valid JSON value.
@@ -210,7 +210,9 @@ pub(crate) fn of_fields(part_types: [Type; 2], mut fields: Vec<Column>, text_col
 
     // Which of two similar fields keeps its name must not depend on the order in the sample.
     let mut unique = UniqueNames::default();
-    COMMON.iter().for_each(|(name, _)| _ = unique.add(name));
+    for (name, _) in COMMON.iter() {
+        unique.add(name);
+    }
     let sorted: BTreeMap<_, _> =
         fields.iter_mut().map(|field| ((field.layer, Reverse(field.name.clone())), field)).collect();
     for field in sorted.into_values() {

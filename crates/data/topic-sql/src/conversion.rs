@@ -185,7 +185,9 @@ impl Conversion {
     /// Keeps only the defaults and the new names of the top-level fields.
     pub(crate) fn without_changed_values(self) -> Conversion {
         let Conversion::Struct(mut members) = self else { return Conversion::Unchanged };
-        members.changed.values_mut().for_each(|member| member.conversion = Conversion::Unchanged);
+        for member in members.changed.values_mut() {
+            member.conversion = Conversion::Unchanged;
+        }
         Conversion::Struct(members)
     }
 
@@ -193,10 +195,14 @@ impl Conversion {
     pub(crate) fn retain_repeated_members(&mut self, is_used: &impl Fn(&str) -> bool) {
         self.for_each_part(&mut |part| match part {
             Conversion::Struct(members) => {
-                members.changed.values_mut().for_each(|member| member.former_names.retain(|name| is_used(name)));
+                for member in members.changed.values_mut() {
+                    member.former_names.retain(|name| is_used(name));
+                }
             }
             Conversion::Union(branches) => {
-                branches.iter_mut().for_each(|branch| branch.lifted.retain(|name| is_used(name)));
+                for branch in branches.iter_mut() {
+                    branch.lifted.retain(|name| is_used(name));
+                }
             }
             _ => {}
         });
@@ -303,8 +309,10 @@ pub(crate) fn inherit_aliases(newer: &mut Shape, older: &Shape) {
     for (index, child) in newer.children.iter_mut().enumerate() {
         let before = match older.kind {
             Some(Kind::Struct) => {
-                let renamed = || older.children.iter().find(|it| !names.contains(&it.name) && is_renamed(it, child));
-                older.children.iter().find(|it| it.name == child.name).or_else(renamed)
+                let renamed = || {
+                    older.children.iter().find(|earlier| !names.contains(&earlier.name) && is_renamed(earlier, child))
+                };
+                older.children.iter().find(|earlier| earlier.name == child.name).or_else(renamed)
             }
             _ => older.children.get(index),
         };
@@ -324,7 +332,8 @@ impl Members {
     fn between(written: &Shape, newest: &Shape, bytes: ByteText) -> Conversion {
         let written_fields = fields_by_name(written);
         let newest_fields = fields_by_name(newest);
-        let mut added: Vec<&Shape> = fields(newest).filter(|it| !written_fields.contains_key(&*it.name)).collect();
+        let mut added: Vec<&Shape> =
+            fields(newest).filter(|field| !written_fields.contains_key(&*field.name)).collect();
 
         let mut members = Members::default();
         for field in fields(written) {

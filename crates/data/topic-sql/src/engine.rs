@@ -137,7 +137,7 @@ impl Engine {
         let lower_case = self.text.to_ascii_lowercase();
         let wanted = name.to_ascii_lowercase();
         let spellings = lower_case.match_indices(&wanted).map(|(at, _)| &self.text[at..][..name.len()]);
-        for other in std::collections::BTreeSet::from_iter(spellings).into_iter().filter(|it| it != name) {
+        for other in std::collections::BTreeSet::from_iter(spellings).into_iter().filter(|spelling| spelling != name) {
             let topic = other.strip_suffix(LATEST_SUFFIX).unwrap_or(other);
             if matches!(Topic::find(&self.session, topic), Ok(Some(_))) {
                 return Err(Error::invalid(format!("one query cannot read both {name} and {other}: SQL ignores case")));
@@ -197,6 +197,7 @@ impl Engine {
         if let Some(name) = options.text_columns.iter().find(|name| !is_forced(name)) {
             self.session.warn(format!("no table has a field {name} that could be read as text"))?;
         }
+
         for table in &self.tables {
             let name = &table.name;
             let mut converted = table.columns.iter().filter(|column| table.is_captured && column.meaning().is_some());
@@ -209,12 +210,14 @@ impl Engine {
                     column.name
                 ))?;
             }
+
             if table.is_latest() && options.from.is_some() {
                 self.session.warn(format!("{name} has all keys, also those whose last record is before the start"))?;
             }
             if table.is_latest() && options.to.is_some() {
                 self.session.warn(format!("{name} lacks the earlier values that compaction has removed"))?;
             }
+
             let has_range = self.is_standing || options.from.is_some() || options.to.is_some();
             if has_range && self.tables.len() > 1 && !table.is_latest() && table.topic.is_compacted(&self.session)? {
                 let latest = quoted(&format!("{name}{LATEST_SUFFIX}"));

@@ -54,7 +54,8 @@ impl Error {
 
     /// Whether the registry has rejected the query's credentials, or their absence.
     pub fn is_denied_by_registry(&self) -> bool {
-        self.kind == ErrorKind::Denied && ["401", "403"].iter().any(|it| self.message.contains(&format!("error {it}")))
+        self.kind == ErrorKind::Denied
+            && ["401", "403"].iter().any(|status| self.message.contains(&format!("error {status}")))
     }
 
     /// Whether an `@latest` table has exceeded the memory limit. It has all keys, so a later start does not help.

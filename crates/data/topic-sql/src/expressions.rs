@@ -145,8 +145,11 @@ impl Walk<'_> {
                     self.collate_by_time(expression);
                     result = Term { is_ordered_by_time: true, has_time_collation: true, ..result };
                 }
+
                 if let Some(FunctionCallOrder::SortList(order)) = order_by {
-                    order.iter().for_each(|sorted| self.sorted(sorted, scope));
+                    for sorted in order.iter() {
+                        self.sorted(sorted, scope);
+                    }
                     let is_descending = order.iter().any(|sorted| sorted.order == Some(SortOrder::Desc));
                     if is_descending && is_among(&name, "percentile_cont percentile_disc quantile_cont quantile_disc") {
                         self.found.errors.push(format!(
@@ -323,7 +326,9 @@ impl Walk<'_> {
             let items: Vec<_> = branches.iter().map(|(when, _)| self.visit(when, scope)).collect();
             self.use_in_list(value, &items, scope);
         } else {
-            branches.iter().for_each(|(when, _)| self.condition(when, scope));
+            for (when, _) in branches.iter() {
+                self.condition(when, scope);
+            }
         }
         let results = branches.iter().map(|(_, then)| then).chain(otherwise);
         let results: Vec<_> = results.map(|result| self.visit(result, scope)).collect();
@@ -352,7 +357,7 @@ impl Walk<'_> {
         let warnings_before = self.found.warnings.len();
         let format = arguments.first().filter(|_| is_among(name, "printf format")).and_then(tree::string);
         let formatted_numbers = format.as_deref().map(signatures::numbers_in_format).unwrap_or_default();
-        if name == "strftime" && arguments.first().and_then(tree::string).is_some_and(|it| it.contains("%S.%f")) {
+        if name == "strftime" && arguments.first().and_then(tree::string).is_some_and(|text| text.contains("%S.%f")) {
             let warning = "in strftime, %f has the seconds and three digits of their fraction; write %f for %S.%f";
             self.found.warnings.push(warning.to_owned());
         }
@@ -395,6 +400,7 @@ impl Walk<'_> {
         if !passed.is_empty() {
             self.use_as_choices(&visited);
         }
+
         let result = match (name, &visited[..]) {
             ("json_extract", [json, path]) => self.extraction(json.term.clone(), "->>", path.expression),
             ("try_cast", [_, kind]) => {
@@ -407,6 +413,7 @@ impl Walk<'_> {
                 signatures::result(name, &terms)
             }
         };
+
         // A collation reaches through a call.
         let is_opaque = !result.class.is_number() && visited.iter().any(|argument| argument.term.is_opaque);
         let keeps_decimal =

@@ -149,7 +149,8 @@ impl<'a> Opened<'a> {
     /// Fails for a column whose value the change event lacks. A snapshot has all values.
     #[inline]
     pub(crate) fn check_presence(&self, field: &Field<'_>) -> Result<(), String> {
-        let may_lack = field.place.layer == Layer::Inner && self.change.is_some_and(|(it, _)| it != "\"r\"");
+        let may_lack =
+            field.place.layer == Layer::Inner && self.change.is_some_and(|(operation, _)| operation != "\"r\"");
         // A flattened event has lost its envelope, but not the placeholder of a text.
         let is_flattened = self.change.is_none() && field.json.trim_matches('"') == debezium::PLACEHOLDER;
         if is_flattened || (may_lack && is_placeholder(field.json)) {

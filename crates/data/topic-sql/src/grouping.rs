@@ -25,10 +25,14 @@ pub(crate) fn objection<'a>(
     }
     let selected_column = search.column.take();
     search.groups.extend(selected.iter().map(|(expression, _)| tree::canonical_of(expression)));
-    windows.for_each(|window| search.visit_window(window));
+    for window in windows {
+        search.visit_window(window);
+    }
     // These may use the aliases of the result.
     search.groups.extend(selected.iter().filter_map(|(_, alias)| alias.clone()));
-    uses.for_each(|expression| search.visit(expression));
+    for expression in uses {
+        search.visit(expression);
+    }
 
     if group_by.is_none() && search.aggregates == 0 {
         return None;
@@ -97,8 +101,12 @@ pub(crate) fn hidden_alias<'a>(
     }
 
     search.unqualified.clear();
-    group_by.unwrap_or_default().iter().for_each(|group| search.add_group(group));
-    uses.for_each(|expression| search.visit(expression));
+    for group in group_by.unwrap_or_default().iter() {
+        search.add_group(group);
+    }
+    for expression in uses {
+        search.visit(expression);
+    }
 
     // With only `max(x) AS x`, the column comes from the row that has that value.
     let is_column_itself = |name: &str, aggregate: &str| {
@@ -196,8 +204,12 @@ impl<'a> Search<'a> {
     }
 
     fn visit_window(&mut self, window: &Window<'_>) {
-        window.partition_by.unwrap_or_default().iter().for_each(|partition| self.visit(partition));
-        window.order_by.unwrap_or_default().iter().for_each(|sorted| self.visit(&sorted.expr));
+        for partition in window.partition_by.unwrap_or_default().iter() {
+            self.visit(partition);
+        }
+        for sorted in window.order_by.unwrap_or_default().iter() {
+            self.visit(&sorted.expr);
+        }
     }
 
     fn visit(&mut self, expression: &Expr<'_>) {

@@ -30,7 +30,7 @@ impl JoinIndex {
             index.reserved_bytes += bytes;
             session
                 .reserve(bytes, || format!("the rows of {table_name}, which a join or a subquery reads repeatedly"))?;
-            index.rows.push((hash(join_positions.iter().flatten().map(|it| &row.values[*it])), row));
+            index.rows.push((hash(join_positions.iter().flatten().map(|position| &row.values[*position])), row));
         }
         index.rows.shared_sort_by_key(|(hash, row)| (*hash, row.timestamp_ms));
         Ok(index)

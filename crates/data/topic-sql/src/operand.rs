@@ -110,7 +110,8 @@ impl Sort {
 
     /// Adds a value to what is known of a column's texts.
     pub(crate) fn add_text(known: &mut Option<Sort>, text: &str) {
-        let is_placeholder = text.len() <= PLACEHOLDER_BYTES && !text.contains(|it: char| it.is_ascii_digit());
+        let is_placeholder =
+            text.len() <= PLACEHOLDER_BYTES && !text.contains(|character: char| character.is_ascii_digit());
         if is_placeholder || *known == Some(Sort::Text) {
             return;
         }

@@ -47,7 +47,10 @@ impl Plan {
     pub(crate) fn choose(info: &mut IndexInfo, columns: &[Column], size: u64) -> Plan {
         let used_bits = info.col_used();
         let used = (0..columns.len()).filter(|column| (used_bits >> column.min(&LAST_COLUMN_BIT)) & 1 == 1).collect();
-        let constraints: Vec<_> = info.constraints().map(|it| (it.column(), it.operator(), it.is_usable())).collect();
+        let constraints: Vec<_> = info
+            .constraints()
+            .map(|constraint| (constraint.column(), constraint.operator(), constraint.is_usable()))
+            .collect();
 
         let mut arguments = Vec::new();
         for (index, (column, operator, is_usable)) in constraints.into_iter().enumerate() {

@@ -361,7 +361,7 @@ impl Sample {
 
     /// All columns of the table. `text_columns` are the names of those that the user wants as text.
     pub(crate) fn columns(&self, text_columns: &[String]) -> Vec<Column> {
-        let part_type = |counts| Some(usual_type(counts)).filter(|it| *it != Type::Unknown).unwrap_or(Type::Text);
+        let part_type = |counts| Some(usual_type(counts)).filter(|kind| *kind != Type::Unknown).unwrap_or(Type::Text);
         let fields = self.fields.iter().map(SampledField::to_column).collect();
         let mut columns = columns::of_fields(self.parts.each_ref().map(part_type), fields, text_columns);
         [columns[KEY].texts, columns[VALUE].texts] = self.part_texts.clone();

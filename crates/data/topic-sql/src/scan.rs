@@ -103,7 +103,8 @@ impl<'a> Scan<'a> {
         let times_ms = selected_ms.start.max(bounds.times_ms.start)..selected_ms.end.min(bounds.times_ms.end);
 
         let columns = &table.columns;
-        let slots: Vec<_> = (0..columns.len()).map(|column| plan.used.iter().position(|it| *it == column)).collect();
+        let slots: Vec<_> =
+            (0..columns.len()).map(|column| plan.used.iter().position(|used| *used == column)).collect();
         let used_fields = || plan.used.iter().filter(|column| **column >= FIRST_FIELD).map(|column| &columns[*column]);
         let uses_outer_fields = used_fields().any(|column| column.layer == Layer::Outer);
         // Only its value shows that a key's last change event has deleted the row.
@@ -130,7 +131,7 @@ impl<'a> Scan<'a> {
             complete_columns,
             renames: None,
             may_be_star: slots[VALUE].is_none()
-                && columns.iter().zip(&slots).all(|(it, at)| it.is_hidden || at.is_some()),
+                && columns.iter().zip(&slots).all(|(column, at)| column.is_hidden || at.is_some()),
             may_round_items: ["json_each", "json_tree"].iter().any(|name| session.words.lock().contains(*name)),
             slots,
             new_records: 0,
@@ -140,7 +141,7 @@ impl<'a> Scan<'a> {
             times_ms,
             is_empty: [&bounds.partitions, &bounds.offsets, &bounds.times_ms]
                 .iter()
-                .all(|it| **it == (i64::MIN..i64::MAX)),
+                .all(|range| **range == (i64::MIN..i64::MAX)),
             warnings: Vec::new(),
             masked: BTreeSet::new(),
         })
@@ -211,7 +212,9 @@ impl<'a> Scan<'a> {
             };
             let Some(mut chunk) = chunk else { return Ok(None) };
             chunk.retain(|record| self.selection.contains(record) && reads::end_of(record).is_none());
-            chunk.iter_mut().filter(|record| reads::has_filler_key(record)).for_each(|record| record.key = None);
+            for record in chunk.iter_mut().filter(|record| reads::has_filler_key(record)) {
+                record.key = None;
+            }
             self.decoding.mask(session, &mut chunk)?;
             self.chunk = chunk.into_iter();
         }
@@ -293,6 +296,7 @@ impl<'a> Scan<'a> {
         let mut fault = None;
         let mut inner_fields = 0;
         let uses_outer_fields = self.uses_outer_fields;
+
         let mut read_field = |field: &Field<'_>, column: Option<usize>| {
             let Some(column) = column else {
                 if self.may_be_star && field.place.is_shown {
@@ -300,11 +304,13 @@ impl<'a> Scan<'a> {
                 }
                 return;
             };
+
             let Some(slot) = self.slots[column] else { return };
             self.is_found[slot] = true;
             let kind = &mut self.kinds[column];
             let is_written = field.place.layer == Layer::Inner && !field.is_default;
             inner_fields += usize::from(is_written && self.complete_columns.contains(&column));
+
             let is_checked = !table.columns[column].is_forced_to_text && !table.session.options.has_untyped_json;
             let presence = if is_checked { opened.check_presence(field) } else { Ok(()) };
             let json = presence.and_then(|()| field.typed());
@@ -332,6 +338,7 @@ impl<'a> Scan<'a> {
                 Err(reason) => _ = fault.get_or_insert((column, reason)),
             }
         };
+
         let read = opened.for_each_field(uses_outer_fields, |field| {
             let Place { layer, name, .. } = field.place;
             read_field(&field, table.position(layer, name));

@@ -494,6 +494,7 @@ impl<'a> Standing<'a> {
         if window_ms.is_none() {
             position.topics = self.resumed.topics.clone();
         }
+
         for table in tables {
             let stored = position.topics.entry(table.name.clone()).or_default();
             let used_fields = table.used_fields();
@@ -514,6 +515,7 @@ impl<'a> Standing<'a> {
         let next_end_ms = end_ms + self.schedule.every_ms;
         let is_held_back =
             window_ms.is_none() && tables.iter().any(|table| self.held_back_since_ms(table, next_end_ms).is_some());
+
         self.position = Some(position.clone());
         let step = Step { window_ms, behind_ms, is_held_back, lacks_input: self.lacks_input, position };
         self.session.send(Ok(Event::Step(step)))

@@ -177,8 +177,9 @@ impl Steps {
 
     /// The window after `start_ms`, as far as it has been reported at `end_ms`, with at most `max_steps` steps.
     pub(crate) fn window(&self, start_ms: i64, end_ms: i64, max_steps: usize) -> Window {
-        let within: Vec<_> = self.starts.iter().filter(|(it, _)| (start_ms + 1..=end_ms).contains(it)).collect();
-        let steps = within.iter().step_by(within.len().div_ceil(max_steps).max(1)).map(|it| **it).collect();
+        let within: Vec<_> =
+            self.starts.iter().filter(|(time_ms, _)| (start_ms + 1..=end_ms).contains(time_ms)).collect();
+        let steps = within.iter().step_by(within.len().div_ceil(max_steps).max(1)).map(|step| **step).collect();
         let reported = self.reported(end_ms);
         let offsets = self.offset_after(start_ms)..reported.boundary;
 

@@ -108,7 +108,9 @@ impl Table {
         let decoder = session.cluster.registry.clone().map(Decoder::new);
         let mut sample =
             Sample::take(session, &topic, if is_latest { &topic.ranges } else { &ranges }, decoder.as_ref())?;
-        known_fields.iter().for_each(|(field, kind)| sample.add_known(field, *kind));
+        for (field, kind) in known_fields.iter() {
+            sample.add_known(field, *kind);
+        }
         let columns = sample.columns(&session.options.text_columns);
         if let Some(reason) = sample.failure.as_ref().filter(|_| columns.len() == FIRST_FIELD) {
             session.warn(format!("{name} has no fields, because its values cannot be decoded: {reason}"))?;
@@ -185,7 +187,7 @@ impl Table {
 
     /// The error for one of a statement's `names` that is exactly that of a field, while SQLite reads another field.
     pub(crate) fn misread_field(&self, names: &BTreeSet<String>) -> Option<String> {
-        let used: BTreeSet<usize> = self.state.lock().uses.iter().flat_map(|it| it.plan.used.clone()).collect();
+        let used: BTreeSet<usize> = self.state.lock().uses.iter().flat_map(|usage| usage.plan.used.clone()).collect();
         for read in used.into_iter().map(|position| &self.columns[position]).filter(|column| column.field.is_some()) {
             for Column { name, field, .. } in self.columns.iter().filter(|column| column.layer == read.layer) {
                 let Some(field) = field.as_ref().filter(|field| **field != read.name) else { continue };
@@ -203,8 +205,10 @@ impl Table {
 
     /// The fields that the statement uses.
     pub(crate) fn used_fields(&self) -> Vec<(String, Type)> {
-        let used: BTreeSet<usize> = self.state.lock().uses.iter().flat_map(|it| it.plan.used.clone()).collect();
-        used.into_iter().filter_map(|it| Some((self.columns[it].stored_field()?, self.columns[it].kind))).collect()
+        let used: BTreeSet<usize> = self.state.lock().uses.iter().flat_map(|usage| usage.plan.used.clone()).collect();
+        used.into_iter()
+            .filter_map(|column| Some((self.columns[column].stored_field()?, self.columns[column].kind)))
+            .collect()
     }
 
     /// What the scans of the current run were limited to.
@@ -216,7 +220,7 @@ impl Table {
     }
 
     pub(crate) fn uses_timestamp(&self) -> bool {
-        self.state.lock().uses.iter().any(|it| it.plan.used.contains(&TIMESTAMP))
+        self.state.lock().uses.iter().any(|usage| usage.plan.used.contains(&TIMESTAMP))
     }
 
     /// Frees what the previous run has indexed, unless it is an `@latest` table that has not changed. A standing query
@@ -351,7 +355,9 @@ impl Table {
 /// A standing query that binds its statement again keeps its session.
 impl Drop for Table {
     fn drop(&mut self) {
-        self.state.lock().uses.iter_mut().for_each(|used| self.drop_index(used));
+        for used in self.state.lock().uses.iter_mut() {
+            self.drop_index(used);
+        }
         self.session.release(self.state.lock().skipped.bytes());
         self.session.release(self.latest.as_ref().map_or(0, |latest| latest.lock().reserved_bytes));
     }

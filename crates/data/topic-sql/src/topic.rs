@@ -44,7 +44,7 @@ impl Topic {
 
         let chosen = &session.options.partitions;
         let all: Vec<i32> = described.partitions.iter().map(|partition| partition.partition).collect();
-        if let Some(missing) = chosen.iter().find(|it| !all.contains(it)) {
+        if let Some(missing) = chosen.iter().find(|partition| !all.contains(partition)) {
             return Err(Error::invalid(format!("{name} has no partition {missing}")));
         }
         let partitions = if chosen.is_empty() { &all } else { chosen };
@@ -97,9 +97,10 @@ impl Topic {
         if time_ms <= 0 {
             return Ok(());
         }
-        let partitions: Vec<i32> = ranges.iter().filter(|(_, it)| !it.is_empty()).map(|(it, _)| *it).collect();
+        let partitions: Vec<i32> =
+            ranges.iter().filter(|(_, range)| !range.is_empty()).map(|(partition, _)| *partition).collect();
         let found = list(session, &self.name, &partitions, OffsetSpec::Timestamp(time_ms), ISOLATION)?;
-        for (partition, range) in ranges.iter_mut().filter(|(_, it)| !it.is_empty()) {
+        for (partition, range) in ranges.iter_mut().filter(|(_, range)| !range.is_empty()) {
             range.start = found.get(partition).map_or(range.end, |first| range.start.max(*first).min(range.end));
         }
         Ok(())

@@ -122,7 +122,7 @@ impl Value {
             ValueRef::Real(real) => Value::Real(real),
             // A cast can make text of any bytes.
             ValueRef::Text(bytes) => {
-                str::from_utf8(bytes).map_or_else(|_| Value::Bytes(bytes.to_vec()), |it| Value::Text(it.to_owned()))
+                str::from_utf8(bytes).map_or_else(|_| Value::Bytes(bytes.to_vec()), |text| Value::Text(text.to_owned()))
             }
             ValueRef::Blob(bytes) => Value::Bytes(bytes.to_vec()),
         }

@@ -101,15 +101,15 @@ async fn download(context: &Context, query: ChangeQuery) -> Outcome {
 
 /// The start of the day in a parameter, in UTC.
 fn day_ms(context: &Context, name: &str) -> Result<Option<i64>, Error> {
-    let Some(text) = Some(context.query(name)).filter(|it| !it.is_empty()) else { return Ok(None) };
+    let Some(text) = Some(context.query(name)).filter(|text| !text.is_empty()) else { return Ok(None) };
     let start = format!("{text}T00:00:00Z").parse::<jiff::Timestamp>();
     let start = start.map_err(|_| Error::invalid("Enter a day such as 2026-01-31."))?;
     Ok(Some(start.as_millisecond()))
 }
 
 fn query(context: &Context, topic: Option<&str>) -> Result<ChangeQuery, Error> {
-    let text = |name| Some(context.query(name).to_owned()).filter(|it| !it.is_empty());
-    let before_offset = text("before").map(|it| it.parse()).transpose();
+    let text = |name| Some(context.query(name).to_owned()).filter(|text| !text.is_empty());
+    let before_offset = text("before").map(|offset| offset.parse()).transpose();
     let no_page = |_| Error::not_found("The history has no such page. Remove `before` from the address.");
 
     Ok(ChangeQuery {
@@ -133,7 +133,7 @@ impl Page {
 
     /// Each kind of resource, and whether it is selected.
     fn kinds(&self) -> Vec<(&'static str, bool)> {
-        let kinds = kind::ALL.into_iter().filter(|it| *it != kind::GAP);
+        let kinds = kind::ALL.into_iter().filter(|listed| *listed != kind::GAP);
         kinds.map(|kind| (kind, self.query.kind.as_deref() == Some(kind))).collect()
     }
 }

@@ -144,7 +144,7 @@ impl Findings {
 }
 
 fn worst_first(mut findings: Vec<Finding>) -> Vec<Finding> {
-    let rank = |it: &Finding| WORST_CHECKS.iter().position(|check| *check == it.check).unwrap_or(usize::MAX);
+    let rank = |finding: &Finding| WORST_CHECKS.iter().position(|check| *check == finding.check).unwrap_or(usize::MAX);
     findings.shared_sort_by_key(|finding| (finding.severity, rank(finding)));
     findings
 }
@@ -161,7 +161,7 @@ impl Row {
             .conditions
             .first()
             .map(|condition| condition.command.as_str())
-            .filter(|it| !it.is_empty())
+            .filter(|command| !command.is_empty())
             .or(quoted);
         let cause = if is_masked { MASKED_CAUSE.to_owned() } else { finding.cause.clone() };
         Row {
@@ -169,7 +169,7 @@ impl Row {
             check: finding.check,
             problem: sentence(&finding.problem, &finding.conditions),
             since_ms: finding.since_ms(),
-            command: command.filter(|it| !conditions::is_last_resort(it)).map(str::to_owned),
+            command: command.filter(|command| !conditions::is_last_resort(command)).map(str::to_owned),
             subjects: subject_links(&finding.conditions),
             cause_sentence: sentence(&cause, &finding.conditions),
             cause,
@@ -227,7 +227,7 @@ fn sentence(text: &str, conditions: &[Active]) -> String {
 /// Keeps a first word that looks like a name or a configuration key, such as `orders-0` or `min.insync.replicas`.
 pub(crate) fn capitalized(text: &str) -> String {
     let first = text.split(' ').next().unwrap_or_default().trim_end_matches('.');
-    if first.contains(|it: char| it.is_ascii_digit() || "._/=".contains(it)) {
+    if first.contains(|character: char| character.is_ascii_digit() || "._/=".contains(character)) {
         return text.to_owned();
     }
     let mut characters = text.chars();

@@ -41,7 +41,9 @@ impl Panel {
         let notes = charts.first().map(|chart| gaps.notes(chart.start_ms())).unwrap_or_default();
         // The page shows the notes beside the graphs. A program finds all that a response lacks in `missing`.
         if context.wants_json() {
-            notes.iter().for_each(|note| context.missing(note.as_str()));
+            for note in notes.iter() {
+                context.missing(note.as_str());
+            }
         }
         Panel { charts, notes, link: context.link(), is_hour: span_ms(context) == HOUR_MS }
     }
@@ -80,7 +82,8 @@ impl Gaps {
         if !self.absent.is_empty() {
             notes.push(format!("The graphs lack {}, from which there is no response.", named("broker", &self.absent)));
         }
-        let (ids, times): (Vec<i32>, Vec<i64>) = self.restarted.iter().copied().filter(|it| it.1 > start_ms).unzip();
+        let (ids, times): (Vec<i32>, Vec<i64>) =
+            self.restarted.iter().copied().filter(|(_, restarted_ms)| *restarted_ms > start_ms).unzip();
         if let Some(last_ms) = times.into_iter().max() {
             let time = fmt::time(last_ms);
             let brokers = named("broker", &ids);
@@ -155,7 +158,7 @@ impl Reports {
         let combine = |a: f32, b: f32| if let Subject::Group(_) = subject { a.max(b) } else { a + b };
         let point = |at: usize| {
             let parts = self.iter().filter_map(|report| *report.lines.get(index)?.get(at)?);
-            let values = parts.reduce(|a, b| std::array::from_fn(|it| combine(a[it], b[it])))?;
+            let values = parts.reduce(|a, b| std::array::from_fn(|column| combine(a[column], b[column])))?;
             // A lag that lacks an offset would look like a recovery.
             Some(values).filter(|_| !matches!(subject, Subject::Group(_)) || values[2] == 0.0)
         };

@@ -152,7 +152,7 @@ fn anchor(events: &[Event<'_>]) -> String {
             text += part;
         }
     }
-    let kept = text.chars().filter(|it| it.is_alphanumeric() || "-_ ".contains(*it));
+    let kept = text.chars().filter(|character| character.is_alphanumeric() || "-_ ".contains(*character));
     kept.collect::<String>().to_lowercase().replace(' ', "-")
 }
 

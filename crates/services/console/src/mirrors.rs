@@ -59,7 +59,7 @@ async fn list(context: Context) -> Outcome {
         Err(error) if is_unsupported(&error) => Vec::new(),
         described => described?,
     };
-    let known = |number: i64| Some(number).filter(|it| *it >= 0);
+    let known = |number: i64| Some(number).filter(|number| *number >= 0);
     let mut listing = Listing::new(&context, "name");
     let mut mirrors = Vec::new();
     let mut topics = Vec::new();
@@ -85,8 +85,10 @@ async fn list(context: Context) -> Outcome {
     topics.shared_sort_by_key(|topic| topic.error.is_empty());
     let topics = listing.page_of(topics);
     let conditions = health::conditions::read(&context.admin(), &Default::default()).await;
-    let findings =
-        Findings::new(&context, all.iter().flat_map(|it| health::mirrors::findings_with(it, &conditions)).collect());
+    let findings = Findings::new(
+        &context,
+        all.iter().flat_map(|mirror| health::mirrors::findings_with(mirror, &conditions)).collect(),
+    );
     let findings = findings.without_dead_links(&context).await;
     let names = topics.iter().map(|topic| topic.name.clone()).collect();
     let pages = Pages::of_topics(&context, names).await;

@@ -25,11 +25,11 @@ impl Pages {
         let mut pages = Pages::default();
         if !topics.is_empty() {
             let described = admin.describe_topics(topics).await;
-            pages.topics.extend(described.into_iter().filter_map(|(name, it)| it.is_ok().then_some(name)));
+            pages.topics.extend(described.into_iter().filter_map(|(name, result)| result.is_ok().then_some(name)));
         }
         if !groups.is_empty() {
             let described = admin.describe_groups(groups).await;
-            pages.groups.extend(described.into_iter().filter_map(|(id, it)| it.is_ok().then_some(id)));
+            pages.groups.extend(described.into_iter().filter_map(|(id, result)| result.is_ok().then_some(id)));
         }
         pages
     }
@@ -56,7 +56,7 @@ pub(crate) async fn absent_records(admin: &Admin, mut positions: BTreeSet<Positi
         return positions;
     }
     let admin = admin.within(TIMEOUT);
-    let names: BTreeSet<String> = positions.iter().map(|it| it.0.topic.to_string()).collect();
+    let names: BTreeSet<String> = positions.iter().map(|(partition, ..)| partition.topic.to_string()).collect();
     let topics = admin.describe_topics(names).await;
 
     let mut absent = BTreeSet::new();
@@ -73,7 +73,8 @@ pub(crate) async fn absent_records(admin: &Admin, mut positions: BTreeSet<Positi
         found.is_some_and(|found| found.leader.is_some())
     });
 
-    let specs = |spec: OffsetSpec| -> Vec<_> { positions.iter().map(|it| (it.0.clone(), spec)).collect() };
+    let specs =
+        |spec: OffsetSpec| -> Vec<_> { positions.iter().map(|(partition, ..)| (partition.clone(), spec)).collect() };
     let earliest = specs(OffsetSpec::Earliest);
     let latest = specs(OffsetSpec::Latest);
     let (starts, ends) = tokio::join!(

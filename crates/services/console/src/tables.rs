@@ -74,7 +74,9 @@ impl Table {
 
     fn note_unknowns(&self, context: &Context) {
         let unknowns = context.admin().unknowns();
-        self.unknown.iter().for_each(|sentence| unknowns.note(sentence));
+        for sentence in self.unknown.iter() {
+            unknowns.note(sentence);
+        }
     }
 
     fn tone(&self) -> &'static str {
@@ -154,7 +156,9 @@ async fn list(context: Context) -> Outcome {
         _ => {}
     }
     let tables = listing.page_of(tables);
-    tables.iter().for_each(|table| table.note_unknowns(&context));
+    for table in tables.iter() {
+        table.note_unknowns(&context);
+    }
     let findings = Findings::of_conditions(&context, table_conditions(&context, None).await).await;
     context.page("Tables", &List { is_configured: service.is_some(), findings, listing, tables })
 }

@@ -86,7 +86,7 @@ impl Cors {
     /// A browser sends some GET and POST requests without asking first, so the server checks the method too.
     pub(crate) fn allows(&self, method: &Method) -> bool {
         let name = if method == Method::HEAD { "GET" } else { method.as_str() };
-        self.methods.to_str().unwrap_or_default().split(',').any(|it| it.trim().eq_ignore_ascii_case(name))
+        self.methods.to_str().unwrap_or_default().split(',').any(|method| method.trim().eq_ignore_ascii_case(name))
     }
 
     /// Adds the CORS headers for a configured origin. They never allow the browser's stored credentials.

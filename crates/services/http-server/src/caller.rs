@@ -143,7 +143,9 @@ async fn authenticate(parts: &mut Parts) -> Result<Caller, HttpError> {
     let connection = Connection::of(&parts.extensions)?;
     let access = &connection.server.access;
     let mut authorization = parts.headers.get(header::AUTHORIZATION).cloned();
-    authorization.iter_mut().for_each(|value| value.set_sensitive(true));
+    for value in authorization.iter_mut() {
+        value.set_sensitive(true);
+    }
     let credentials = match (&authorization, connection.certificate.get()) {
         _ if !access.requires_authentication() => Credentials::Anonymous,
         (Some(value), _) => parse_authorization(value).ok_or_else(|| {

@@ -24,7 +24,7 @@ pub(crate) fn decode(mut request: Request<Incoming>) -> Result<Request<Body>, Ht
     let encodings = request.headers().get_all(header::CONTENT_ENCODING).iter();
     let names = encodings.flat_map(|value| value.to_str().unwrap_or("?").split(','));
     let names =
-        Vec::from_iter(names.map(str::trim).filter(|it| !it.is_empty() && !it.eq_ignore_ascii_case("identity")));
+        Vec::from_iter(names.map(str::trim).filter(|name| !name.is_empty() && !name.eq_ignore_ascii_case("identity")));
     match names[..] {
         [name] if is_gzip(name) && !request.body().is_end_stream() => {}
         // Some clients put a character set there. Jetty ignores names that it does not know.
@@ -48,7 +48,7 @@ fn is_gzip(name: &str) -> bool {
 
 fn is_compression(name: &str) -> bool {
     is_gzip(name)
-        || ["br", "compress", "deflate", "lz4", "snappy", "zstd"].iter().any(|it| name.eq_ignore_ascii_case(it))
+        || ["br", "compress", "deflate", "lz4", "snappy", "zstd"].iter().any(|coding| name.eq_ignore_ascii_case(coding))
 }
 
 struct Decoder {

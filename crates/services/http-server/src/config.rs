@@ -49,7 +49,8 @@ impl Listener {
 
     /// Whether only this machine can reach it.
     pub fn is_local(&self) -> bool {
-        self.host.eq_ignore_ascii_case("localhost") || self.host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback())
+        self.host.eq_ignore_ascii_case("localhost")
+            || self.host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
     }
 
     /// The listener as other machines reach it: under `host`, or else under its own host or the machine's name.
@@ -172,7 +173,7 @@ impl ServerConfig {
 }
 
 pub(crate) fn split_list(text: &str) -> Vec<String> {
-    text.split(',').map(str::trim).filter(|it| !it.is_empty()).map(str::to_owned).collect()
+    text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
 }
 
 fn list(properties: &Properties, key: &str) -> Vec<String> {

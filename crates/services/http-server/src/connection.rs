@@ -71,7 +71,7 @@ impl Connection {
 
     /// When the last handler ended, as the time since the server's start. `None` while one runs.
     pub(crate) fn idle_since(&self) -> Option<Duration> {
-        Some(self.idle_since_ms.load(Ordering::Relaxed)).filter(|it| *it != BUSY).map(Duration::from_millis)
+        Some(self.idle_since_ms.load(Ordering::Relaxed)).filter(|since_ms| *since_ms != BUSY).map(Duration::from_millis)
     }
 
     fn restart_idle_time(&self) {
@@ -204,7 +204,7 @@ fn with_json_error(response: Response) -> Response {
     let content_type = response.headers().get(header::CONTENT_TYPE);
     let is_routers = match status {
         StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => content_type.is_none(),
-        StatusCode::BAD_REQUEST => content_type.is_some_and(|it| it.as_bytes().starts_with(b"text/plain")),
+        StatusCode::BAD_REQUEST => content_type.is_some_and(|value| value.as_bytes().starts_with(b"text/plain")),
         _ => false,
     };
     if !is_routers {

@@ -106,6 +106,7 @@ async fn read_body(request: Request) -> Result<Body, HttpError> {
     if request.body().is_end_stream() {
         return Ok(Body::default());
     }
+
     let server = Connection::of(request.extensions())?.server.clone();
     let limit = server.config.limits.max_body_bytes;
     let too_large = || HttpError::new(413, format!("the request body exceeds {limit} bytes (http.max.request.bytes)"));
@@ -113,6 +114,7 @@ async fn read_body(request: Request) -> Result<Body, HttpError> {
     if body.size_hint().lower() > limit as u64 {
         return Err(too_large());
     }
+
     let read = async {
         let mut bytes = Vec::new();
         let mut memory = None::<OwnedSemaphorePermit>;
@@ -133,6 +135,7 @@ async fn read_body(request: Request) -> Result<Body, HttpError> {
         }
         Ok(Body { bytes: bytes.into(), _memory: memory })
     };
+
     let read = tokio::time::timeout(server.config.limits.idle_timeout, read).await;
     read.unwrap_or_else(|_| Err(HttpError::new(408, "the request body did not arrive within http.idle.timeout.ms")))
 }

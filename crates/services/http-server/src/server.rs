@@ -120,19 +120,23 @@ async fn accept(ports: Vec<(Port, SocketAddr)>, shared: Arc<Shared>) {
             tokio::time::sleep(ACCEPT_BACKOFF).await;
             continue;
         };
+
         open.retain(|(_, task)| !task.is_finished());
         if open.len() >= shared.config.limits.max_connections {
-            let idle = open.iter().enumerate().filter_map(|(index, (it, _))| Some((it.idle_since()?, index)));
+            let idle =
+                open.iter().enumerate().filter_map(|(index, (connection, _))| Some((connection.idle_since()?, index)));
             // If every connection runs a handler, the new one is closed instead.
             let Some((_, longest_idle)) = idle.min() else { continue };
             drop(open.remove(longest_idle));
         }
+
         let is_open = ports[index].1.ip().is_loopback() && !shared.access.requires_authentication();
         let checks_host = is_open && !shared.config.leaves_host_to_service;
         let connection = Arc::new(Connection::new(shared.clone(), peer.ip().to_canonical(), checks_host));
         let task = tokio::spawn(connection::serve(connection.clone(), stream, shared.config.listeners[index].is_https));
         open.push((connection, AbortOnDropHandle::new(task)));
     }
+
     drop(ports);
     let finished = futures_util::future::join_all(open.into_iter().map(|(_, task)| task));
     if tokio::time::timeout(shared.config.limits.stop_timeout, finished).await.is_err() {

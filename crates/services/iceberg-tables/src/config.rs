@@ -54,7 +54,7 @@ impl Selection {
     }
 
     pub(crate) fn is_of_own_service(&self, topic: &str) -> bool {
-        self.service_topics.iter().any(|it| it == topic)
+        self.service_topics.iter().any(|name| name == topic)
     }
 }
 
@@ -157,6 +157,7 @@ impl TablesConfig {
     ) -> Result<(TablesConfig, Vec<String>), ConfigError> {
         let properties: Properties = pairs.into_iter().map(|(key, value)| (key, value.trim().to_owned())).collect();
         let mut keys = Keys(properties.clone());
+
         // The client shares `ssl.*` with the listeners.
         keys.0.retain(|key, _| !is_http_key(key) || key.starts_with("ssl."));
         let namespace = keys.text("namespace").unwrap_or_default();
@@ -165,12 +166,14 @@ impl TablesConfig {
                 "`namespace` cannot be `{namespace}`: expected letters, digits, `_` and `-`"
             )));
         }
+
         let store = keys.store(cluster_store)?;
         let catalog = keys.catalog()?;
         if store.home.is_none() && catalog.is_none() {
             let text = "tables need a location: set `store.url` or `catalog.uri`, or `vltava.store.url` in a node";
             return Err(ConfigError(text.to_owned()));
         }
+
         let selection = keys.selection()?;
         let registry = keys.registry()?;
         let maintenance = keys.maintenance()?;
@@ -181,6 +184,7 @@ impl TablesConfig {
         let state_dir = keys.text("state.dir").map_or_else(std::env::temp_dir, PathBuf::from);
         let (consumer, mut warnings) = keys.consumer()?;
         warnings.extend(properties.iter().filter_map(|(key, value)| registry_warning(key, value)));
+
         let default_listener = KEYS.row("listeners").default_text().unwrap_or_default();
         let config = TablesConfig {
             http: HttpSettings::from_properties(Service::Tables, &properties, default_listener, &consumer.client)?,
@@ -278,7 +282,7 @@ impl Keys {
         if CREDENTIALS
             .into_iter()
             .chain(["endpoint"])
-            .any(|key| own.get(key).is_some_and(|it| others.get(key) != Some(it)))
+            .any(|key| own.get(key).is_some_and(|value| others.get(key) != Some(value)))
         {
             others.retain(|key, _| !CREDENTIALS.contains(&key.as_str()));
         }

@@ -119,16 +119,20 @@ impl Tables {
         let clock = Clock::system();
         let random = Random::system();
         let lake = Arc::new(open_lake(&config, &clock, &random)?);
+
         let client = &config.consumer.client;
         Consumer::new(config.consumer.clone()).map_err(invalid)?;
         let admin = Admin::new(AdminConfig::new(client.clone()).api_timeout(CLUSTER_TIMEOUT)).map_err(invalid)?;
         let link = CoordinatorLink::new(client.clone(), &config.group).map_err(invalid)?;
         let member = link.classic_member(group::PROTOCOL, config.session_timeout, config.session_timeout);
+
         let access = Arc::new(api::TokenAccess::new(config.http.access()?, lake.clone()));
         let bound = Server::bind(config.http.server.clone()).await?;
         let url = bound.listeners()[0].advertised(None).url();
+
         let conditions = Conditions::new(&format!("the table writer {url}"), clock, random);
         conditions.set_value("url", &url);
+
         let shared = Arc::new(Shared {
             config,
             lake,
@@ -144,6 +148,7 @@ impl Tables {
             buffered_bytes: AtomicUsize::default(),
             scanning: tokio::sync::Mutex::default(),
         });
+
         let mut tasks = JoinSet::new();
         let stop = CancellationToken::new();
         let owner = Owner::Group(shared.config.group.clone());
@@ -154,6 +159,7 @@ impl Tables {
         if shared.lake.maintenance.is_enabled {
             tasks.spawn(maintenance::run(shared.clone()));
         }
+
         let engine = AbortOnDropHandle::new(tokio::spawn(engine::Engine::run(shared.clone(), stop.clone())));
         Ok(Tables { server: bound.serve(api::router(shared, access.clone()), access), member, stop, engine, tasks })
     }
@@ -192,8 +198,9 @@ fn open_lake(config: &TablesConfig, clock: &Clock, random: &Random) -> Result<La
     let usable = Disk::os().create_dir_all_durably(&state_dir).and_then(|()| tempfile::tempfile_in(&state_dir));
     usable.map_err(|error| ConfigError(format!("cannot write to `state.dir` {}: {error}", state_dir.display())))?;
     let keys = config.store.clone();
-    let open =
-        move |url: &str| Store::open(&keys.config(url).map_err(|it| StoreError::new(ErrorKind::Misconfigured, it.0))?);
+    let open = move |url: &str| {
+        Store::open(&keys.config(url).map_err(|error| StoreError::new(ErrorKind::Misconfigured, error.0))?)
+    };
     // A relative directory becomes absolute, because the tables' metadata names every file by its URL.
     let absolute = |url: &str| match url.starts_with("file:") {
         true => open(url).map(|store| store.location()).map_err(invalid),

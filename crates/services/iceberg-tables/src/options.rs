@@ -103,7 +103,7 @@ impl Options {
         Options {
             mode: [Mode::Append, Mode::Upsert, Mode::UpsertByPartition]
                 .into_iter()
-                .find(|it| it.name() == text("mode")),
+                .find(|mode| mode.name() == text("mode")),
             format: formats
                 .iter()
                 .find(|(name, _)| *name == text("format"))

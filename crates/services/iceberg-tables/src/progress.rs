@@ -231,11 +231,12 @@ impl Progress {
             let may_be_reset = self.was_reset && snapshot.count("total-records") == Some(0);
             is_own(snapshot) && (self.is_edited.is_some() || may_be_reset)
         };
-        let keeps_rows = |snapshot: &Snapshot| snapshot.summary.get("operation").is_some_and(|it| it == "replace");
+        let keeps_rows =
+            |snapshot: &Snapshot| snapshot.summary.get("operation").is_some_and(|operation| operation == "replace");
         table
             .metadata
             .ancestors()
-            .take_while(|it| !is_covered(it))
+            .take_while(|snapshot| !is_covered(snapshot))
             .any(|ancestor| !is_own(ancestor) && !keeps_rows(ancestor))
     }
 

@@ -305,13 +305,14 @@ pub(crate) async fn describe_logs(admin: &Admin, topics: &mut [Topic]) {
         let described: Vec<Option<(Log, i64)>> = (0..topic.logs.len()).map(log).collect();
         let failure = described.iter().position(Option::is_none).map(|index| {
             let partition = partition(topic, index);
-            let error = [&ends, &starts, &highs].into_iter().find_map(|it| it.get(&partition)?.as_ref().err());
+            let error =
+                [&ends, &starts, &highs].into_iter().find_map(|offsets| offsets.get(&partition)?.as_ref().err());
             let reason = error.map(|error| format!(": {error}")).unwrap_or_default();
             format!("the leader of partition {index} does not return its offsets{reason}")
         });
 
-        topic.logs = described.iter().map(|it| it.map(|(log, _)| log)).collect();
-        topic.high_watermarks = described.iter().map(|it| it.map_or(0, |(_, high)| high)).collect();
+        topic.logs = described.iter().map(|entry| entry.map(|(log, _)| log)).collect();
+        topic.high_watermarks = described.iter().map(|entry| entry.map_or(0, |(_, high)| high)).collect();
         topic.log_failure = failure;
     }
 }

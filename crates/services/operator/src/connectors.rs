@@ -22,7 +22,7 @@ pub(crate) async fn observe(
     };
     scrub_traces(&mut state, &Scrubber::new(&connector.config));
     let failure = failure_of(&state);
-    let configured = connector.config.get("tasks.max").and_then(|it| it.parse::<usize>().ok());
+    let configured = connector.config.get("tasks.max").and_then(|text| text.parse::<usize>().ok());
     outcome.set("tasksMax", configured.or(state["tasks"].as_array().map(Vec::len)));
     outcome.set("connectorStatus", state);
 
@@ -48,8 +48,12 @@ fn scrub_traces(state: &mut Value, scrubber: &Scrubber) {
             *trace = scrubber.scrub(trace);
         }
     };
-    state.get_mut("connector").into_iter().for_each(scrub);
-    state.get_mut("tasks").and_then(Value::as_array_mut).into_iter().flatten().for_each(scrub);
+    if let Some(connector) = state.get_mut("connector") {
+        scrub(connector);
+    }
+    for task in state.get_mut("tasks").and_then(Value::as_array_mut).into_iter().flatten() {
+        scrub(task);
+    }
 }
 
 fn failure_of(state: &Value) -> Option<Failure> {

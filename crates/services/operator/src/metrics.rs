@@ -40,7 +40,9 @@ impl Metrics {
         self.registry.gauge("vltava_operator_leader", &[]).set(is_leader.into());
         self.set_ready(false);
         self.set_orphaned(0);
-        Kind::ALL.into_iter().for_each(|kind| self.set_counts(kind, Counts::default()));
+        for kind in Kind::ALL {
+            self.set_counts(kind, Counts::default());
+        }
     }
 
     pub(crate) fn set_counts(&self, kind: Kind, counts: Counts) {
@@ -71,9 +73,9 @@ impl Metrics {
 pub(crate) async fn serve(metrics: Arc<Metrics>, listener: Listener) -> Result<Server, BindError> {
     type Shared = State<Arc<Metrics>>;
     let router = Router::new()
-        .route("/metrics", get(async |it: Shared| ([(header::CONTENT_TYPE, TEXT)], it.registry.print())))
+        .route("/metrics", get(async |shared: Shared| ([(header::CONTENT_TYPE, TEXT)], shared.registry.print())))
         .route("/live", get(async || "live\n"))
-        .route("/ready", get(async |it: Shared| readiness(&it)));
+        .route("/ready", get(async |shared: Shared| readiness(&shared)));
     let bound = Server::bind(ServerConfig { listeners: vec![listener], ..ServerConfig::default() }).await?;
     Ok(bound.serve(router.with_state(metrics), Arc::new(OpenAccess::default())))
 }

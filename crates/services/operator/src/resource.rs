@@ -91,7 +91,7 @@ impl Resource {
             is_released: mode.is_none() || unpaused != Some(Mode::Managed) || is_with_strimzi,
             was_applied: ["topicName", "username", "connectorStatus"]
                 .iter()
-                .any(|it| !resource["status"][it].is_null()),
+                .any(|field| !resource["status"][field].is_null()),
             rank: (is_unmanaged, bound.is_none(), created),
             version: version_of(resource),
             inputs: hasher.finish(),

@@ -68,7 +68,7 @@ impl Outcome {
 
         let mut conditions = self.conditions(kind);
         for condition in &mut conditions {
-            let is_same = |it: &&Value| it["type"] == condition["type"] && it["status"] == condition["status"];
+            let is_same = |other: &&Value| other["type"] == condition["type"] && other["status"] == condition["status"];
             let earlier = old["conditions"].as_array().into_iter().flatten().find(is_same);
             let since = earlier.and_then(|earlier| earlier["lastTransitionTime"].as_str());
             condition["lastTransitionTime"] = since.map_or_else(|| format!("{now:.0}"), str::to_owned).into();

@@ -104,7 +104,7 @@ impl Encoder<'_> {
             Some(b'n') => "null".into(),
             _ => return Err(mismatch()),
         };
-        let index = labels().position(|it| it == label).ok_or_else(mismatch)?;
+        let index = labels().position(|other| other == label).ok_or_else(mismatch)?;
         write_long(self.out, index as i64);
         self.value(branches[index], input)?;
         match is_wrapped && input.more(b'}').map_err(syntax)? {
@@ -164,7 +164,8 @@ impl Encoder<'_> {
 
 fn scalar(kind: &Kind, text: &str, out: &mut Vec<u8>) -> Option<()> {
     // Some encoders write 3 as 3.0.
-    let integer = || text.split_once('.').filter(|it| it.1.bytes().all(|it| it == b'0')).map_or(text, |it| it.0);
+    let is_zero = |fraction: &str| fraction.bytes().all(|digit| digit == b'0');
+    let integer = || text.split_once('.').filter(|(_, fraction)| is_zero(fraction)).map_or(text, |(whole, _)| whole);
     let named = ["\"NaN\"", "\"Infinity\"", "\"-Infinity\""].contains(&text);
     let float = if named { text.trim_matches('"') } else { text };
     match (kind, text) {
@@ -172,8 +173,12 @@ fn scalar(kind: &Kind, text: &str, out: &mut Vec<u8>) -> Option<()> {
         (Kind::Boolean, "true" | "false") => out.push(u8::from(text == "true")),
         (Kind::Int, _) => write_long(out, integer().parse::<i32>().ok()?.into()),
         (Kind::Long, _) => write_long(out, integer().parse().ok()?),
-        (Kind::Float, _) => out.extend(float.parse::<f32>().ok().filter(|it| named || it.is_finite())?.to_le_bytes()),
-        (Kind::Double, _) => out.extend(float.parse::<f64>().ok().filter(|it| named || it.is_finite())?.to_le_bytes()),
+        (Kind::Float, _) => {
+            out.extend(float.parse::<f32>().ok().filter(|number| named || number.is_finite())?.to_le_bytes())
+        }
+        (Kind::Double, _) => {
+            out.extend(float.parse::<f64>().ok().filter(|number| named || number.is_finite())?.to_le_bytes())
+        }
         _ => return None,
     }
     Some(())

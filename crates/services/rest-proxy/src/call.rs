@@ -56,7 +56,11 @@ impl Call {
 
     /// The media types in a header, without their parameters.
     pub(crate) fn media_types(&self, name: HeaderName) -> impl Iterator<Item = &str> {
-        self.header(name).into_iter().flat_map(|it| it.split(',')).filter_map(|it| it.split(';').next()).map(str::trim)
+        self.header(name)
+            .into_iter()
+            .flat_map(|value| value.split(','))
+            .filter_map(|entry| entry.split(';').next())
+            .map(str::trim)
     }
 
     pub(crate) fn clients(&self) -> Result<Arc<Clients>> {

@@ -150,7 +150,7 @@ impl Clients {
         {
             return Ok(());
         }
-        Box::pin(self.admin.describe_topics([topic])).await.into_values().try_for_each(|it| it.map(drop))?;
+        Box::pin(self.admin.describe_topics([topic])).await.into_values().try_for_each(|result| result.map(drop))?;
         let mut known = self.known_topics.lock();
         if known.len() >= MAX_KNOWN_TOPICS {
             known.clear();

@@ -132,7 +132,7 @@ impl Endpoints {
         let is_new_way_to_read =
             matches!(name.strip_prefix("api.v2.consumers."), Some("receive" | "events" | "consume-string"));
         let blocks_reading =
-            |it: &String| it == "api.v2.consumers.create" || it.starts_with("api.v2.consumers.consume-");
+            |name: &String| name == "api.v2.consumers.create" || name.starts_with("api.v2.consumers.consume-");
         let is_blocked = is_in(&self.blocked) || (is_new_way_to_read && self.blocked.iter().any(blocks_reading));
         !is_blocked && (self.allowed.is_empty() || is_in(&self.allowed))
     }
@@ -175,18 +175,22 @@ fn read(properties: &Properties) -> Result<(ProxyConfig, Vec<String>), ConfigErr
             keys.warnings.push(format!("`{key}` is ignored, so remove it: the proxy always writes with acks=all"));
         }
     }
+
     let read_timeout = keys.duration("consumer.request.timeout.ms")?;
     let max_read_bytes = keys.number("consumer.request.max.bytes", 1)?;
     let instance_timeout = keys.duration("consumer.instance.timeout.ms")?;
     let memory_bytes = keys.number("memory.bytes", MIN_MEMORY_BYTES)?;
+
     let mut common = Properties::from([("client.id".to_owned(), "rest-proxy".to_owned())]);
     common.extend(keys.text("bootstrap.servers").map(|servers| ("bootstrap.servers".to_owned(), servers)));
     common.extend(keys.unread.remove_entry("client.id"));
     common.extend(keys.with_prefix("client."));
     let client = keys.client("client.", &common, &[], AdminConfig::from_properties)?.client;
+
     let buffer = memory_bytes.min(i32::MAX as usize).to_string();
     let defaults = [("linger.ms", "1"), ("batch.size", "65536"), ("max.block.ms", "5000"), ("buffer.memory", &buffer)];
     let producer = keys.client("producer.", &common, &defaults, ProducerConfig::from_properties)?;
+
     // A few responses must fit into one reader's part of the budget.
     let fetch_bytes = (memory_bytes / 64).min(1 << 20).to_string();
     // A mistyped name in a subscription must not create a topic.
@@ -195,10 +199,12 @@ fn read(properties: &Properties) -> Result<(ProxyConfig, Vec<String>), ConfigErr
     let mut consumer = keys.client("consumer.", &common, &defaults, ConsumerConfig::from_properties)?;
     // Instances with one static id would fence each other.
     consumer.group_instance_id = None;
+
     let default_listener = KEYS.row("listeners").default_text().unwrap_or_default();
     let mut http = HttpSettings::from_properties(Service::Proxy, properties, default_listener, &client)?;
     http.include_client(properties, "producer.", &producer.client);
     http.include_client(properties, "consumer.", &consumer.client);
+
     let mut config = ProxyConfig {
         http,
         client,
@@ -232,11 +238,13 @@ fn read(properties: &Properties) -> Result<(ProxyConfig, Vec<String>), ConfigErr
         peer_secret: keys.text("peer.secret").map(|secret| hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes())),
         peer_url: keys.peer_url()?,
     };
+
     let advertised_host = config.advertised_url.as_deref().and_then(|url| reqwest::Url::parse(url).ok());
     let advertised_host = advertised_host.and_then(|url| url.host_str().map(str::to_owned));
     // A load balancer on this machine may send any name. `dispatch` checks the requests of browsers.
     config.http.server.leaves_host_to_service = true;
     config.http.server.allowed_hosts.extend(advertised_host.into_iter().chain(config.host_name.clone()));
+
     keys.warnings.extend(config.endpoints.warnings());
     let unknown = keys.unread.keys().map(|key| format!("the key `{key}` is unknown or not supported, and is ignored"));
     Ok((config, keys.warnings.iter().cloned().chain(unknown).collect()))
@@ -275,7 +283,7 @@ impl Keys {
 
     fn list(&mut self, name: &str) -> Vec<String> {
         let text = self.text(name).unwrap_or_default();
-        text.split(',').map(str::trim).filter(|it| !it.is_empty()).map(str::to_owned).collect()
+        text.split(',').map(str::trim).filter(|entry| !entry.is_empty()).map(str::to_owned).collect()
     }
 
     fn with_prefix(&mut self, prefix: &str) -> Properties {

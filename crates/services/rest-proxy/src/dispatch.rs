@@ -29,6 +29,7 @@ pub(crate) async fn respond(shared: Arc<Shared>, request: Request) -> Response {
     let arrived_at = Instant::now();
     let (parts, mut body) = request.into_parts();
     let awaits_continue = parts.headers.contains_key(header::EXPECT);
+
     let path = parts.uri.path();
     let path = path.strip_suffix('/').filter(|rest| !rest.is_empty()).unwrap_or(path);
     let found = ROUTES.iter().find(|route| route.method == parts.method.as_str() && route.matches(path));
@@ -48,9 +49,11 @@ pub(crate) async fn respond(shared: Arc<Shared>, request: Request) -> Response {
         }
         None => no_route(path),
     };
+
     if response.status() == StatusCode::METHOD_NOT_ALLOWED {
         response.headers_mut().entry(header::ALLOW).or_insert(HeaderValue::from_static(""));
     }
+
     if !body.is_end_stream() {
         let max_bytes = 2 * shared.config.http.server.limits.max_body_bytes as u64;
         if awaits_continue || body.size_hint().upper().is_none_or(|bytes| bytes > max_bytes) {
@@ -60,6 +63,7 @@ pub(crate) async fn respond(shared: Arc<Shared>, request: Request) -> Response {
             tokio::spawn(discard(body, max_bytes));
         }
     }
+
     shared.monitor.counters.requests[usize::from(response.status().as_u16() / 100).clamp(2, 5) - 2].add(1);
     response
 }
@@ -108,9 +112,11 @@ async fn start(
             return Err(blocked(&parts.method));
         }
     }
+
     if let Handler::Public(text) = route.handler {
         return Ok(Box::pin(std::future::ready(Ok(response(StatusCode::OK, JSON, text())))));
     }
+
     check_fetch_site(route, &parts)?;
     // With HTTPS, the certificate does not match a name that a page has pointed at this proxy.
     let server = &shared.config.http.server;
@@ -120,6 +126,7 @@ async fn start(
     if is_exposed && (parts.method.is_safe() || parts.headers.contains_key(header::ORIGIN)) {
         http_server::check_host_of_page(&parts.headers, server)?;
     }
+
     let forwarded = parts.headers.get(FORWARDED);
     let is_forwarded = forwarded.is_some();
     // A peer connects with its own certificate, which must never stand in for a caller.
@@ -130,10 +137,12 @@ async fn start(
         Some(header) => Box::pin(shared.forwarded_caller(header, &parts)).await?,
         None => authenticate(shared, &mut parts).await?,
     };
+
     check_query(route, parts.uri.query().unwrap_or_default())?;
-    let values = route.path.split('/').zip(parts.uri.path().split('/')).filter(|(it, _)| it.starts_with('{'));
+    let values = route.path.split('/').zip(parts.uri.path().split('/')).filter(|(segment, _)| segment.starts_with('{'));
     let decoded = values.map(|(_, value)| percent_decode_str(value).decode_utf8().map(String::from));
     let parameters = decoded.collect::<Result<_, _>>().map_err(|_| Code::BadRequest.with("the path is not UTF-8"))?;
+
     let mut call = Call {
         shared: shared.clone(),
         arrived_at,
@@ -146,6 +155,7 @@ async fn start(
         body: Bytes::new(),
         charge: shared.budget.charge(),
     };
+
     let max_bytes = shared.config.http.server.limits.max_body_bytes;
     let (handler, max_bytes) = match route.handler {
         Handler::Stream(handler) => {
@@ -156,6 +166,7 @@ async fn start(
         Handler::Plain(handler) | Handler::Held(handler) => (handler, max_bytes.min(MAX_CONTROL_BYTES)),
         Handler::Public(_) => unreachable!("it has returned above"),
     };
+
     if !body.is_end_stream() {
         let timeout = shared.config.http.server.limits.idle_timeout;
         let read = tokio::time::timeout(timeout, read_body(body, max_bytes, &mut call.charge)).await;
@@ -190,7 +201,7 @@ fn check_fetch_site(route: &Route, parts: &Parts) -> Result<()> {
     let is_foreign = match text("sec-fetch-site") {
         Some(site) => matches!(site, "cross-site" | "same-site"),
         None if route.name == "api.v2.consumers.consume-FORMAT" => {
-            let is_browser = text("user-agent").is_some_and(|it| it.starts_with("Mozilla/"))
+            let is_browser = text("user-agent").is_some_and(|agent| agent.starts_with("Mozilla/"))
                 && parts.headers.contains_key(header::ACCEPT_LANGUAGE);
             let page_host = text("referer").and_then(|url| url.split('/').nth(2));
             is_browser && (page_host.is_none() || page_host != text("host"))

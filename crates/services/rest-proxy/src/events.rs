@@ -50,6 +50,7 @@ pub(crate) async fn follow(call: Call) -> Result<Response> {
     check_topic(topic)?;
     // The brokers would reject only the fetch, and a browser reconnects for ever unless the status is an error.
     call.who.caller.require(Operation::Read, Resource::topic(topic)).map_err(|error| Code::Forbidden.with(error))?;
+
     let format = call.query.get("format").map_or(Ok(Format::Json), Format::parse)?;
     let only: Option<i32> = call.query.number("partition")?;
     let last_id = call.header(LAST_EVENT_ID).or(call.query.get("last_event_id")).filter(|id| !id.is_empty());
@@ -60,9 +61,11 @@ pub(crate) async fn follow(call: Call) -> Result<Response> {
         "latest" | "earliest" => OffsetSpec::Earliest,
         _ => return Err(Code::Invalid.with("`from` is latest or earliest")),
     };
+
     let slot = call.shared.event_streams.clone().try_acquire_owned();
     let slot = slot.map_err(|_| call.shared.monitor.at_limit("event.streams.max"))?;
     call.shared.budget.check()?;
+
     let clients = call.clients()?;
     let described = describe_topic(&call, &clients.admin, topic).await?;
     let count = described.partitions.len() as i32;
@@ -70,11 +73,13 @@ pub(crate) async fn follow(call: Call) -> Result<Response> {
     if last_tag.is_some_and(|last| last != tag) {
         next.clear();
     }
+
     let partitions = Vec::from_iter((0..count).filter(|partition| only.is_none_or(|only| only == *partition)));
     if partitions.is_empty() {
         return Err(Code::NoPartition.with("the topic has no such partition"));
     }
     next.retain(|partition, _| partitions.binary_search(partition).is_ok());
+
     let mut config = clients.consumer(&call.who);
     config.offset_reset = OffsetReset::Earliest;
     config.allow_auto_create_topics = false;
@@ -92,13 +97,16 @@ pub(crate) async fn follow(call: Call) -> Result<Response> {
         _slot: slot,
         call,
     };
+
     stream.assign(partitions, start).await?;
     let mut first = Vec::new();
     stream.write_id(&mut first);
     first.push(b'\n');
+
     let (sender, mut receiver) = mpsc::channel(1);
     // The new channel has free capacity.
     let _ = sender.try_send(Bytes::from(first));
+
     let shared = stream.call.shared.clone();
     let stopping = shared.stopping.clone();
     shared.spawn(async move {
@@ -108,6 +116,7 @@ pub(crate) async fn follow(call: Call) -> Result<Response> {
             () = stream.run(&sender) => {}
         }
     });
+
     let chunks = futures_util::stream::poll_fn(move |context| {
         receiver.poll_recv(context).map(|chunk| chunk.map(Ok::<_, Infallible>))
     });
@@ -229,6 +238,7 @@ impl Stream {
                     self.follow_topic().await?;
                 }
             }
+
             for (partition, offset, count) in self.consumer.take_skipped() {
                 out.extend(event(
                     "skipped",
@@ -236,13 +246,16 @@ impl Stream {
                 ));
             }
         }
+
         // A chunk is charged whatever the limit is, so slow clients must not all get one.
         let has_records = !self.records.is_empty();
         while has_records && self.call.shared.budget.check().is_err() {
             self.wait_for(tokio::time::sleep(BUDGET_RETRY_PAUSE)).await;
         }
+
         self.call.who.verify_again(&self.call.shared).await?;
         self.call.who.require(Operation::Read, Resource::topic(self.call.parameter(0)))?;
+
         while let Some(record) = self.records.pop_front() {
             self.write_data(&record, &mut out).await?;
             self.next.insert(record.partition.partition, record.offset + 1);

@@ -67,7 +67,8 @@ impl Format {
     }
 
     pub(crate) fn parse(name: &str) -> Result<Format> {
-        let found = Format::V2.into_iter().chain([Format::String]).find(|it| it.name().eq_ignore_ascii_case(name));
+        let found =
+            Format::V2.into_iter().chain([Format::String]).find(|format| format.name().eq_ignore_ascii_case(name));
         found
             .ok_or_else(|| Code::Invalid.with("unknown format: use binary, json, string, avro, jsonschema or protobuf"))
     }
@@ -130,6 +131,7 @@ impl Printer {
     async fn print_members(&self, record: &ConsumerRecord, out: &mut Vec<u8>) -> Result<()> {
         out.extend_from_slice(b"{\"topic\":");
         write_utf8_string(out, &record.partition.topic);
+
         for (name, bytes, header) in
             [(",\"key\":", &record.key, wire::KEY_HEADER), (",\"value\":", &record.value, wire::VALUE_HEADER)]
         {
@@ -138,12 +140,17 @@ impl Printer {
                 (None, _) => out.extend_from_slice(b"null"),
                 (Some(bytes), None) => print_plain(self.format, bytes, out)?,
                 (Some(bytes), Some(schemas)) => {
-                    let header = record.headers.iter().rfind(|it| it.key == header).and_then(|it| it.value.as_deref());
+                    let header = record
+                        .headers
+                        .iter()
+                        .rfind(|found| found.key == header)
+                        .and_then(|found| found.value.as_deref());
                     let printed = print_with_schema(schemas, bytes, header, out).await;
                     printed.map_err(|error| registry_failure(&error).unwrap_or(Code::Undecodable).with(error))?;
                 }
             }
         }
+
         out.extend_from_slice(b",\"partition\":");
         push_number(out, record.partition.partition);
         out.extend_from_slice(b",\"offset\":");

@@ -102,9 +102,11 @@ impl Monitor {
                 {
                     let mut seen = self.seen.lock();
                     let all = seen.iter().flat_map(BTreeMap::values);
-                    raiser.set(all.clone().filter(|it| it.1.elapsed() < LIFETIME).map(|it| it.0.clone()));
+                    raiser.set(
+                        all.clone().filter(|(_, at)| at.elapsed() < LIFETIME).map(|(condition, _)| condition.clone()),
+                    );
                     // The broker needs one more report to learn that the last condition has ended.
-                    if all.clone().all(|it| it.1.elapsed() > LIFETIME + 2 * REPORT_INTERVAL) {
+                    if all.clone().all(|(_, at)| at.elapsed() > LIFETIME + 2 * REPORT_INTERVAL) {
                         *seen = None;
                         return;
                     }
@@ -125,7 +127,9 @@ impl Monitor {
         registry.collect_with(move |page| {
             monitor.print_counters(page);
             monitor.conditions.print(page);
-            gauges.iter().for_each(|(name, value)| page.gauge(name, &[], *value as f64));
+            for (name, value) in gauges.iter() {
+                page.gauge(name, &[], *value as f64);
+            }
         });
         registry.print()
     }

@@ -167,9 +167,10 @@ fn operation(route: &Route, schemas: &mut Schemas) -> Value {
         let kind = if matches!(name, "partition" | "broker") { "int" } else { "string" };
         json!({"name": name, "in": "path", "required": true, "schema": schemas.of(kind)})
     }));
+
     let mut operation = json!({"summary": route.summary, "x-endpoint": route.name});
     for word in input.split_whitespace() {
-        if let Some((name, kind)) = word.strip_prefix('?').and_then(|it| it.split_once(':')) {
+        if let Some((name, kind)) = word.strip_prefix('?').and_then(|parameter| parameter.split_once(':')) {
             parameters.push(json!({"name": name, "in": "query", "schema": schemas.of(kind)}));
         } else {
             let content = content(route, word.trim_end_matches('?'), true, schemas);
@@ -177,6 +178,7 @@ fn operation(route: &Route, schemas: &mut Schemas) -> Value {
         }
     }
     operation["parameters"] = parameters.into();
+
     for response in output.split(',') {
         let (status, kind) = response.trim().split_once(' ').unwrap_or((response.trim(), ""));
         operation["responses"][status]["description"] = "Success.".into();
@@ -189,6 +191,7 @@ fn operation(route: &Route, schemas: &mut Schemas) -> Value {
         operation["responses"]["200"]["headers"]["Vltava-Cursor"] =
             json!({"description": description, "required": true, "schema": schemas.of("cursor")});
     }
+
     let mut error = schemas.of("Error");
     // A produce request of API v2 that lacks a permission still has a result for each record.
     if output.contains("ProduceResponse") {

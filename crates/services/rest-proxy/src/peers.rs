@@ -133,7 +133,8 @@ impl Peers {
 
     fn parse_member(&self, client_id: &str) -> Option<Peer> {
         let (id, url) = self.verify("member", client_id)?.split_once(' ')?;
-        let listener = Listener::parse(url).ok().filter(|it| !it.host.contains(['/', '?', '#', '@', '\\']))?;
+        let listener =
+            Listener::parse(url).ok().filter(|listener| !listener.host.contains(['/', '?', '#', '@', '\\']))?;
         Some(Peer { id: u64::from_str_radix(id, 16).ok()?, url: listener.url().into() })
     }
 }
@@ -201,10 +202,10 @@ impl Shared {
         let client =
             self.peers.client.get_or_init(|| self.config.http.peer_client().map_err(|error| Code::Failed.with(error)));
         let url = peer.url_of(path_and_query)?;
-        let acting = ACTING.iter().position(|it| *it == who.acting).unwrap_or_default();
+        let acting = ACTING.iter().position(|acting| *acting == who.acting).unwrap_or_default();
         let principal = URL_SAFE_NO_PAD.encode(who.caller.principal().to_string());
         let groups = URL_SAFE_NO_PAD.encode(who.caller.principal().encode_groups());
-        let sealed = who.authorization().and_then(|it| self.peers.seal(it)).unwrap_or_default();
+        let sealed = who.authorization().and_then(|authorization| self.peers.seal(authorization)).unwrap_or_default();
         let claim =
             format!("{} {acting} {} {principal} {groups} {sealed}", Clock::system().now_ms(), who.caller.address());
         let signed = self.peers.sign(&format!("{} {method} {}", peer.id, url.path()), &claim).unwrap_or_default();

@@ -111,8 +111,9 @@ impl Schemas {
 
     pub(crate) async fn find(&self, who: &Who, selector: Selector) -> Result<Arc<Registered>> {
         let cached = self.cache.lock().0.get(&selector).cloned();
-        let is_current =
-            |it: &Arc<Registered>| selector.source != Source::Latest || it.fetched_at.elapsed() < LATEST_LIFETIME;
+        let is_current = |registered: &Arc<Registered>| {
+            selector.source != Source::Latest || registered.fetched_at.elapsed() < LATEST_LIFETIME
+        };
         if let Some(found) = cached.filter(is_current) {
             return require(who, Operation::Describe, &found.subject).map(|()| found);
         }
@@ -138,6 +139,7 @@ impl Schemas {
             Source::Text(schema_type, text) => Some(parse(*schema_type, text.clone()).await?),
             Source::Version(_) | Source::Latest => None,
         };
+
         let subject = selector.subject(given.as_ref())?;
         require(who, Operation::Describe, &subject)?;
         let version = match (&selector.source, &given) {
@@ -153,17 +155,20 @@ impl Schemas {
             },
         };
         let version = version.map_err(unavailable)?;
+
         let schema = match given {
             Some(schema) => schema,
             None => client.resolve(version.definition, Some(&subject)).await.map_err(unavailable)?,
         };
         let id = if let Source::Id(id) = selector.source { id } else { version.id };
+
         let codec = Codec::new(schema.schema(), None).map_err(|error| Code::InvalidSchema.with(error))?;
         let mut prefix = Vec::new();
         SchemaId::Id(id).write(&mut prefix);
         if codec.message().is_some() {
             wire::write_message_indexes(&[0], &mut prefix);
         }
+
         let schema_type = schema.definition().schema_type;
         let fetched_at = Instant::now();
         Ok(Registered { subject, id, version: version.version, schema_type, schema, codec, prefix, fetched_at })

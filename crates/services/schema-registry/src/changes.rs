@@ -90,7 +90,7 @@ fn version_text(id: i32, definition: &Definition, is_deleted: bool) -> String {
 fn set_version(change: &mut Change, (subject, number): (&str, i32), before: Option<&Version>, after: Option<String>) {
     // The mode IMPORT removes the soft-deleted versions of all subjects in its scope.
     let key = if subject == change.name { format!("version {number}") } else { format!("{subject} version {number}") };
-    change.set(&key, before.map(|it| version_text(it.id, &it.definition, it.is_deleted)), after);
+    change.set(&key, before.map(|version| version_text(version.id, &version.definition, version.is_deleted)), after);
 }
 
 fn set_mode(change: &mut Change, before: Option<Mode>, after: Option<Mode>) {

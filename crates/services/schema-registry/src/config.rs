@@ -58,7 +58,10 @@ impl RegistryConfig {
     /// The URL under which other registries reach this one.
     pub(crate) fn advertised_url(&self, listeners: &[Listener]) -> String {
         let preferred = listeners.iter().find(|listener| Some(listener.is_https) == self.advertises_https);
-        preferred.or(listeners.first()).map(|it| it.advertised(self.host_name.as_deref()).url()).unwrap_or_default()
+        preferred
+            .or(listeners.first())
+            .map(|listener| listener.advertised(self.host_name.as_deref()).url())
+            .unwrap_or_default()
     }
 }
 
@@ -68,7 +71,9 @@ fn read(properties: &Properties) -> Result<(RegistryConfig, Vec<String>), Config
     let topic = keys.text("kafkastore.topic").unwrap_or_default();
     let levels = "NONE, BACKWARD, FORWARD, FULL, or one of the last three with _TRANSITIVE";
     let level = keys.value("schema.compatibility.level", levels, Level::parse)?;
-    let is_https = |text: &str| ["http", "https"].iter().position(|it| it.eq_ignore_ascii_case(text)).map(|it| it == 1);
+    let is_https = |text: &str| {
+        ["http", "https"].iter().position(|scheme| scheme.eq_ignore_ascii_case(text)).map(|index| index == 1)
+    };
     let advertises_https = keys.optional("inter.instance.protocol", "http or https", is_https)?;
     let factor = |text: &str| text.parse().ok().filter(|factor| *factor > 0);
     let replication_factor = keys.value("kafkastore.topic.replication.factor", "a positive number", factor)?;

@@ -20,6 +20,7 @@ pub fn load_topic(lines: &[u8]) {
         if index.is_power_of_two() {
             check_indexes(&state);
         }
+
         let mut parts = line.splitn(2, |byte| *byte == b'\t');
         let key = parts.next().unwrap_or_default();
         let value = parts.next();
@@ -27,15 +28,18 @@ pub fn load_topic(lines: &[u8]) {
             let (key, value) = record.encode();
             assert_eq!(Record::decode(&key, value.as_deref()), Ok(Some(record)));
         }
+
         if let Some((value, usual)) = value.and_then(|value| Some((value, decode_usual_schema(value)?))) {
             assert_eq!(decode_schema(value).ok(), Some(usual));
         }
         if let Some(usual) = Key::decode_usual(key) {
             assert_eq!(usual.encode(), key);
         }
+
         // An invalid record is skipped.
         let _ = state.load(Decoded::new(key, value), 0);
     }
+
     check_indexes(&state);
     for record in repairs(&state) {
         let (key, value) = record.encode();
@@ -49,13 +53,16 @@ fn check_indexes(state: &State) {
     for version in state.versions_in(GLOBAL) {
         let context = context_of(&version.subject);
         let id = version.id;
-        assert!(state.uses(context, id).any(|it| ptr::eq(it, version)));
-        let is_stored = |it: &Version| state.version(&it.subject, it.number).is_some_and(|stored| ptr::eq(stored, it));
+        assert!(state.uses(context, id).any(|other| ptr::eq(other, version)));
+        let is_stored =
+            |other: &Version| state.version(&other.subject, other.number).is_some_and(|stored| ptr::eq(stored, other));
         assert!(state.uses(context, id).all(is_stored));
-        assert!(state.uses(context, id).all(|it| it.definition.schema == version.definition.schema));
-        assert!(state.ids(context, version.guid()).any(|it| it == id));
+        assert!(state.uses(context, id).all(|other| other.definition.schema == version.definition.schema));
+        assert!(state.ids(context, version.guid()).any(|other| other == id));
         assert!(
-            state.ids(context, version.guid()).all(|id| state.uses(context, id).any(|it| it.guid() == version.guid()))
+            state
+                .ids(context, version.guid())
+                .all(|id| state.uses(context, id).any(|other| other.guid() == version.guid()))
         );
         assert!(state.referrers(version).all(|referrer| !referrer.definition.references.is_empty()));
         assert_eq!(version.guid(), version.definition.guid());

@@ -116,7 +116,9 @@ impl Metadata {
     fn hash(&self, md5: &mut Md5) {
         let tags = self.tags.iter().flat_map(|(path, tags)| std::iter::once(path).chain(tags));
         let properties = self.properties.iter().flat_map(|(key, value)| [key, value]);
-        tags.chain(properties).chain(&self.sensitive).for_each(|text| md5.update(text));
+        for text in tags.chain(properties).chain(&self.sensitive) {
+            md5.update(text);
+        }
     }
 }
 
@@ -154,7 +156,9 @@ impl Rule {
         let head = [&self.doc, &self.kind, &self.mode, &self.executor].into_iter().flatten();
         let params = self.params.iter().flat_map(|(key, value)| [key, value]);
         let tail = [&self.expr, &self.on_success, &self.on_failure].into_iter().flatten();
-        head.chain(&self.tags).chain(params).chain(tail).for_each(|text| md5.update(text));
+        for text in head.chain(&self.tags).chain(params).chain(tail) {
+            md5.update(text);
+        }
         if self.disabled {
             md5.update([1]);
         }
@@ -162,7 +166,7 @@ impl Rule {
 
     fn problem(&self, modes: &[&str]) -> Option<String> {
         let is_name = self.name.starts_with(|first: char| first.is_alphabetic() || first == '_')
-            && self.name.chars().all(|it| it.is_alphanumeric() || matches!(it, '_' | '-'))
+            && self.name.chars().all(|letter| letter.is_alphanumeric() || matches!(letter, '_' | '-'))
             && self.name.chars().count() <= MAX_RULE_NAME_CHARS;
         if !is_name {
             Some(format!(
@@ -260,7 +264,9 @@ impl Definition {
         if let Some(rules) = &self.rule_set {
             md5.update([1]);
             let all = rules.migration_rules.iter().chain(&rules.domain_rules).chain(&rules.encoding_rules);
-            all.for_each(|rule| rule.hash(&mut md5));
+            for rule in all {
+                rule.hash(&mut md5);
+            }
         }
         Guid(md5.finalize().into())
     }

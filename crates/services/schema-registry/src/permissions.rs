@@ -36,7 +36,7 @@ pub(crate) fn may_read(caller: &Caller, state: &State, version: &Version) -> boo
     let mut pending = vec![version];
     let mut seen = HashSet::new();
     while let Some(version) = pending.pop() {
-        for referrer in state.referrers(version).filter(|it| seen.insert((&it.subject, it.number))) {
+        for referrer in state.referrers(version).filter(|referrer| seen.insert((&referrer.subject, referrer.number))) {
             if may_describe(caller, &referrer.subject) {
                 return true;
             }

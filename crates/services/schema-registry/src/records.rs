@@ -182,7 +182,7 @@ impl Key {
     pub(crate) fn decode_usual(bytes: &[u8]) -> Option<Key> {
         let fields = bytes.strip_prefix(br#"{"keytype":"SCHEMA","subject":""#)?.strip_suffix(br#","magic":1}"#)?;
         let (subject, rest) = fields.split_at(fields.iter().position(|byte| matches!(byte, b'"' | b'\\' | ..b' '))?);
-        let version = rest.strip_prefix(br#"","version":"#).filter(|it| matches!(it, [b'1'..=b'9', ..]))?;
+        let version = rest.strip_prefix(br#"","version":"#).filter(|digits| matches!(digits, [b'1'..=b'9', ..]))?;
         let subject = str::from_utf8(subject).ok().filter(|subject| !subject.is_empty())?;
         Some(Key::Schema(subject.into(), str::from_utf8(version).ok()?.parse().ok()?))
     }

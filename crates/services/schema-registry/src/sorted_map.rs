@@ -52,7 +52,7 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let (leaf, index) = self.search(|it| it.borrow().cmp(key));
+        let (leaf, index) = self.search(|other| other.borrow().cmp(key));
         index.ok().map(|index| &self.leaves[leaf].entries[index].1)
     }
 
@@ -62,7 +62,7 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
         K: Borrow<Q>,
         V: Default,
     {
-        let (leaf, index) = match self.search(|it| it.borrow().cmp(key)) {
+        let (leaf, index) = match self.search(|other| other.borrow().cmp(key)) {
             (leaf, Ok(index)) => (leaf, index),
             (leaf, Err(index)) => self.insert_at(leaf, index, (key.to_owned(), V::default())),
         };
@@ -71,7 +71,7 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
 
     /// Returns the previous value.
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
-        match self.search(|it| it.cmp(&key)) {
+        match self.search(|other| other.cmp(&key)) {
             (leaf, Ok(index)) => Some(std::mem::replace(&mut self.entries_mut(leaf)[index].1, value)),
             (leaf, Err(index)) => {
                 self.insert_at(leaf, index, (key, value));
@@ -84,7 +84,7 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let (leaf, Ok(index)) = self.search(|it| it.borrow().cmp(key)) else { return None };
+        let (leaf, Ok(index)) = self.search(|other| other.borrow().cmp(key)) else { return None };
         let entries = self.entries_mut(leaf);
         let (_, value) = entries.remove(index);
         if entries.is_empty() {

@@ -71,10 +71,12 @@ struct Context {
 impl Context {
     fn ids(&self) -> &SortedMap<(Guid, i32), ()> {
         self.ids.get_or_init(|| {
-            let mut pairs: Vec<_> = self.uses.iter().map(|(_, it)| (it.guid(), it.id)).collect();
+            let mut pairs: Vec<_> = self.uses.iter().map(|(_, version)| (version.guid(), version.id)).collect();
             pairs.sort_unstable();
             let mut ids = SortedMap::default();
-            pairs.into_iter().for_each(|pair| _ = ids.insert(pair, ()));
+            for pair in pairs {
+                ids.insert(pair, ());
+            }
             ids
         })
     }
@@ -101,7 +103,7 @@ impl State {
             Decoded::Foreign => {}
             Decoded::Invalid(error, id) => {
                 if let Some((context, id)) = id {
-                    self.change_context(&context, |it| it.highest_id = it.highest_id.max(id));
+                    self.change_context(&context, |context| context.highest_id = context.highest_id.max(id));
                 }
                 return Err(error);
             }
@@ -118,6 +120,7 @@ impl State {
             tracing::warn!(id, ?key, owner, "skipped a schema whose id belongs to another schema");
             return;
         }
+
         self.track_spelling(&record);
         match (record.key, record.change) {
             (Key::Schema(subject, number), Change::Schema { id, definition, is_deleted }) => {
@@ -137,11 +140,14 @@ impl State {
             (Key::Schema(subject, number), _) => self.remove(subject, number),
             (Key::DeleteSubject(subject), Change::DeleteUpTo(last)) => {
                 let live: Vec<Version> =
-                    self.versions(&subject, false).filter(|it| it.number <= last).cloned().collect();
-                live.into_iter().for_each(|version| self.insert(Version { is_deleted: true, ..version }));
+                    self.versions(&subject, false).filter(|version| version.number <= last).cloned().collect();
+                for version in live {
+                    self.insert(Version { is_deleted: true, ..version });
+                }
             }
             (Key::ClearSubject(scope), Change::Clear) => {
-                let deleted: Vec<Version> = self.versions_in(&scope).filter(|it| it.is_deleted).cloned().collect();
+                let deleted: Vec<Version> =
+                    self.versions_in(&scope).filter(|version| version.is_deleted).cloned().collect();
                 for version in deleted {
                     self.remove(version.subject.clone(), version.number);
                     self.add_spelling(&version.key(), version.key().encode().into());
@@ -151,9 +157,14 @@ impl State {
             (Key::Config(scope), _) => drop(self.configs.remove(&scope)),
             (Key::Mode(scope), Change::Mode(mode)) => drop(self.modes.insert(scope, mode)),
             (Key::Mode(scope), _) => drop(self.modes.remove(&scope)),
-            (Key::Context(name), change) => self.change_context(&name, |it| it.is_declared = change == Change::Context),
+            (Key::Context(name), change) => {
+                self.change_context(&name, |context| context.is_declared = change == Change::Context)
+            }
             (Key::HighestId(name), Change::HighestId(id)) => {
-                self.change_context(&name, |it| (it.recorded_id, it.highest_id) = (id, it.highest_id.max(id)));
+                self.change_context(&name, |context| {
+                    context.recorded_id = id;
+                    context.highest_id = context.highest_id.max(id);
+                });
             }
             (Key::DeleteSubject(_) | Key::ClearSubject(_) | Key::HighestId(_) | Key::Noop, _) => {}
         }
@@ -166,8 +177,10 @@ impl State {
         else {
             return None;
         };
-        let other = self.uses(context_of(subject), *id).find(|it| (&it.subject, it.number) != (subject, *number));
-        other.filter(|it| it.definition.schema != definition.schema)
+        let other = self
+            .uses(context_of(subject), *id)
+            .find(|version| (&version.subject, version.number) != (subject, *number));
+        other.filter(|version| version.definition.schema != definition.schema)
     }
 
     fn track_spelling(&mut self, record: &Record) {
@@ -260,13 +273,16 @@ impl State {
     /// All versions in a scope, including soft-deleted ones.
     pub(crate) fn versions_in<'a>(&'a self, scope: &'a str) -> impl Iterator<Item = &'a Version> {
         let prefix = if scope == GLOBAL { "" } else { scope };
-        let candidates = self.versions_from(prefix, i32::MIN).take_while(move |it| it.subject.starts_with(prefix));
+        let candidates =
+            self.versions_from(prefix, i32::MIN).take_while(move |version| version.subject.starts_with(prefix));
         candidates.filter(move |version| subject::is_in_scope(&version.subject, scope))
     }
 
     /// A version, even if it is soft-deleted.
     pub(crate) fn version(&self, subject: &str, number: i32) -> Option<&Version> {
-        self.versions_from(subject, number).next().filter(|it| (&*it.subject, it.number) == (subject, number))
+        self.versions_from(subject, number)
+            .next()
+            .filter(|version| (&*version.subject, version.number) == (subject, number))
     }
 
     /// A version, or the API's error for the subject or the version that is missing.
@@ -284,7 +300,7 @@ impl State {
     /// The versions that have an id, ordered by subject and number, including soft-deleted ones.
     pub(crate) fn uses<'a>(&'a self, context: &str, id: i32) -> impl Iterator<Item = &'a Version> + use<'a> {
         let context = self.contexts.get(context).filter(|context| id <= context.highest_id);
-        let from = context.into_iter().flat_map(move |it| it.uses.iter_from(|(other, _)| lowest(other, &id)));
+        let from = context.into_iter().flat_map(move |context| context.uses.iter_from(|(other, _)| lowest(other, &id)));
         from.map(|(_, version)| version.as_ref()).take_while(move |version| version.id == id)
     }
 
@@ -294,13 +310,13 @@ impl State {
             .contexts
             .get(context)
             .into_iter()
-            .flat_map(move |it| it.ids().iter_from(|(other, _)| lowest(other, &guid)));
+            .flat_map(move |context| context.ids().iter_from(|(other, _)| lowest(other, &guid)));
         from.take_while(move |((other, _), ())| *other == guid).map(|((_, id), ())| *id)
     }
 
     /// Whether [`State::ids`] is fast in every context.
     pub(crate) fn has_guid_index(&self) -> bool {
-        self.contexts.iter().all(|(_, it)| it.ids.get().is_some() || it.uses.is_empty())
+        self.contexts.iter().all(|(_, context)| context.ids.get().is_some() || context.uses.is_empty())
     }
 
     /// The versions that refer to this one directly, including soft-deleted ones.
@@ -309,13 +325,16 @@ impl State {
         let pairs = self
             .referrers
             .iter_from(|(other, _)| lowest(other, &target))
-            .take_while(move |((it, _), ())| *it == target);
+            .take_while(move |((referenced, _), ())| *referenced == target);
         pairs.filter_map(|((_, (subject, number)), ())| self.version(subject, *number))
     }
 
     /// The contexts that have a CONTEXT record or a schema, in order.
     pub(crate) fn contexts(&self) -> impl Iterator<Item = &str> {
-        self.contexts.iter().filter(|(_, it)| it.is_declared || !it.uses.is_empty()).map(|(name, _)| name.as_str())
+        self.contexts
+            .iter()
+            .filter(|(_, context)| context.is_declared || !context.uses.is_empty())
+            .map(|(name, _)| name.as_str())
     }
 
     pub(crate) fn is_declared(&self, context: &str) -> bool {
@@ -323,19 +342,19 @@ impl State {
     }
 
     pub(crate) fn highest_id(&self, context: &str) -> i32 {
-        self.contexts.get(context).map_or(0, |it| it.highest_id)
+        self.contexts.get(context).map_or(0, |context| context.highest_id)
     }
 
     /// The highest id of each context that can have schemas.
     pub(crate) fn highest_ids(&self) -> impl Iterator<Item = (&str, i32)> {
         let contexts = self.contexts.iter().filter(|(name, _)| !name.starts_with(LOSS_CONTEXT_PREFIX));
-        contexts.map(|(name, it)| (name.as_str(), it.highest_id))
+        contexts.map(|(name, context)| (name.as_str(), context.highest_id))
     }
 
     /// The id up to which a restore or a failover may have lost schemas. The limit leaves ids for new ones.
     pub(crate) fn id_floor(&self) -> i32 {
         let losses = self.contexts.iter().filter(|(name, _)| name.starts_with(LOSS_CONTEXT_PREFIX));
-        losses.map(|(_, it)| it.recorded_id).max().unwrap_or(0).min(i32::MAX / 2)
+        losses.map(|(_, context)| context.recorded_id).max().unwrap_or(0).min(i32::MAX / 2)
     }
 
     pub(crate) fn own_config(&self, scope: &str) -> Option<&Config> {
@@ -349,13 +368,13 @@ impl State {
     /// The configuration of the scope, else of its context, else the global one.
     pub(crate) fn config(&self, scope: &str) -> Config {
         let context = subject::join(context_of(scope), "");
-        [scope, &context, GLOBAL].into_iter().find_map(|it| self.own_config(it)).cloned().unwrap_or_default()
+        [scope, &context, GLOBAL].into_iter().find_map(|scope| self.own_config(scope)).cloned().unwrap_or_default()
     }
 
     /// The mode of the scope, else of its context, else the global one. A wider READONLY_OVERRIDE takes precedence.
     pub(crate) fn mode(&self, scope: &str) -> Mode {
         let context = subject::join(context_of(scope), "");
-        let modes = [scope, &context, GLOBAL].map(|it| self.own_mode(it));
+        let modes = [scope, &context, GLOBAL].map(|scope| self.own_mode(scope));
         let overriding = modes.iter().flatten().find(|mode| **mode == Mode::ReadonlyOverride);
         overriding.or(modes.iter().flatten().next()).copied().unwrap_or(Mode::Readwrite)
     }
@@ -380,9 +399,10 @@ impl State {
 
     /// The records that keep each context's highest id from being lost to compaction.
     pub(crate) fn highest_id_records(&self) -> impl Iterator<Item = Record> {
-        let unrecorded = self.contexts.iter().filter(|(_, it)| it.recorded_id < it.highest_id);
-        let endangered = unrecorded.filter(|(name, it)| self.uses(name, it.highest_id).next().is_none());
-        endangered.map(|(name, it)| Record::new(Key::HighestId(name.clone()), Change::HighestId(it.highest_id)))
+        let unrecorded = self.contexts.iter().filter(|(_, context)| context.recorded_id < context.highest_id);
+        let endangered = unrecorded.filter(|(name, context)| self.uses(name, context.highest_id).next().is_none());
+        endangered
+            .map(|(name, context)| Record::new(Key::HighestId(name.clone()), Change::HighestId(context.highest_id)))
     }
 }
 

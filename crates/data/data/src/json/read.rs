@@ -220,7 +220,8 @@ impl Reader<'_> {
             entries.push((Value::String(share(self.input, name)), self.item(schema)?));
             more = self.scanner.more(b'}')?;
         }
-        let is_repeated = |index: usize| entries[..index].iter().any(|it| it.0.as_str() == entries[index].0.as_str());
+        let is_repeated =
+            |index: usize| entries[..index].iter().any(|(name, _)| name.as_str() == entries[index].0.as_str());
         let may_repeat = entries.len() > SMALL_OBJECT || (1..entries.len()).any(is_repeated);
         Ok(Value::Map(if may_repeat { without_duplicates(entries) } else { entries }))
     }
@@ -280,6 +281,7 @@ impl Reader<'_> {
         let mut values = Vec::with_capacity(fields.len());
         // Members usually come in the schema's order. Those that do not are buffered here.
         let mut displaced = Vec::new();
+
         let mut more = self.scanner.open(b'}')?;
         while more {
             let name = self.scanner.name()?;
@@ -293,6 +295,7 @@ impl Reader<'_> {
             }
             more = self.scanner.more(b'}')?;
         }
+
         let in_order = values.len();
         self.imply((fields.len() - in_order).saturating_sub(displaced.len()))?;
         values.resize(fields.len(), Value::Null);
@@ -309,7 +312,8 @@ impl Reader<'_> {
 /// A whole number in the range of `T`. It may be written as `1.0` or `1e3`.
 fn integer<T: TryFrom<i64>>(text: &str) -> Option<T> {
     let whole = || {
-        let decimal = text.parse().ok().filter(|it: &Decimal| it.scale().unsigned_abs() as usize <= text.len() + 18)?;
+        let decimal =
+            text.parse().ok().filter(|decimal: &Decimal| decimal.scale().unsigned_abs() as usize <= text.len() + 18)?;
         decimal.with_scale(0).ok()?.to_string().parse::<i64>().ok()
     };
     text.parse().ok().or_else(whole)?.try_into().ok()

@@ -19,6 +19,7 @@ pub fn write_schema(out: &mut Vec<u8>, schema: &Schema, options: Options) -> Res
 fn write_field(out: &mut Vec<u8>, schema: &Schema, field: Option<&str>, options: Options) -> Result<()> {
     write_type(out, &schema.kind, options)?;
     member(out, "optional").extend_from_slice(if schema.optional { b"true" } else { b"false" });
+
     if let Some(name) = &schema.name {
         write_string(member(out, "name"), name);
     }
@@ -38,6 +39,7 @@ fn write_field(out: &mut Vec<u8>, schema: &Schema, field: Option<&str>, options:
     if let Some(field) = field {
         write_string(member(out, "field"), field);
     }
+
     out.push(b'}');
     Ok(())
 }

@@ -93,7 +93,9 @@ fn write_escaped<const SURROGATES: bool>(out: &mut Vec<u8>, text: &str) {
         while let Some(position) = rest.as_bytes().iter().position(needs_escape) {
             out.extend_from_slice(&rest.as_bytes()[..position]);
             let mut letters = rest[position..].chars();
-            letters.next().into_iter().for_each(|letter| write_escape(out, letter));
+            for letter in letters.next() {
+                write_escape(out, letter);
+            }
             rest = letters.as_str();
         }
     }
@@ -235,6 +237,7 @@ fn write_struct<const INSTANCE: bool>(
     if row.values.len() != fields.len() || !(row.schema.is(schema) || has_same_names()) {
         return Err(Error::data("a struct has other fields than its schema"));
     }
+
     if INSTANCE && schema.name.as_deref() == Some(UNION) {
         let Some((index, value)) = row.member()? else { return write_null::<true>(out, Some(schema), options) };
         let start = out.len();
@@ -245,6 +248,7 @@ fn write_struct<const INSTANCE: bool>(
         }
         return Ok(());
     }
+
     out.push(b'{');
     for (index, (field, value)) in fields.iter().zip(&row.values).enumerate() {
         separate(out, index);

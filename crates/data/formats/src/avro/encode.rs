@@ -166,7 +166,10 @@ impl<'a> Encoder<'a> {
         let has_double = || nodes().any(|node| matches!(node.kind, Kind::Double));
         let plain = nodes().enumerate().filter(|(index, node)| match node.kind {
             Kind::Float if has_double() && !is_default => false,
-            _ => may_accept(node, tree) && !named.is_some_and(|it| it.0 == *index && std::ptr::eq(it.1, tree)),
+            _ => {
+                may_accept(node, tree)
+                    && !named.is_some_and(|(branch, value)| branch == *index && std::ptr::eq(value, tree))
+            }
         });
         let choices = plain.map(|(index, _)| (index, tree)).chain(wrapped.filter(|_| named.is_none()));
         let mut write = |(index, tree): (usize, &Tree)| {

@@ -93,9 +93,11 @@ impl Printer<'_> {
             self.is_too_deep = true;
             return;
         }
+
         self.depth += 1;
         let node = self.schema.node(id);
         self.is_defined[id.0] = true;
+
         self.out.push_str("{\"type\":");
         let is_error = matches!(&node.kind, Kind::Record(record) if record.is_error);
         quote(if is_error { "error" } else { node.kind.type_name() }, &mut self.out);
@@ -106,6 +108,7 @@ impl Printer<'_> {
             self.text("namespace", Some(name.namespace()).filter(|own| *own != namespace && !is_dropped));
             self.text("doc", node.doc.as_deref());
         }
+
         match &node.kind {
             Kind::Array(inner) | Kind::Map(inner) => {
                 self.key(if matches!(node.kind, Kind::Array(_)) { "items" } else { "values" });
@@ -126,6 +129,7 @@ impl Printer<'_> {
             }
             _ => {}
         }
+
         self.properties(&node.properties);
         let mut aliases: Vec<_> = node.aliases.iter().collect();
         if self.normalize {
@@ -133,6 +137,7 @@ impl Printer<'_> {
         }
         let own = node.name().map_or("", Name::namespace);
         self.aliases(&aliases.into_iter().map(|alias| relative(alias, own)).collect::<Vec<_>>());
+
         self.out.push('}');
         self.depth -= 1;
     }

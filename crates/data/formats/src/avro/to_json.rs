@@ -71,8 +71,9 @@ impl Printer<'_> {
         match &self.schema.node(branch).kind {
             Kind::Null | Kind::Boolean => false,
             Kind::Record(own) => {
-                let has_fields =
-                    |other: &Record| own.fields.iter().all(|it| other.fields.iter().any(|field| field.name == it.name));
+                let has_fields = |other: &Record| {
+                    own.fields.iter().all(|wanted| other.fields.iter().any(|field| field.name == wanted.name))
+                };
                 (own.fields.len() == 1 && starts_with_label())
                     || earlier
                         .any(|kind| matches!(kind, Kind::Map(_)) || matches!(kind, Kind::Record(it) if has_fields(it)))
@@ -136,8 +137,8 @@ fn scalar(node: &Node, reader: &mut Reader<'_>, out: &mut Vec<u8>) -> Written {
         Kind::Boolean => out.extend_from_slice(if reader.boolean()? { b"true" } else { b"false" }),
         Kind::Int => integer(reader.int()?.into(), node, out),
         Kind::Long => integer(reader.long()?, node, out),
-        Kind::Float => reader.float().and_then(|it| float::print(it, it.to_bits().into(), out))?,
-        Kind::Double => reader.double().and_then(|it| float::print(it, it.to_bits(), out))?,
+        Kind::Float => reader.float().and_then(|number| float::print(number, number.to_bits().into(), out))?,
+        Kind::Double => reader.double().and_then(|number| float::print(number, number.to_bits(), out))?,
         Kind::String => write_utf8_string(out, reader.string()?),
         Kind::Enum(enumeration) => write_utf8_string(out, reader.symbol(enumeration)?),
         Kind::Bytes => bytes(reader.bytes()?, node.logical, out)?,

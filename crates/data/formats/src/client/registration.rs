@@ -116,7 +116,8 @@ impl Client {
                 let context = context.unwrap_or_default();
                 let names = record_names(resolved.schema());
                 let wanted: Vec<String> = names.iter().map(|name| format!("{context}{prefix}{name}")).collect();
-                let is_wanted = |listed: &String| wanted.iter().any(|it| it == listed || it == without_context(listed));
+                let is_wanted =
+                    |listed: &String| wanted.iter().any(|name| name == listed || name == without_context(listed));
                 if subjects.iter().any(is_wanted) {
                     return Ok(true);
                 }

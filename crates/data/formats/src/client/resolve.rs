@@ -81,16 +81,19 @@ impl Client {
         let mut names = HashSet::new();
         let mut bytes = 0;
         let mut chain = vec![Pending { origin: None, references: definition.references.clone().into_iter() }];
+
         while let Some(pending) = chain.last_mut() {
             let Some(mut reference) = pending.references.next() else {
                 let origin = chain.pop().and_then(|done| done.origin);
                 resolved.extend(origin.map(|(reference, text)| ResolvedReference { name: reference.name, text }));
                 continue;
             };
+
             let parent = pending.origin.as_ref().map(|(parent, _)| parent.subject.as_str()).or(subject);
             if context_of(&reference.subject).is_none() {
                 reference.subject.insert_str(0, parent.and_then(context_of).unwrap_or(""));
             }
+
             if chain.iter().flat_map(|pending| &pending.origin).any(|(ancestor, _)| *ancestor == reference) {
                 return invalid(format!("the reference {:?} is part of a cycle", reference.name));
             }
@@ -102,6 +105,7 @@ impl Client {
                     format!("{MAX_REFERENCE_DEPTH} levels, {MAX_REFERENCES} schemas or {MAX_TOTAL_BYTES} bytes");
                 return invalid(format!("the references exceed the limit of {limits}"));
             }
+
             // A soft-deleted schema may refer to a soft-deleted version. The latest version is the latest live one.
             let version = Some(reference.version).filter(|version| *version != -1);
             let found = self.version(&reference.subject, version, version.is_some()).await?.definition;

@@ -94,6 +94,7 @@ impl Comparison<'_> {
             if !self.names_match(node, branch_node)? {
                 continue;
             }
+
             let trial = self.report.begin_trial();
             self.compare(String::new(), candidate, branch)?;
             if self.report.end_trial(trial) {
@@ -103,6 +104,7 @@ impl Comparison<'_> {
                 closest = Some(candidate);
             }
         }
+
         // The differences within a branch of the same kind explain more than "no branch matches".
         let failures = self.report.failures;
         if let Some(closest) = closest {

@@ -118,6 +118,7 @@ impl<'a> Comparison<'a> {
             }
             _ => broken = Some(TYPE_CHANGED),
         }
+
         if let Some((rule, explanation)) = broken {
             self.fail(rule, Some(reader), Some(writer), explanation);
         }
@@ -158,6 +159,7 @@ impl<'a> Comparison<'a> {
         if read.len() < written.len() && written_as != Combinator::All {
             return Ok(Some(("SUM_TYPE_NARROWED", "{reader} has fewer alternatives than {writer}")));
         }
+
         // Most changes keep the order, which needs no matching.
         let mut is_in_order = true;
         for (read, written) in read.iter().zip(written) {
@@ -166,6 +168,7 @@ impl<'a> Comparison<'a> {
         if is_in_order {
             return Ok(None);
         }
+
         let mut edges = vec![Vec::new(); written.len()];
         for (edges, written) in edges.iter_mut().zip(written) {
             for (index, read) in read.iter().enumerate() {
@@ -174,6 +177,7 @@ impl<'a> Comparison<'a> {
                 }
             }
         }
+
         if maximum_matching(&edges, read.len(), self.report)? == read.len().min(written.len()) {
             return Ok(None);
         }

@@ -54,6 +54,7 @@ fn messages(reader: &MessageDescriptor, writer: &MessageDescriptor, report: &mut
         }
         report.leave();
     }
+
     for read in reader.fields().filter(|field| field.cardinality() == Cardinality::Required) {
         report.enter(format!(".{}", read.name()))?;
         if writer.get_field(read.number()).is_none_or(|written| oneof_name(&written).is_some()) {
@@ -62,11 +63,13 @@ fn messages(reader: &MessageDescriptor, writer: &MessageDescriptor, report: &mut
         }
         report.leave();
     }
+
     for oneof in real_oneofs(reader) {
         report.enter(format!(".{}", oneof.name()))?;
         moves_into(&oneof, writer, report);
         report.leave();
     }
+
     Ok(())
 }
 

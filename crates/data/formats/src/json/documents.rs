@@ -54,7 +54,8 @@ impl<'a> Location<'a> {
 
     /// The `$dynamicAnchor`, or the empty name for `"$recursiveAnchor": true`.
     pub fn dynamic_anchor(self) -> Option<&'a str> {
-        let is_recursive = self.tree.get("$recursiveAnchor").is_some_and(|it| matches!(it.value, Value::Bool(true)));
+        let is_recursive =
+            self.tree.get("$recursiveAnchor").is_some_and(|anchor| matches!(anchor.value, Value::Bool(true)));
         self.tree.get("$dynamicAnchor").and_then(Tree::as_str).or(is_recursive.then_some(""))
     }
 

@@ -59,7 +59,9 @@ impl<'a> Entry<'a> {
                 let bytes = take(rest, if wire_type == FIXED32 { 4 } else { 8 })?;
                 entry.bits = bytes.iter().rfold(0, |bits, byte| bits << 8 | u64::from(*byte));
             }
-            DELIMITED => entry.content = decode_varint(rest).map_err(DataError::new).and_then(|it| take(rest, it))?,
+            DELIMITED => {
+                entry.content = decode_varint(rest).map_err(DataError::new).and_then(|length| take(rest, length))?
+            }
             GROUP => {
                 let start = *rest;
                 let depth = deeper(depth)?;
@@ -93,6 +95,7 @@ impl<'a> Message<'a> {
         // For each oneof, the number of its last member and the index from which that member was set.
         let mut chosen = vec![(0, 0); kind.oneofs().len()];
         let mut highest = 0;
+
         for part in value {
             let mut rest = if let DELIMITED | GROUP = part.wire_type { part.content } else { return Err(wrong_type()) };
             while !rest.is_empty() {
@@ -103,15 +106,19 @@ impl<'a> Message<'a> {
                     unknown[usize::from(highest == u32::MAX)].extend_from_slice(bytes);
                     continue;
                 }
+
                 entry.oneof = field.and_then(|field| field.field_descriptor_proto().oneof_index);
-                if let Some(choice) =
-                    entry.oneof.and_then(|oneof| chosen.get_mut(oneof as usize)).filter(|it| it.0 != entry.number)
+                if let Some(choice) = entry
+                    .oneof
+                    .and_then(|oneof| chosen.get_mut(oneof as usize))
+                    .filter(|(number, _)| *number != entry.number)
                 {
                     *choice = (entry.number, entries.len());
                 }
                 entries.push(entry);
             }
         }
+
         let mut count = 0;
         entries.retain(|entry| {
             count += 1;
@@ -302,7 +309,9 @@ pub(crate) fn items<'a, 'e>(kind: &Kind, value: &'e [Entry<'a>]) -> Read<Cow<'e,
     }
     let mut items = Vec::new();
     for entry in value {
-        items.extend((entry.wire_type != DELIMITED).then_some(*entry));
+        if entry.wire_type != DELIMITED {
+            items.push(*entry);
+        }
         let mut rest = entry.content;
         while !rest.is_empty() {
             items.push(Entry::read_value(entry.number, wire_type(kind), &mut rest, 0)?);

@@ -43,7 +43,7 @@ pub fn imports(text: &str) -> Result<Vec<String>, SchemaError> {
 fn with_meta_import(mut file: FileDescriptorProto, text: &str) -> FileDescriptorProto {
     let is_used = ["file", "message", "field", "enum", "enum_value"]
         .iter()
-        .any(|it| text.contains(&format!("confluent.{it}_meta)")));
+        .any(|kind| text.contains(&format!("confluent.{kind}_meta)")));
     if is_used && !file.dependency.iter().any(|import| import == META) {
         file.dependency.push(META.to_owned());
     }
@@ -64,6 +64,7 @@ impl Files<'_> {
         let too_deep = || SchemaError::new(format!("imports nest deeper than the limit of {MAX_REFERENCE_DEPTH}"));
         self.chain.push(file.name().to_owned());
         let mut depth = 0;
+
         for (index, import) in (0..).zip(&file.dependency) {
             if self.chain.contains(import) {
                 let chain = self.chain.join(" -> ");
@@ -79,6 +80,7 @@ impl Files<'_> {
             }
             depth = depth.max(self.depths.get(import).map_or(0, |depth| depth + 1));
         }
+
         self.depths.extend(self.chain.pop().map(|name| (name, depth)));
         if depth > MAX_REFERENCE_DEPTH { Err(too_deep()) } else { Ok(()) }
     }

@@ -64,6 +64,7 @@ fn uninterpreted(options: &DynamicMessage) -> Result<DynamicMessage, DecodeError
     let standard = options.fields().filter(|(field, _)| field.number() != UNINTERPRETED_OPTION);
     let standard = standard.map(|(field, value)| (field.name().to_owned(), false, field.kind(), value));
     let custom = options.extensions().map(|(field, value)| (field.full_name().to_owned(), true, field.kind(), value));
+
     let mut encoded = Vec::new();
     for (name_part, is_extension, kind, value) in standard.chain(custom) {
         for value in value.as_list().unwrap_or(std::slice::from_ref(value)) {
@@ -72,6 +73,7 @@ fn uninterpreted(options: &DynamicMessage) -> Result<DynamicMessage, DecodeError
             prost_reflect::prost::encoding::message::encode(UNINTERPRETED_OPTION, &option, &mut encoded);
         }
     }
+
     for field in options.unknown_fields().filter(|field| field.number() == OPAQUE_OPTION) {
         let mut bytes = Vec::new();
         field.encode(&mut bytes);
@@ -80,6 +82,7 @@ fn uninterpreted(options: &DynamicMessage) -> Result<DynamicMessage, DecodeError
         let option = UninterpretedOption::decode_length_delimited(bytes)?;
         prost_reflect::prost::encoding::message::encode(UNINTERPRETED_OPTION, &option, &mut encoded);
     }
+
     DynamicMessage::decode(options.descriptor(), &encoded[..])
 }
 

@@ -5,7 +5,9 @@ use prost_reflect::{DynamicMessage, ReflectMessage, Value};
 /// Calls `visit` for an element, and then for its messages, fields, enums and other descendants.
 pub(super) fn walk(element: &mut DynamicMessage, visit: &mut dyn FnMut(&mut DynamicMessage)) {
     visit(element);
-    children(element).for_each(|child| walk(child, visit));
+    for child in children(element) {
+        walk(child, visit);
+    }
 }
 
 pub(super) fn children(element: &mut DynamicMessage) -> impl Iterator<Item = &mut DynamicMessage> {

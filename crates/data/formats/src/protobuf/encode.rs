@@ -119,8 +119,9 @@ fn takes_null(field: &Field) -> bool {
 }
 
 fn unknown(kind: &MessageDescriptor, tree: &Tree) -> Encoded<Vec<u8>> {
-    let is_unknown =
-        |bytes: &Vec<u8>| Message::read(kind, &Entry::of_payload(bytes), 0).is_ok_and(|it| it.entries.is_empty());
+    let is_unknown = |bytes: &Vec<u8>| {
+        Message::read(kind, &Entry::of_payload(bytes), 0).is_ok_and(|message| message.entries.is_empty())
+    };
     bytes(tree).filter(is_unknown).ok_or_else(|| mismatch("the base64 of fields that the schema lacks", tree))
 }
 
@@ -133,7 +134,7 @@ fn field(field: &Field, tree: &Tree, depth: usize, out: &mut Vec<u8>) -> Encoded
         _ if !field.is_repeated => field.write([tree], out, write),
         (Value::Array(items), None) => field.write(items, out, write),
         (Value::Object(members), Some(entry)) => {
-            field.write(members.iter(), out, |it, out| map_entry(entry, it, deeper(depth)?, out))
+            field.write(members.iter(), out, |member, out| map_entry(entry, member, deeper(depth)?, out))
         }
         (_, entry) => Err(mismatch(if entry.is_some() { "an object" } else { "an array" }, tree)),
     }

@@ -100,7 +100,8 @@ impl Linker {
         let mut attempts = 0;
         while let Err(error) = self.linked.decode_file_descriptor_proto(&file.encode_to_vec()[..]) {
             let path = error.path().filter(|_| error.file() == Some(text(&file, "name"))).unwrap_or_default();
-            let name = option_at(&mut file, path).filter(|it| attempts < MAX_INVALID_OPTIONS && !affects_encoding(it));
+            let name =
+                option_at(&mut file, path).filter(|option| attempts < MAX_INVALID_OPTIONS && !affects_encoding(option));
             let name = name.ok_or_else(|| SchemaError { position: position(source, path), ..invalid(&error) })?;
             set_aside(&mut file, &|option| options::name(option) == name);
             attempts += 1;
@@ -145,7 +146,7 @@ fn set_aside(file: &mut DynamicMessage, is_opaque: &dyn Fn(&UninterpretedOption)
         let Some(Value::List(written)) = get_mut(options, "uninterpreted_option") else { return };
         let mut encoded = Vec::new();
         written.retain(|option| {
-            let opaque = option.as_message().and_then(|it| it.transcode_to().ok()).filter(is_opaque);
+            let opaque = option.as_message().and_then(|message| message.transcode_to().ok()).filter(is_opaque);
             opaque.inspect(|option| message::encode(OPAQUE_OPTION, option, &mut encoded)).is_none()
         });
         // These bytes were just encoded, so they are valid.
@@ -156,7 +157,8 @@ fn set_aside(file: &mut DynamicMessage, is_opaque: &dyn Fn(&UninterpretedOption)
 /// Whether two fields of a message differ only in case or underscores.
 fn has_similar_names(messages: &[DescriptorProto]) -> bool {
     messages.iter().any(|message| {
-        let names: HashSet<_> = message.field.iter().map(|it| it.name().replace('_', "").to_lowercase()).collect();
+        let names: HashSet<_> =
+            message.field.iter().map(|field| field.name().replace('_', "").to_lowercase()).collect();
         names.len() < message.field.len() || has_similar_names(&message.nested_type)
     })
 }
@@ -164,7 +166,7 @@ fn has_similar_names(messages: &[DescriptorProto]) -> bool {
 /// Renames duplicate JSON names, and the oneof of an `optional` field if the message already has its name.
 fn make_generated_names_unique(message: &mut DescriptorProto) {
     let declared =
-        message.oneof_decl.len().saturating_sub(message.field.iter().filter(|it| it.proto3_optional()).count());
+        message.oneof_decl.len().saturating_sub(message.field.iter().filter(|field| field.proto3_optional()).count());
     let (declared, generated) = message.oneof_decl.split_at_mut(declared);
     let fields = message.field.iter().map(|field| field.name.clone());
     let mut names: HashSet<_> = fields.chain(declared.iter().map(|oneof| oneof.name.clone())).collect();
@@ -190,7 +192,9 @@ fn finish(element: &mut DynamicMessage) {
     // Message indexes skip the entry types of maps. Clients that index into the descriptor then find the same message.
     for member in ["message_type", "nested_type"] {
         if let Some(Value::List(messages)) = get_mut(element, member) {
-            messages.sort_by_cached_key(|it| it.as_message().is_some_and(|it| is_true(it, "options.map_entry")));
+            messages.sort_by_cached_key(|value| {
+                value.as_message().is_some_and(|message| is_true(message, "options.map_entry"))
+            });
         }
     }
 }

@@ -63,7 +63,7 @@ impl ProtobufSchema {
         let outer = self.file.messages().nth(*first as usize)?;
         nested.iter().try_fold(outer, |message, index| {
             let index = *index as usize;
-            let entries = message.child_messages().filter(|it| it.is_map_entry()).count();
+            let entries = message.child_messages().filter(|child| child.is_map_entry()).count();
             declared_children(&message)
                 .nth(index)
                 .or_else(|| declared_children(&message).nth(index.checked_sub(entries)?))

@@ -42,7 +42,9 @@ pub(super) fn quote(bytes: &[u8]) -> String {
                 _ => out.push(c),
             }
         }
-        chunk.invalid().iter().for_each(|byte| _ = write!(out, "\\{byte:03o}"));
+        for byte in chunk.invalid().iter() {
+            write!(out, "\\{byte:03o}");
+        }
     }
     out + "\""
 }

@@ -41,7 +41,9 @@ pub(super) fn parse(name: &str, text: &str) -> Result<FileDescriptorProto, Schem
     })?;
     let mut file = FileDescriptorProto::from(file);
     file.syntax = rewriter.edition.map(str::to_owned).or(file.syntax);
-    file.dependency.iter_mut().for_each(|import| rewriter.restore(import));
+    for import in file.dependency.iter_mut() {
+        rewriter.restore(import);
+    }
     file.extension.iter_mut().try_for_each(|field| rewriter.restore_field(field))?;
     rewriter.restore_types(&mut file.message_type, &mut file.enum_type)?;
     Ok(file)
@@ -55,6 +57,7 @@ fn tokens(text: &str) -> Result<Vec<Range<usize>>, SchemaError> {
     let mut at = 0;
     let mut depth = 0_usize;
     let mut dots = 0;
+
     while at < text.len() {
         let rest = &text[at..];
         let (length, is_token) = match rest.as_bytes() {
@@ -73,8 +76,14 @@ fn tokens(text: &str) -> Result<Vec<Range<usize>>, SchemaError> {
             bytes => {
                 let length = bytes.iter().take_while(|byte| is_word(byte)).count().max(1);
                 match bytes[0] {
-                    b'{' | b'[' | b'<' => (depth, dots) = (depth + 1, 0),
-                    b'}' | b']' | b'>' => (depth, dots) = (depth.saturating_sub(1), 0),
+                    b'{' | b'[' | b'<' => {
+                        depth += 1;
+                        dots = 0;
+                    }
+                    b'}' | b']' | b'>' => {
+                        depth = depth.saturating_sub(1);
+                        dots = 0;
+                    }
                     b';' | b',' | b'=' | b':' => dots = 0,
                     _ => dots += rest[..length].matches('.').count(),
                 }
@@ -89,7 +98,9 @@ fn tokens(text: &str) -> Result<Vec<Range<usize>>, SchemaError> {
                 (length, true)
             }
         };
-        tokens.extend(is_token.then_some(at..at + length));
+        if is_token {
+            tokens.push(at..at + length);
+        }
         at += length;
     }
     Ok(tokens)
@@ -116,6 +127,7 @@ impl<'a> Rewriter<'a> {
             let reason = "unsupported edition; use \"2023\" or \"2024\"";
             self.edition.ok_or_else(|| SchemaError::at(self.text, self.tokens[0].start, reason))?;
         }
+
         let mut out = String::new();
         let mut copied = 0;
         let mut statement = 0;
@@ -126,14 +138,15 @@ impl<'a> Rewriter<'a> {
             // Comments become spaces, because the parser rejects `/*` within one.
             out.extend(self.text[copied..range.start].chars().map(|c| if c == '\n' { c } else { ' ' }));
             copied = range.end;
+
             let replacement = if value_depth == 0 { self.replacement(statement, index) } else { None };
             out += replacement.or_else(|| join_surrogates(token)).as_deref().unwrap_or(token);
             match token {
                 "{" if value_depth > 0 || self.token(index.wrapping_sub(1)) == "=" => value_depth += 1,
                 "}" if value_depth > 0 => value_depth -= 1,
                 "{" | "}" if value_depth == 0 => {
-                    (statement, self.is_in_enum) =
-                        (index + 1, token == "{" && self.token(index.wrapping_sub(2)) == "enum");
+                    statement = index + 1;
+                    self.is_in_enum = token == "{" && self.token(index.wrapping_sub(2)) == "enum";
                 }
                 ";" if value_depth == 0 => statement = index + 1,
                 _ => {}
@@ -164,7 +177,7 @@ impl<'a> Rewriter<'a> {
             // No field can have a larger number, so a range loses nothing.
             _ if first == "reserved"
                 && !self.is_in_enum
-                && token.parse().is_ok_and(|it: i32| it > MAX_FIELD_NUMBER)
+                && token.parse().is_ok_and(|number: i32| number > MAX_FIELD_NUMBER)
                 && !token.starts_with('0') =>
             {
                 MAX_FIELD_NUMBER.to_string()
@@ -199,9 +212,13 @@ impl<'a> Rewriter<'a> {
         messages: &mut [DescriptorProto],
         enums: &mut [EnumDescriptorProto],
     ) -> Result<(), SchemaError> {
-        enums.iter_mut().flat_map(|it| &mut it.reserved_name).for_each(|name| self.restore(name));
+        for name in enums.iter_mut().flat_map(|enumeration| &mut enumeration.reserved_name) {
+            self.restore(name);
+        }
         for message in messages {
-            message.reserved_name.iter_mut().for_each(|name| self.restore(name));
+            for name in message.reserved_name.iter_mut() {
+                self.restore(name);
+            }
             message.field.iter_mut().chain(&mut message.extension).try_for_each(|field| self.restore_field(field))?;
             self.restore_types(&mut message.nested_type, &mut message.enum_type)?;
         }
@@ -209,7 +226,9 @@ impl<'a> Rewriter<'a> {
     }
 
     fn restore_field(&self, field: &mut FieldDescriptorProto) -> Result<(), SchemaError> {
-        field.type_name.iter_mut().for_each(|name| self.restore(name));
+        for name in field.type_name.iter_mut() {
+            self.restore(name);
+        }
         if self.edition.is_none() {
             return Ok(());
         }
@@ -222,7 +241,7 @@ impl<'a> Rewriter<'a> {
             )));
         }
         let Some(options) = &mut field.options else { return Ok(()) };
-        for default in options.uninterpreted_option.extract_if(.., |it| options::name(it) == DEFAULT) {
+        for default in options.uninterpreted_option.extract_if(.., |option| options::name(option) == DEFAULT) {
             let value = match (field_type, &default.string_value) {
                 _ if is_repeated || field.default_value.is_some() => None,
                 (Type::String, text) => text.clone().and_then(|text| String::from_utf8(text).ok()),

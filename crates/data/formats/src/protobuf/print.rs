@@ -50,7 +50,9 @@ pub(super) fn print(file: &FileDescriptorProto, style: Style) -> String {
     for location in file.source_code_info.iter().flat_map(|info| &info.location) {
         starts.entry(&location.path[..]).or_default().extend(location.span.get(..2));
     }
-    starts.values_mut().for_each(|starts| starts.sort_unstable());
+    for starts in starts.values_mut() {
+        starts.sort_unstable();
+    }
     Printer { style, is_proto3: file.syntax() == "proto3", is_edition: edition_of(file).is_some(), starts }.file(file)
 }
 
@@ -113,6 +115,7 @@ impl Printer<'_> {
         if self.is_sorted() {
             fields.shared_sort_by_key(|field| field.number());
         }
+
         let mut plain = String::new();
         let mut members = IndexMap::<_, String>::new();
         for field in fields {
@@ -122,16 +125,19 @@ impl Printer<'_> {
                 None => plain += &self.field(field, false, &mut siblings),
             }
         }
+
         let oneofs = members.into_iter().map(|(index, fields)| {
             let oneof = &message.oneof_decl[index];
             block(&format!("oneof {}", oneof.name()), &[self.option_statements(options_of!(oneof)), fields])
         });
+
         let reserved =
             message.reserved_range.iter().map(|range| (range.start(), range.end().saturating_sub(1))).collect();
         let reserved = self.reserved(reserved, MAX_FIELD_NUMBER, &message.reserved_name, path, path::MESSAGE_RESERVED);
         let ranges =
             message.extension_range.iter().map(|range| (range.start(), range.end().saturating_sub(1))).collect();
         let ranges = self.statements("extensions", self.ranges(ranges, MAX_FIELD_NUMBER), path, path::EXTENSION_RANGE);
+
         let extends = self.extends(&message.extension, &mut siblings);
         let types = self.types(siblings, &message.enum_type, &[path, &[path::NESTED_ENUM]].concat());
         let ranges = ranges.into_iter().map(|(_, statement)| statement).collect();

@@ -87,8 +87,9 @@ impl Printer<'_> {
             self.key(name);
             self.field(&field, message).map_err(|error| error.within(name))
         };
-        kind.fields().try_for_each(|it| print(it.name(), Field::of(&it), super::has_presence(&it)))?;
-        kind.extensions().try_for_each(|it| print(it.json_name(), Field::of_extension(&it), true))?;
+        kind.fields().try_for_each(|field| print(field.name(), Field::of(&field), super::has_presence(&field)))?;
+        kind.extensions()
+            .try_for_each(|extension| print(extension.json_name(), Field::of_extension(&extension), true))?;
         for (key, bytes) in UNKNOWN_KEYS.iter().zip(&message.unknown).filter(|(_, bytes)| !bytes.is_empty()) {
             if self.keeps_unknown {
                 self.key(key);
@@ -119,7 +120,9 @@ impl Printer<'_> {
         }
         self.out.push(b'[');
         for (index, item) in items(&field.kind, value)?.chunks(1).enumerate() {
-            self.out.extend((index > 0).then_some(b','));
+            if index > 0 {
+                self.out.push(b',');
+            }
             self.item(&field.kind, item, message.depth)?;
         }
         self.out.push(b']');

@@ -55,7 +55,9 @@ pub(super) fn text(kind: &MessageDescriptor, message: &Message<'_>) -> Option<Ve
     if kind.name() == "FieldMask" {
         for path in message.get(1).chunks(1) {
             let Scalar::Bytes(path @ [_, ..]) = Scalar::read(&Kind::Bytes, path).ok()? else { return None };
-            text.extend((!text.is_empty()).then_some(b','));
+            if !text.is_empty() {
+                text.push(b',');
+            }
             let mut letters = path.iter().copied();
             while let Some(letter) = letters.next() {
                 text.push(match letter {
@@ -68,7 +70,7 @@ pub(super) fn text(kind: &MessageDescriptor, message: &Message<'_>) -> Option<Ve
         return Some(text);
     }
     let seconds = message.integer(1).ok()?;
-    let nanos = message.integer(2).ok().filter(|it| (1 - SECOND..SECOND).contains(it))?;
+    let nanos = message.integer(2).ok().filter(|nanos| (1 - SECOND..SECOND).contains(nanos))?;
     match kind.name() {
         "Timestamp" if nanos >= 0 => {
             time::write(Temporal::LocalTimestamp(TimeUnit::Millis), seconds.checked_mul(1000)?, &mut text)?
@@ -88,12 +90,14 @@ pub(super) fn encode_text(kind: &MessageDescriptor, text: &str, out: &mut Vec<u8
     let second = i128::from(SECOND);
     let parts = match kind.name() {
         "Timestamp" => time::parse_nanos(Temporal::Timestamp(TimeUnit::Nanos), text)
-            .map(|it| [it.div_euclid(second), it.rem_euclid(second)])?,
-        "Duration" => scaled(text.strip_suffix('s')?, 9).map(|it| [it / second, it % second])?,
+            .map(|nanos| [nanos.div_euclid(second), nanos.rem_euclid(second)])?,
+        "Duration" => scaled(text.strip_suffix('s')?, 9).map(|nanos| [nanos / second, nanos % second])?,
         _ => {
             let write = |path: &str, out: &mut Vec<u8>| {
                 for letter in path.bytes() {
-                    out.extend(letter.is_ascii_uppercase().then_some(b'_'));
+                    if letter.is_ascii_uppercase() {
+                        out.push(b'_');
+                    }
                     out.push(letter.to_ascii_lowercase());
                 }
                 if path.contains('_') { Err(()) } else { Ok(()) }

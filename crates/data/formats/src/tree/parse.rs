@@ -26,7 +26,8 @@ pub(crate) fn parse_data(text: &str) -> Result<Tree, DataError> {
 }
 
 pub(crate) fn is_number(text: &str) -> bool {
-    text.len() <= MAX_NUMBER_BYTES && Scanner::new(text, Syntax::Strict, 0).number().is_ok_and(|it| it.0 == text)
+    text.len() <= MAX_NUMBER_BYTES
+        && Scanner::new(text, Syntax::Strict, 0).number().is_ok_and(|(digits, ..)| digits == text)
 }
 
 fn document(text: &str, syntax: Syntax) -> Result<Tree, SchemaError> {

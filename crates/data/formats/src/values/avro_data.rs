@@ -41,7 +41,7 @@ impl<'a> AvroWriter<'a> {
 
     fn write(&self, id: NodeId, schema: Option<&Schema>, value: &Value, out: &mut Vec<u8>) -> Result<()> {
         let node = self.avro.node(id);
-        let value = schema.map_or(value, |it| or_default(it, value, self.options));
+        let value = schema.map_or(value, |schema| or_default(schema, value, self.options));
         let (keys, values) = match schema.map(|schema| &schema.kind) {
             Some(Type::Array(items)) => (None, Some(items)),
             Some(Type::Map(keys, values)) => (Some(keys), Some(values)),
@@ -89,7 +89,7 @@ impl<'a> AvroWriter<'a> {
                         .map_err(|error| error.context(format_args!("the field {}", field.name)))?;
                 }
             }
-            (kind, _) => match (kind, integer(value).map(|it| in_unit(node, schema, value, it)).transpose()?) {
+            (kind, _) => match (kind, integer(value).map(|number| in_unit(node, schema, value, number)).transpose()?) {
                 (Kind::Int, Some(number)) if i32::try_from(number).is_ok() => write_long(out, number),
                 (Kind::Long, Some(number)) => write_long(out, number),
                 (Kind::Float, Some(number)) if number as f32 as i128 == i128::from(number) => {
@@ -139,12 +139,14 @@ impl<'a> AvroWriter<'a> {
             let short = name.rsplit('.').next().unwrap_or(name);
             nodes().position(|node| node.label() == name).or_else(|| nodes().position(|node| node.is_called(short)))
         };
+
         let start = out.len();
         let mut write = |index: usize, schema, value| {
             out.truncate(start);
             write_long(out, index as i64);
             self.write(branches[index], schema, value, out)
         };
+
         let mut schema = schema;
         let mut value = value;
         if let (Value::Struct(row), Some(UNION)) = (value, schema.and_then(|schema| schema.name.as_deref()))
@@ -163,10 +165,12 @@ impl<'a> AvroWriter<'a> {
                 }
             }
         }
+
         if value.is_null() {
             let index = nodes().position(|node| matches!(node.kind, Kind::Null));
             return write(index.ok_or_else(|| mismatch("union", value))?, None, value);
         }
+
         let preferred =
             others().nth(1).and_then(|_| schema?.name.as_deref().and_then(called).or_else(|| called(own_type(value))));
         let mut failure = None;
@@ -278,13 +282,17 @@ impl<'a> Input<'a> {
             (Kind::Enum(choice), _) => self.reader.symbol(choice)?.into(),
             (Kind::Bytes, _) => binary(self.payload.slice_ref(self.reader.bytes()?), schema)?,
             (Kind::Fixed(fixed), _) => binary(self.payload.slice_ref(self.reader.fixed(fixed.size)?), schema)?,
-            (Kind::Array(item), Type::Array(schema)) => Value::Array(self.blocks(|it| it.value(avro, *item, schema))?),
+            (Kind::Array(item), Type::Array(schema)) => {
+                Value::Array(self.blocks(|reader| reader.value(avro, *item, schema))?)
+            }
             (Kind::Array(entry), Type::Map(keys, values)) => {
                 let (key, value) = entry_types(avro, *entry).ok_or_else(|| DataError::new("the map has no entries"))?;
-                Value::Map(self.blocks(|it| Ok((it.value(avro, key, keys)?, it.value(avro, value, values)?)))?)
+                Value::Map(
+                    self.blocks(|reader| Ok((reader.value(avro, key, keys)?, reader.value(avro, value, values)?)))?,
+                )
             }
             (Kind::Map(value), Type::Map(_, schema)) => {
-                Value::Map(self.blocks(|it| Ok((it.string()?, it.value(avro, *value, schema)?)))?)
+                Value::Map(self.blocks(|reader| Ok((reader.string()?, reader.value(avro, *value, schema)?)))?)
             }
             (Kind::Record(record), Type::Struct(fields)) => {
                 self.reader.enter(fields.len())?;

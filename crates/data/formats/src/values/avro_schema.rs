@@ -60,7 +60,7 @@ impl Mapper {
         if schema.name.as_deref() == Some(UNION) {
             let mut branches = Vec::from_iter(schema.optional.then(|| quoted("null")));
             for (index, field) in schema.fields().iter().enumerate() {
-                self.twins = schema.fields()[..index].iter().filter(|it| it.schema == field.schema).count();
+                self.twins = schema.fields()[..index].iter().filter(|other| other.schema == field.schema).count();
                 branches.push(self.required(&field.schema)?);
             }
             return Ok(format!("[{}]", branches.join(",")));
@@ -120,7 +120,7 @@ impl Mapper {
                 ]
             }
             _ => {
-                let size = schema.parameter(FIXED_SIZE).and_then(|it| it.parse::<u32>().ok());
+                let size = schema.parameter(FIXED_SIZE).and_then(|size| size.parse::<u32>().ok());
                 vec![Some(("size", size.unwrap_or(0).to_string()))]
             }
         };
@@ -136,7 +136,9 @@ impl Mapper {
         let mut members = [vec![("type", quoted("record"))], name_members(&name)].concat();
         members
             .push(("fields", self.fields(&[Field::new("key", key.clone()), Field::new("value", value.clone())], map)?));
-        members.extend((name != MAP_ENTRY).then(|| ("connect.internal.type", quoted("MapEntry"))));
+        if name != MAP_ENTRY {
+            members.push(("connect.internal.type", quoted("MapEntry")));
+        }
         Ok(object(&members))
     }
 
@@ -159,7 +161,9 @@ impl Mapper {
     /// gets a number after it.
     fn define(&mut self, schema: &Schema, name: Option<String>) -> (String, bool) {
         let content = |schema: &Schema| (!matches!(schema.kind, Type::Struct(_))).then(|| object(&parameters(schema)));
-        let is_same = |it: &Schema| it.name == schema.name && it.kind == schema.kind && content(it) == content(schema);
+        let is_same = |other: &Schema| {
+            other.name == schema.name && other.kind == schema.kind && content(other) == content(schema)
+        };
         let twins = std::mem::take(&mut self.twins);
         if let Some((name, _)) = self.defined.iter().filter(|(_, defined)| is_same(defined)).nth(twins) {
             return (name.clone(), false);
@@ -184,7 +188,8 @@ impl Mapper {
     fn properties<'a>(&self, schema: &'a Schema) -> Result<Members<'a>> {
         let mut members = Members::new();
         if let Some(Logical::Decimal(scale)) = schema.logical() {
-            let precision = schema.parameter(PRECISION).and_then(|it| it.parse().ok()).unwrap_or(DEFAULT_PRECISION);
+            let precision =
+                schema.parameter(PRECISION).and_then(|digits| digits.parse().ok()).unwrap_or(DEFAULT_PRECISION);
             members.extend([("scale", scale.to_string()), ("precision", precision.to_string())]);
         }
         if self.options.has_metadata {
@@ -222,22 +227,24 @@ impl Mapper {
             (_, Value::Bytes(bytes), _) => Ok(latin1(bytes)),
             (_, Value::Decimal(it), Some(Logical::Decimal(scale))) => Ok(latin1(it.with_scale(scale)?.unscaled())),
             (Type::Array(item), Value::Array(items), _) => {
-                list(items.iter().map(|it| self.default(item, it)).collect())
+                list(items.iter().map(|element| self.default(item, element)).collect())
             }
             (Type::Map(key, item), Value::Map(entries), _) if has_plain_keys(key) => {
-                let entries =
-                    entries.iter().map(|it| Ok((it.0.as_str().unwrap_or_default(), self.default(item, &it.1)?)));
+                let entries = entries
+                    .iter()
+                    .map(|(name, element)| Ok((name.as_str().unwrap_or_default(), self.default(item, element)?)));
                 Ok(object(&entries.collect::<Result<Vec<_>>>()?))
             }
             (Type::Map(key, item), Value::Map(entries), _) => {
-                let entry = |it: &(Value, Value)| {
-                    Ok(object(&[("key", self.default(key, &it.0)?), ("value", self.default(item, &it.1)?)]))
+                let entry = |(name, element): &(Value, Value)| {
+                    Ok(object(&[("key", self.default(key, name)?), ("value", self.default(item, element)?)]))
                 };
                 list(entries.iter().map(entry).collect())
             }
             (Type::Struct(fields), Value::Struct(row), _) => {
                 let members = fields.iter().zip(&row.values);
-                let members = members.map(|(field, it)| Ok((self.name(&field.name), self.default(&field.schema, it)?)));
+                let members =
+                    members.map(|(field, member)| Ok((self.name(&field.name), self.default(&field.schema, member)?)));
                 Ok(object(&members.collect::<Result<Vec<_>>>()?))
             }
             _ => {

@@ -174,7 +174,8 @@ fn with_metadata(schema: Schema, node: &Node, options: Options) -> Schema {
     let schema = schema.with(|parts| {
         parts.name = property(node, "connect.name").as_str().map(Into::into).or(parts.name.take());
         parts.doc = property(node, "connect.doc").as_str().filter(|_| options.has_metadata).map(Into::into);
-        parts.version = property(node, "connect.version").as_i64().and_then(|it| it.try_into().ok()).or(parts.version);
+        parts.version =
+            property(node, "connect.version").as_i64().and_then(|version| version.try_into().ok()).or(parts.version);
         if options.has_metadata {
             parts.parameters.splice(..0, docs(node));
         }
@@ -183,7 +184,7 @@ fn with_metadata(schema: Schema, node: &Node, options: Options) -> Schema {
         }
         if let Some(Value::Map(entries)) = parameters {
             let given: Vec<(Text, Text)> =
-                entries.iter().map(|(key, it)| (key.to_string().into(), it.to_string().into())).collect();
+                entries.iter().map(|(key, value)| (key.to_string().into(), value.to_string().into())).collect();
             parts.parameters.retain(|(key, _)| given.iter().all(|(other, _)| other != key));
             parts.parameters.splice(..0, given);
         }
@@ -204,17 +205,21 @@ fn default(schema: &Schema, given: &Json) -> Option<Value> {
     Some(match (&schema.kind, given) {
         (_, Json::Null) => schema.optional.then_some(Value::Null)?,
         (Type::Bytes, Json::String(text)) => {
-            let bytes: Bytes = text.chars().map(|it| u8::try_from(it).ok()).collect::<Option<Vec<u8>>>()?.into();
+            let bytes: Bytes =
+                text.chars().map(|character| u8::try_from(character).ok()).collect::<Option<Vec<u8>>>()?.into();
             match schema.logical() {
                 Some(Logical::Decimal(scale)) => Decimal::from_bytes(bytes, scale).ok()?.into(),
                 _ => bytes.into(),
             }
         }
         (Type::Array(item), Json::Array(items)) => {
-            Value::Array(items.iter().map(|it| default(item, it)).collect::<Option<_>>()?)
+            Value::Array(items.iter().map(|element| default(item, element)).collect::<Option<_>>()?)
         }
         (Type::Map(_, value), Json::Object(members)) => Value::Map(
-            members.iter().map(|(key, it)| Some((key.as_str().into(), default(value, it)?))).collect::<Option<_>>()?,
+            members
+                .iter()
+                .map(|(key, member)| Some((key.as_str().into(), default(value, member)?)))
+                .collect::<Option<_>>()?,
         ),
         (Type::Map(key, value), Json::Array(entries)) => Value::Map(
             entries

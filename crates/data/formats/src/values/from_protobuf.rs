@@ -124,7 +124,9 @@ impl Mapper {
             Kind::Bytes => Schema::of(Type::Bytes),
             Kind::Enum(choice) => choice.values().fold(
                 Schema::of(Type::String).named(self.name(choice.full_name())).with_parameter(ENUM, choice.name()),
-                |schema, it| schema.with_parameter(format!("{ENUM}.{}", it.name()), it.number().to_string()),
+                |schema, symbol| {
+                    schema.with_parameter(format!("{ENUM}.{}", symbol.name()), symbol.number().to_string())
+                },
             ),
             Kind::Message(message) => match (message.full_name(), wrapped(&message)) {
                 ("confluent.type.Decimal", _) => {
@@ -132,7 +134,7 @@ impl Mapper {
                     let decimal = Schema::of_logical(Logical::Decimal(scale));
                     meta(field, "precision")
                         .into_iter()
-                        .fold(decimal, |it, digits| it.with_parameter(PRECISION, digits))
+                        .fold(decimal, |schema, digits| schema.with_parameter(PRECISION, digits))
                 }
                 ("google.type.Date", _) => Schema::of_logical(Logical::Date),
                 ("google.type.TimeOfDay", _) => Schema::of_logical(Logical::Time),
@@ -150,7 +152,9 @@ fn map_name(entry: &str) -> String {
     let (scope, short) = entry.split_at(entry.rfind('.').map_or(0, |dot| dot + 1));
     let mut name = scope.to_owned();
     for (index, letter) in short.strip_suffix("Entry").unwrap_or(short).char_indices() {
-        name.extend((index > 0 && letter.is_ascii_uppercase()).then_some('_'));
+        if index > 0 && letter.is_ascii_uppercase() {
+            name.push('_');
+        }
         name.push(letter.to_ascii_lowercase());
     }
     name

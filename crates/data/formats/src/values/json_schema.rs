@@ -60,8 +60,10 @@ fn required(schema: &Schema, options: Options) -> Result<Json> {
             json!({ "type": "array", TYPE: "map", "items": { "type": "object", "properties": entry } })
         }
         Type::Struct(fields) => {
-            let properties =
-                fields.iter().enumerate().map(|(at, it)| Ok((it.name.to_string(), indexed(of(&it.schema)?, at))));
+            let properties = fields
+                .iter()
+                .enumerate()
+                .map(|(at, field)| Ok((field.name.to_string(), indexed(of(&field.schema)?, at))));
             let mut object = json!({ "type": "object", "properties": properties.collect::<Result<Map<_, _>>>()? });
             if !options.is_open {
                 object["additionalProperties"] = false.into();
@@ -76,7 +78,7 @@ fn required(schema: &Schema, options: Options) -> Result<Json> {
         .iter()
         .try_for_each(|value| json::write_instance(&mut default, schema, value, payload_options(options)))?;
     let parameters = schema.parameters.iter().filter(|(key, _)| !key.starts_with(NAMESPACE));
-    let parameters: Map<_, _> = parameters.map(|(key, it)| (key.to_string(), json!(**it))).collect();
+    let parameters: Map<_, _> = parameters.map(|(key, value)| (key.to_string(), json!(**value))).collect();
     let annotations = [
         ("title", json!(schema.name.as_deref())),
         ("description", json!(schema.doc.as_deref())),
@@ -84,7 +86,9 @@ fn required(schema: &Schema, options: Options) -> Result<Json> {
         ("connect.parameters", json!(Some(parameters).filter(|parameters| !parameters.is_empty()))),
         ("default", serde_json::from_slice(&default).unwrap_or_default()),
     ];
-    annotations.into_iter().filter(|(_, value)| !value.is_null()).for_each(|(key, value)| text[key] = value);
+    for (key, value) in annotations.into_iter().filter(|(_, value)| !value.is_null()) {
+        text[key] = value;
+    }
     Ok(text)
 }
 
@@ -156,7 +160,8 @@ impl Mapper<'_> {
         let mut properties: Vec<_> = properties.iter().collect();
         properties.sort_by_key(|(_, property)| property[INDEX].as_u64().unwrap_or(u64::MAX));
         let field = |(name, property): (&String, &Json)| {
-            let is_required = required.as_array().is_some_and(|names| names.iter().any(|it| it == name));
+            let is_required =
+                required.as_array().is_some_and(|names| names.iter().any(|required_name| required_name == name));
             let schema = self.of(property)?;
             let may_be_absent = !is_required && property.get(INDEX).is_none();
             Some(Field::new(name.as_str(), if may_be_absent { schema.with_optional(true) } else { schema }))
@@ -172,7 +177,7 @@ fn union(others: Vec<Schema>, branches: usize) -> Option<Schema> {
         return Some(only.clone().with_optional(is_optional));
     }
     // Only a validator could tell which of two objects or arrays a payload is.
-    let is_nested = |it: &&Schema| matches!(it.kind, Type::Struct(_) | Type::Map(..) | Type::Array(_));
+    let is_nested = |inner: &&Schema| matches!(inner.kind, Type::Struct(_) | Type::Map(..) | Type::Array(_));
     if others.iter().filter(is_nested).count() > 1 {
         return None;
     }
@@ -197,14 +202,14 @@ fn annotated(schema: Schema, node: &Json) -> Schema {
         parts.version = node["connect.version"].as_i64().and_then(|version| version.try_into().ok());
         let parameters = node["connect.parameters"].as_object().into_iter().flatten();
         parts.parameters =
-            parameters.filter_map(|(key, it)| Some((key.as_str().into(), it.as_str()?.into()))).collect();
+            parameters.filter_map(|(key, value)| Some((key.as_str().into(), value.as_str()?.into()))).collect();
         if let (Type::String, Some(symbols)) = (&parts.kind, symbols(node)) {
             let symbols = symbols.into_iter().map(|symbol| (format!("{ENUM}.{symbol}").into(), symbol.into()));
             parts.parameters.splice(..0, [(ENUM.into(), "".into())].into_iter().chain(symbols));
         }
     });
     // The defaults of nested values could expand exponentially.
-    let default = node.get("default").filter(|it| !it.is_null() && !it.is_object() && it[0].is_null());
+    let default = node.get("default").filter(|value| !value.is_null() && !value.is_object() && value[0].is_null());
     match default
         .and_then(|default| json::parse_payload(&default.to_string().into(), Some(&schema), Default::default()).ok())
     {

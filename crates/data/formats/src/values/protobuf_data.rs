@@ -40,7 +40,7 @@ pub(super) fn write(
         }
         ("google.type.TimeOfDay", Value::Time(ms)) => {
             &[ms / 3_600_000, ms / 60_000 % 60, ms / 1000 % 60, ms % 1000 * NANOS_PER_MS as i32]
-                .map(|it| number(it.into()))
+                .map(|part| number(part.into()))
         }
         ("google.protobuf.Timestamp", Value::Timestamp(ms)) => {
             &[ms.div_euclid(1000), ms.rem_euclid(1000) * NANOS_PER_MS].map(number)
@@ -106,10 +106,10 @@ fn write_field(
         }
         (Value::Map(entries), Type::Map(keys, values)) => {
             let (key, item) = entry(descriptor).ok_or_else(|| mismatch("list", value))?;
-            field.write(entries, out, |it, out| {
+            field.write(entries, out, |entry, out| {
                 write_fields(
                     key.parent_message(),
-                    vec![(key.clone(), keys, &it.0), (item.clone(), values, &it.1)],
+                    vec![(key.clone(), keys, &entry.0), (item.clone(), values, &entry.1)],
                     options,
                     out,
                 )
@@ -124,7 +124,7 @@ fn write_item(kind: &Kind, schema: &Schema, value: &Value, options: Options, out
         (Kind::Message(kind), _) => return write(kind, schema, value, options, out),
         (Kind::Enum(choice), Value::String(name)) => choice
             .get_value_by_name(name)
-            .map(|it| it.number().into())
+            .map(|symbol| symbol.number().into())
             .or_else(|| name.parse().ok())
             .map(Scalar::Integer),
         (Kind::Uint64 | Kind::Fixed64, Value::Int64(number)) => {
@@ -189,8 +189,10 @@ impl Input<'_> {
     fn structure(&self, kind: &MessageDescriptor, message: &Message<'_>, schema: &Schema) -> Read {
         let mut values = Vec::with_capacity(schema.fields().len());
         for (oneof, union) in oneofs(kind).zip(schema.fields()) {
-            let members =
-                oneof.fields().zip(union.schema.fields()).map(|(it, field)| self.field(message, &it, &field.schema));
+            let members = oneof
+                .fields()
+                .zip(union.schema.fields())
+                .map(|(member, field)| self.field(message, &member, &field.schema));
             let members = members.collect::<Read<Vec<_>>>()?;
             let is_set = !members.iter().all(Value::is_null);
             values.push(is_set.then(|| Struct::new(union.schema.clone(), members)).into());
@@ -207,7 +209,7 @@ impl Input<'_> {
         match &schema.kind {
             Type::Array(item) => items(&kind, value)?
                 .chunks(1)
-                .map(|it| self.item(&kind, it, item))
+                .map(|element| self.item(&kind, element, item))
                 .collect::<Read<_>>()
                 .map(Value::Array),
             Type::Map(keys, values) => self.map(field, value, keys, values),
@@ -244,7 +246,7 @@ impl Input<'_> {
         let narrow = |_| DataError::new(format_args!("the number does not fit the type {}", schema.kind.name()));
         Ok(match (Scalar::read(kind, value)?, &schema.kind) {
             (Scalar::Integer(number), Type::String) => {
-                match kind.as_enum().and_then(|it| it.get_value(number as i32)) {
+                match kind.as_enum().and_then(|choice| choice.get_value(number as i32)) {
                     Some(known) => known.name().into(),
                     None => number.to_string().into(),
                 }

@@ -38,7 +38,8 @@ impl<'a> Numbers<'a> {
 
     /// The earlier versions of the message that these fields have as their type.
     pub fn nested(&self, fields: &[String]) -> Vec<MessageDescriptor> {
-        let earlier = self.earlier.iter().flat_map(|it| fields.iter().filter_map(|name| it.get_field_by_name(name)));
+        let earlier =
+            self.earlier.iter().flat_map(|message| fields.iter().filter_map(|name| message.get_field_by_name(name)));
         let mut messages: Vec<_> = earlier.filter_map(|field| field.kind().as_message().cloned()).collect();
         messages.dedup();
         messages
@@ -58,10 +59,12 @@ impl<'a> Numbers<'a> {
                 || (has_kind && is_repeated == (field.is_list() || field.is_map()))
         };
         let last = self.earlier.iter().filter_map(|message| message.get_field_by_name(name)).find(is_same);
-        let last = last.map(|it| it.number()).filter(|number| self.owner(*number).is_some_and(|it| it.name() == name));
+        let last = last
+            .map(|field| field.number())
+            .filter(|number| self.owner(*number).is_some_and(|owner| owner.name() == name));
         // The end of the numbers from this one on that cannot be used.
         let taken = |number: u32| {
-            let mut reserved = self.earlier.iter().flat_map(|it| it.reserved_ranges()).chain([RESERVED]);
+            let mut reserved = self.earlier.iter().flat_map(|message| message.reserved_ranges()).chain([RESERVED]);
             let is_used = self.owner(number).is_some() || self.assigned.contains(&number);
             reserved
                 .find(|range| range.contains(&number))

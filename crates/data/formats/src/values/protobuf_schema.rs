@@ -154,7 +154,10 @@ impl Mapper {
                     .filter(|(key, _)| earlier.as_ref().is_none_or(|earlier| meta(earlier, key).is_some())),
             );
             // An existing field gets this one too, because a sink would pad its values otherwise.
-            parameters.push((SOURCE_TYPE, own.and(schema.parameter(SOURCE_TYPE)).filter(|it| *it == "VARBIT")));
+            parameters.push((
+                SOURCE_TYPE,
+                own.and(schema.parameter(SOURCE_TYPE)).filter(|source_type| *source_type == "VARBIT"),
+            ));
         }
         let parameter = |(key, value): (&str, Option<&str>)| Some(format!("{{ key: {key:?}, value: {:?} }}", value?));
         let parameters = parameters.into_iter().filter_map(parameter).collect::<Vec<_>>().join(", ");
@@ -193,6 +196,7 @@ impl Mapper {
         if let Some((name, ..)) = scope.nested.iter().find(|(_, other, _)| is_same(other)) {
             return Ok(name.clone());
         }
+
         let mut name = self.full_name(schema).rsplit('.').next().unwrap_or_default().to_owned();
         if let Type::Map(..) = schema.kind {
             name = name.split('_').map(capitalized).chain(["Entry".to_owned()]).collect();
@@ -200,16 +204,19 @@ impl Mapper {
         while name == field || scope.nested.iter().any(|(taken, ..)| *taken == name) {
             name += "Message";
         }
+
         let users = scope
             .members
             .iter()
             .filter(|member| is_same(if let Type::Array(item) = &member.schema.kind { item } else { &member.schema }));
         let users: Vec<_> = users.map(|user| self.name(&user.name)).collect();
         let earlier = scope.numbers.nested(&if users.is_empty() { vec![field.to_owned()] } else { users });
+
         let text = match &schema.kind {
             Type::Struct(fields) => self.message(&name, fields, &earlier)?,
             Type::Map(key, value) => {
-                let untagged = |it: &Schema| it.clone().with(|parts| parts.parameters.retain(|(key, _)| *key != *TAG));
+                let untagged =
+                    |part: &Schema| part.clone().with(|parts| parts.parameters.retain(|(key, _)| *key != *TAG));
                 self.message(
                     &name,
                     &[Field::new("key", untagged(key)), Field::new("value", untagged(value))],
@@ -229,6 +236,7 @@ impl Mapper {
                 format!("enum {name} {{\n{}{values}}}\n", if has_alias { "option allow_alias = true;\n" } else { "" })
             }
         };
+
         scope.nested.push((name.clone(), schema.clone(), text));
         Ok(name)
     }

@@ -167,7 +167,10 @@ impl Rest {
             // An override of `uri` is not followed, because the credentials would go to another server.
             let prefix = config["overrides"]["prefix"].as_str().or(config["defaults"]["prefix"].as_str());
             let prefix = prefix.map(|prefix| prefix.trim_matches('/')).filter(|prefix| !prefix.is_empty());
-            Ok::<_, Error>(format!("{uri}/v1/{}namespaces", prefix.map(|it| format!("{it}/")).unwrap_or_default()))
+            Ok::<_, Error>(format!(
+                "{uri}/v1/{}namespaces",
+                prefix.map(|prefix| format!("{prefix}/")).unwrap_or_default()
+            ))
         };
         self.base.get_or_try_init(configure).await.map(String::as_str)
     }

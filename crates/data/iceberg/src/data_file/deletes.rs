@@ -23,7 +23,9 @@ pub async fn write_deleted_positions(files: &Files, data: &DataFile, positions: 
     for group in positions.chunks(GROUP_ROWS) {
         let mut batch = Batch::of(&schema);
         for position in group {
-            batch.columns.iter_mut().for_each(|column| column.push_levels(0, 0));
+            for column in batch.columns.iter_mut() {
+                column.push_levels(0, 0);
+            }
             batch.columns[0].push_bytes(data.path.as_bytes());
             batch.columns[1].push_word((*position).into());
         }

@@ -28,7 +28,9 @@ pub(super) fn paths_in_schema(parent: &Field) -> Vec<Vec<Repetition>> {
     let mut paths = Vec::new();
     for child in &parent.children {
         let mut own = vec![if child.is_required { Repetition::REQUIRED } else { Repetition::OPTIONAL }];
-        own.extend(matches!(child.kind, Kind::List | Kind::Map).then_some(Repetition::REPEATED));
+        if matches!(child.kind, Kind::List | Kind::Map) {
+            own.push(Repetition::REPEATED);
+        }
         let below = if child.kind.is_nested() { paths_in_schema(child) } else { vec![Vec::new()] };
         paths.extend(below.into_iter().map(|rest| [own.clone(), rest].concat()));
     }

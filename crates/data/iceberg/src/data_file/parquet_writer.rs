@@ -91,7 +91,9 @@ fn use_type_defined_orders(file_end: &mut [u8], columns: usize) -> Result<()> {
 
 /// Bounds leave NaNs out. A reader that does not know their count would skip the chunk in a search for them.
 pub(super) fn without_bounds_of_nans(mut chunk: ColumnCloseResult) -> Result<ColumnCloseResult> {
-    let Some(known) = chunk.metadata.statistics().filter(|it| it.nan_count_opt() > Some(0)) else { return Ok(chunk) };
+    let Some(known) = chunk.metadata.statistics().filter(|statistics| statistics.nan_count_opt() > Some(0)) else {
+        return Ok(chunk);
+    };
     let nulls = known.null_count_opt();
     let nans = known.nan_count_opt();
     let statistics = match known {
@@ -145,6 +147,7 @@ fn write_values<T: DataType>(
     let mut start = 0;
     let mut first_value = 0;
     let mut values = Vec::new();
+
     while start < column.entries() {
         // A step must end with a row.
         let limit = column.entries().min(start + STEP_ENTRIES);
@@ -154,6 +157,7 @@ fn write_values<T: DataType>(
         if first_value + count > column.words.len() {
             return Err(ParquetError::General("a required column has no value".to_owned()));
         }
+
         values.clear();
         values.extend((first_value..first_value + count).map(&value));
         writer.write_batch(&values, Some(definitions), Some(&column.repetitions[start..end]))?;

@@ -69,6 +69,7 @@ impl<'a> DataReader<'a> {
         if tail.len() as u64 != size.min(TAIL_BYTES) {
             return Err(invalid("it is shorter than its manifest says"));
         }
+
         let Some([a, b, c, d, b'P', b'A', b'R', b'1']) = tail.last_chunk().copied() else {
             return Err(invalid("it is no Parquet file"));
         };
@@ -79,18 +80,25 @@ impl<'a> DataReader<'a> {
         if footer_bytes > tail.len() as u64 {
             tail = files.store.get_range(&name, size - footer_bytes..size).await?;
         }
+
         let footer = &tail[tail.len() - footer_bytes as usize..tail.len() - TRAILER_BYTES];
         let metadata = ParquetMetaDataReader::decode_metadata(footer)?;
-        let rows =
-            metadata.row_groups().iter().try_fold(0_u32, |sum, it| sum.checked_add(it.num_rows().try_into().ok()?));
+        let rows = metadata
+            .row_groups()
+            .iter()
+            .try_fold(0_u32, |sum, group| sum.checked_add(group.num_rows().try_into().ok()?));
         if rows.map(i64::from) != Some(file.rows) {
             return Err(invalid("it does not have the number of rows that its manifest names"));
         }
+
         let columns = metadata.file_metadata().schema_descr().columns();
-        let id = |column: &ColumnDescriptor| Some(column.get_basic_info()).filter(|it| it.has_id()).map(|it| it.id());
+        let id = |column: &ColumnDescriptor| {
+            Some(column.get_basic_info()).filter(|info| info.has_id()).map(|info| info.id())
+        };
         if columns.iter().any(|column| id(column).is_none()) {
             return Err(invalid("its columns have no field ids"));
         }
+
         let index_of = |leaf: &Field| columns.iter().position(|column| id(column) == Some(leaf.id));
         let present = schema.project(|leaf| index_of(leaf).is_some());
         let indexes: Vec<usize> = present.root().leaves().into_iter().filter_map(index_of).collect();
@@ -105,6 +113,7 @@ impl<'a> DataReader<'a> {
                     .ok_or_else(|| invalid(&format!("its column {} does not have the table's type", leaf.name)))?,
             );
         }
+
         let next_groups = 0..metadata.num_row_groups();
         Ok(DataReader { files, name, size, tail, metadata, schema, present, indexes, levels, next_groups, group: None })
     }
@@ -198,6 +207,7 @@ impl<'a> DataReader<'a> {
             let range = range.map(|(start, length)| start..start + length).filter(|range| range.end <= self.size);
             wanted.push(range.ok_or_else(|| Error::Invalid(format!("{} is corrupt", self.name)))?);
         }
+
         wanted.sort_by_key(|range| range.start);
         let mut ranges: Vec<Range<u64>> = Vec::new();
         for range in wanted {
@@ -206,6 +216,7 @@ impl<'a> DataReader<'a> {
                 _ => ranges.push(range),
             }
         }
+
         let tail_start = self.size - self.tail.len() as u64;
         if ranges.first().is_none_or(|first| first.start >= tail_start) {
             return Ok(Source::Memory(vec![(tail_start, self.tail.clone())]));
@@ -217,6 +228,7 @@ impl<'a> DataReader<'a> {
             }
             return Ok(Source::Memory(parts));
         }
+
         // The file is sparse, so that the chunks keep their positions.
         let file = tempfile::tempfile_in(&self.files.scratch)?;
         for range in ranges {
@@ -294,14 +306,22 @@ fn read_column(leaf: &Field, reader: &mut ColumnReader, rows: usize) -> Result<C
         Some(())
     };
     match reader {
-        ColumnReader::BoolColumnReader(typed) => read_values(leaf, typed, rows, |to, it| integer(to, (*it).into())),
-        ColumnReader::Int32ColumnReader(typed) => read_values(leaf, typed, rows, |to, it| integer(to, (*it).into())),
-        ColumnReader::Int64ColumnReader(typed) => read_values(leaf, typed, rows, |to, it| integer(to, *it)),
-        ColumnReader::FloatColumnReader(typed) => read_values(leaf, typed, rows, |to, it| float(to, (*it).into())),
-        ColumnReader::DoubleColumnReader(typed) => read_values(leaf, typed, rows, |to, it| float(to, *it)),
-        ColumnReader::ByteArrayColumnReader(typed) => read_values(leaf, typed, rows, |to, it| bytes(to, it.data())),
+        ColumnReader::BoolColumnReader(typed) => {
+            read_values(leaf, typed, rows, |to, value| integer(to, (*value).into()))
+        }
+        ColumnReader::Int32ColumnReader(typed) => {
+            read_values(leaf, typed, rows, |to, value| integer(to, (*value).into()))
+        }
+        ColumnReader::Int64ColumnReader(typed) => read_values(leaf, typed, rows, |to, value| integer(to, *value)),
+        ColumnReader::FloatColumnReader(typed) => {
+            read_values(leaf, typed, rows, |to, value| float(to, (*value).into()))
+        }
+        ColumnReader::DoubleColumnReader(typed) => read_values(leaf, typed, rows, |to, value| float(to, *value)),
+        ColumnReader::ByteArrayColumnReader(typed) => {
+            read_values(leaf, typed, rows, |to, value| bytes(to, value.data()))
+        }
         ColumnReader::FixedLenByteArrayColumnReader(typed) => {
-            read_values(leaf, typed, rows, |to, it| bytes(to, it.data()))
+            read_values(leaf, typed, rows, |to, value| bytes(to, value.data()))
         }
         ColumnReader::Int96ColumnReader(_) => Err(Error::invalid("INT96 is not supported")),
     }

@@ -23,11 +23,13 @@ pub(super) fn describe(file: &mut DataFile, schema: &Schema, metadata: &ParquetM
     file.rows = groups.iter().map(|group| group.num_rows()).sum();
     let starts = groups.iter().filter_map(|group| Some(group.columns().first()?.byte_range().0.cast_signed()));
     file.split_offsets = starts.collect();
+
     let leaves = schema.root().leaves();
     for (index, leaf) in leaves.iter().enumerate() {
         if leaf.depth > 0 || (index >= FIRST_COLUMNS && index + LAST_COLUMNS < leaves.len()) {
             continue;
         }
+
         let chunks = || groups.iter().map(|group| group.column(index));
         file.column_sizes.push((leaf.id, chunks().map(|chunk| chunk.compressed_size()).sum()));
         file.value_counts.push((leaf.id, file.rows));
@@ -41,6 +43,7 @@ pub(super) fn describe(file: &mut DataFile, schema: &Schema, metadata: &ParquetM
                 continue;
             }
         }
+
         let with_values = chunks().filter(|chunk| {
             chunk.statistics().and_then(Statistics::null_count_opt) != Some(chunk.num_values().cast_unsigned())
         });

@@ -38,7 +38,7 @@ impl Metadata {
             Requirement::AssertCreate => (self.schemas.is_empty(), "creator"),
             Requirement::AssertTableUuid { uuid } => (uuid.eq_ignore_ascii_case(&self.table_uuid), "id"),
             Requirement::AssertRefSnapshotId { r#ref, snapshot_id } => {
-                (self.refs.get(r#ref).map(|it| it.snapshot_id) == *snapshot_id, "snapshot")
+                (self.refs.get(r#ref).map(|reference| reference.snapshot_id) == *snapshot_id, "snapshot")
             }
             Requirement::AssertLastAssignedFieldId { last_assigned_field_id: id } => {
                 (*id == self.last_column_id, "schema")
@@ -238,8 +238,9 @@ impl Metadata {
         // Only an old schema has the type of a dropped column by which files are still partitioned.
         let old_specs = self.partition_specs.iter().filter(|spec| spec.spec_id != self.default_spec_id);
         for field in old_specs.flat_map(|spec| &spec.fields) {
-            let has_source =
-                |json: &&Value| Schema::from_json(json).is_ok_and(|it| it.root().find(field.source_id).is_some());
+            let has_source = |json: &&Value| {
+                Schema::from_json(json).is_ok_and(|schema| schema.root().find(field.source_id).is_some())
+            };
             used.extend(self.schemas.iter().rfind(has_source).and_then(|schema| schema["schema-id"].as_i64()));
         }
         let is_needed = |id: i64| id >= i64::from(self.current_schema_id) || used.contains(&id);

@@ -68,7 +68,8 @@ fn datum(value: &Value, field: &FieldDescriptor) -> Datum<'static> {
             // The same payload must give the same row.
             let mut entries: Vec<_> = entries.iter().collect();
             entries.sort_by_key(|(key, _)| *key);
-            let pairs = entries.into_iter().flat_map(|(key, it)| [datum(&key.clone().into(), field), datum(it, field)]);
+            let pairs =
+                entries.into_iter().flat_map(|(key, value)| [datum(&key.clone().into(), field), datum(value, field)]);
             Datum::Items(pairs.collect())
         }
         scalar => value_datum(scalar.clone(), field, &mut Vec::new()),

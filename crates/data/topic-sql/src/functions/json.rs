@@ -135,7 +135,8 @@ fn compact(json: &str) -> String {
 
 /// The paths of filters, and those of SQLite, which start with `$`.
 fn steps(path: &str) -> Option<Vec<Step<'_>>> {
-    let mut rest = path.strip_prefix('$').filter(|it| it.is_empty() || it.starts_with(['.', '['])).unwrap_or(path);
+    let mut rest =
+        path.strip_prefix('$').filter(|rest| rest.is_empty() || rest.starts_with(['.', '['])).unwrap_or(path);
     let mut steps = Vec::new();
     while !rest.is_empty() {
         let start = rest.strip_prefix('.').unwrap_or(rest);

@@ -107,7 +107,7 @@ impl Values {
             self.numbers.sort_unstable_by(Number::compare);
         } else {
             for next in self.sorted..self.numbers.len() {
-                let position = self.numbers[..next].partition_point(|it| it.compare(&self.numbers[next]).is_le());
+                let position = self.numbers[..next].partition_point(|other| other.compare(&self.numbers[next]).is_le());
                 self.numbers[position..=next].rotate_right(1);
             }
         }
@@ -117,7 +117,7 @@ impl Values {
     fn remove(&mut self, number: Number) {
         self.sort();
         // It is missing only if its expression gives another value each time, as `random()` does.
-        if let Ok(position) = self.numbers.binary_search_by(|it| it.compare(&number)) {
+        if let Ok(position) = self.numbers.binary_search_by(|other| other.compare(&number)) {
             self.numbers.remove(position);
             self.sorted -= 1;
         }

@@ -47,12 +47,14 @@ pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusql
         }
         Ok(Value::Integer(shared.now_ms.load(Relaxed).saturating_sub(age_ms)))
     })?;
+
     super::add_tolerant(connection, session.clone(), "duration", 1..=1, |arguments| duration(&arguments[0]))?;
     let shared = session.clone();
     super::add_tolerant(connection, session.clone(), "epoch_ms", 1..=2, move |arguments| {
         warn_of_other_unit(&shared, &arguments[0])?;
         Ok(Value::Integer(time(&arguments[0], &zone(arguments.get(1))?)?.as_millisecond()))
     })?;
+
     let shared = session.clone();
     super::add_tolerant(connection, session.clone(), "iso_time", 1..=2, move |arguments| {
         warn_of_other_unit(&shared, &arguments[0])?;
@@ -63,12 +65,14 @@ pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusql
             _ => format!("{:.3}", time.display_with_offset(zone.to_offset(time))),
         }))
     })?;
+
     let shared = session.clone();
     super::add_tolerant(connection, session.clone(), "time_bucket", 2..=3, move |arguments| {
         warn_of_other_unit(&shared, &arguments[1])?;
         warn_of_local_text(&shared, "time_bucket", &arguments[1], arguments.get(2))?;
         time_bucket(arguments)
     })?;
+
     let shared = session.clone();
     super::add_tolerant(connection, session.clone(), "date_trunc", 2..=3, move |arguments| {
         warn_of_other_unit(&shared, &arguments[1])?;
@@ -86,6 +90,7 @@ pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusql
             built_in(&plain.lock(), name, 0, in_zone(&session, name, 0, &[Value::Text("now".to_owned())])?)
         })?;
     }
+
     for (name, position) in BUILT_IN {
         let plain = plain.clone();
         let counts = position as i32 + 1..=position as i32 + 6;
@@ -335,7 +340,7 @@ fn start_of_interval(length_ms: i64, arguments: &[Value]) -> Outcome {
     let local_start = Offset::UTC.to_datetime(Timestamp::from_millisecond(start_ms).map_err(|_| NOT_A_TIME)?);
 
     // The hour that a zone repeats in autumn is two intervals. A day is one, although its offset changes.
-    let same_offset = offset.to_timestamp(local_start).ok().filter(|it| zone.to_offset(*it) == offset);
+    let same_offset = offset.to_timestamp(local_start).ok().filter(|start| zone.to_offset(*start) == offset);
     let start = match same_offset.filter(|_| length_ms < DAY_MS) {
         Some(start) => start,
         None => zone.to_timestamp(local_start).map_err(|_| NOT_A_TIME)?,

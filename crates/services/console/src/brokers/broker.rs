@@ -52,11 +52,13 @@ async fn load(context: &Context, edited: &str, mut form: Form) -> Result<Page, E
     let request = Graphs::request(context, health::alerts::request(super::status_request()));
     let id = id(context)?;
     let survey = Survey::take(context, &request).await?;
+
     let listings = survey.responses().filter_map(|(_, response)| health::conditions::listing(response));
     let mut conditions = health::conditions::union(listings).conditions;
     conditions.retain(|condition| condition.subject.node.or(condition.reporting_node) == Some(id));
     let node = nodes::list(&survey, None).into_iter().find(|node| node.id == id);
     let node = node.ok_or_else(|| Error::not_found(format!("The cluster has no broker {id}.")))?;
+
     let mut entries = Vec::new();
     if node.is_running() {
         let options = DescribeConfigs { documentation: true, ..DescribeConfigs::default() };
@@ -65,24 +67,28 @@ async fn load(context: &Context, edited: &str, mut form: Form) -> Result<Page, E
     } else {
         context.missing(format!("The configuration and the log directories of broker {id}: it does not respond."));
     }
+
     let edited = entries.iter().find(|entry| entry.key == edited).cloned();
     if let Some(entry) = &edited {
         let scope = if entry.source == "Cluster default" { "cluster" } else { "broker" };
         form = form.or("value", entry.value.as_deref().unwrap_or_default()).or("scope", scope);
     }
+
     let mut listing = Listing::new(context, "");
     let only_dynamic = context.query("dynamic") == "true";
     listing.link =
         Link::to(format!("brokers/{id}")).with("q", &listing.search).with("dynamic", context.query("dynamic"));
     entries.retain(|entry| listing.matches(&entry.key) && !(only_dynamic && entry.is_read_only));
     entries.shared_sort_by_key(|entry| (!entry.is_set_dynamically, entry.source == "Default"));
-    let reported = survey.responses().filter(|(broker, _)| *broker == id).flat_map(|(_, it)| &it.status.log_dirs);
-    let directories = reported.map(|it| Directory {
-        path: it.path.to_string(),
-        is_offline: it.is_offline,
-        is_cordoned: it.is_cordoned,
-        total_bytes: it.total_bytes.try_into().ok(),
-        usable_bytes: it.usable_bytes.try_into().ok(),
+
+    let reported =
+        survey.responses().filter(|(broker, _)| *broker == id).flat_map(|(_, response)| &response.status.log_dirs);
+    let directories = reported.map(|directory| Directory {
+        path: directory.path.to_string(),
+        is_offline: directory.is_offline,
+        is_cordoned: directory.is_cordoned,
+        total_bytes: directory.total_bytes.try_into().ok(),
+        usable_bytes: directory.usable_bytes.try_into().ok(),
     });
     Ok(Page {
         node,

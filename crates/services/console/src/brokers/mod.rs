@@ -66,16 +66,16 @@ async fn list(context: Context) -> Outcome {
 
     let brokers = nodes::list(&survey, None).into_iter().map(|node| {
         let load = loads.brokers.get(&node.id);
-        let [bytes_in_per_sec, bytes_out_per_sec] = [0, 1].map(|index| load.map(|it| it.rates[index].into()));
-        Row { node, bytes_in_per_sec, bytes_out_per_sec, bytes: load.map(|it| it.bytes) }
+        let [bytes_in_per_sec, bytes_out_per_sec] = [0, 1].map(|index| load.map(|load| load.rates[index].into()));
+        Row { node, bytes_in_per_sec, bytes_out_per_sec, bytes: load.map(|load| load.bytes) }
     });
-    let busiest = loads.partitions.iter().map(|it| Busy {
-        topic: it.topic.clone(),
-        partition: it.partition,
-        broker: it.broker,
-        bytes_in_per_sec: it.rates[0].into(),
-        bytes_out_per_sec: it.rates[1].into(),
-        bytes: it.bytes,
+    let busiest = loads.partitions.iter().map(|partition| Busy {
+        topic: partition.topic.clone(),
+        partition: partition.partition,
+        broker: partition.broker,
+        bytes_in_per_sec: partition.rates[0].into(),
+        bytes_out_per_sec: partition.rates[1].into(),
+        bytes: partition.bytes,
     });
     // One broker has nothing to balance.
     let has_peers = survey.cluster.nodes.len() > 1;

@@ -54,13 +54,16 @@ impl Goal {
         let mut findings = Vec::from_iter(stuck(snapshot));
         let planned = match self {
             Goal::Cancel => {
-                let back = in_progress(snapshot).into_iter().map(|it| Move { from: it.to, to: it.from, ..it });
+                let back =
+                    in_progress(snapshot).into_iter().map(|moving| Move { from: moving.to, to: moving.from, ..moving });
                 let mut moves = Vec::from_iter(back);
                 let spared = spare_leaderless(snapshot, &mut moves).and_then(|_| {
                     Finding::warning("offline", "the moves of partitions without a leader are not cancelled")
                         .cause("their new replicas may have the only records")
                         .remedy("to delete those anyway, run `vltava partitions reassign --cancel TOPIC:PARTITION`")
-                        .affecting(snapshot.select(|it| it.leader.is_none() && it.reassignment.is_some()))
+                        .affecting(
+                            snapshot.select(|partition| partition.leader.is_none() && partition.reassignment.is_some()),
+                        )
                 });
                 return Ok((moves, spared.into_iter().chain(snapshot.incompleteness(Severity::Warning)).collect()));
             }
@@ -92,11 +95,12 @@ impl Goal {
 pub(super) fn check(snapshot: &Snapshot, moves: &[Move]) -> Vec<Finding> {
     let partitions: BTreeMap<_, _> = snapshot.partitions.iter().map(|partition| (&partition.key, partition)).collect();
     let select = |condition: &dyn Fn(&Move, &Partition) -> bool| -> Vec<_> {
-        let selected =
-            moves.iter().filter(|it| partitions.get(&it.key).is_some_and(|partition| condition(it, partition)));
-        selected.map(|it| it.key.clone()).collect()
+        let selected = moves
+            .iter()
+            .filter(|moving| partitions.get(&moving.key).is_some_and(|partition| condition(moving, partition)));
+        selected.map(|moving| moving.key.clone()).collect()
     };
-    let shrinks = |it: &Move| it.to.len() < it.from.len();
+    let shrinks = |moving: &Move| moving.to.len() < moving.from.len();
     let findings = [
         Finding::error("outdated", "the cluster has changed since the preview")
             .cause("these partitions have other replicas now, or a target broker is down")

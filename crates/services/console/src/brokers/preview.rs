@@ -96,18 +96,18 @@ impl Page {
         listing.link = FIELDS.iter().fold(Link::to("move-replicas"), |link, field| link.with(field, form.get(field)));
         let loads = loads(&snapshot, &targets(&resumed, &moves)).into_iter().map(|(broker, both)| Load {
             broker,
-            replicas: both.map(|it| it.replicas),
-            leaders: both.map(|it| it.leaders),
-            bytes: both.map(|it| it.bytes),
-            traffic: both.map(|it| it.traffic),
+            replicas: both.map(|load| load.replicas),
+            leaders: both.map(|load| load.leaders),
+            bytes: both.map(|load| load.bytes),
+            traffic: both.map(|load| load.traffic),
         });
-        let rows = listing.page_of(moves.iter().collect()).into_iter().map(|it: &Move| Row {
-            topic: it.key.topic.to_string(),
-            partition: it.key.partition,
-            from: it.from.clone(),
-            to: it.to.clone(),
-            bytes: it.bytes,
-            reason: it.reason.name(),
+        let rows = listing.page_of(moves.iter().collect()).into_iter().map(|moving: &Move| Row {
+            topic: moving.key.topic.to_string(),
+            partition: moving.key.partition,
+            from: moving.from.clone(),
+            to: moving.to.clone(),
+            bytes: moving.bytes,
+            reason: moving.reason.name(),
         });
         let page = Page {
             title: goal.title(),
@@ -115,7 +115,10 @@ impl Page {
             findings: Findings::new(context, findings),
             resumed: resumed.len(),
             copied_bytes: moves.iter().map(Move::copied_bytes).sum(),
-            deleted_replicas: moves.iter().map(|it| it.from.len() + it.added().count() - it.to.len()).sum(),
+            deleted_replicas: moves
+                .iter()
+                .map(|moving| moving.from.len() + moving.added().count() - moving.to.len())
+                .sum(),
             loads: loads.collect(),
             moves: rows.collect(),
             listing,
@@ -173,14 +176,15 @@ pub(super) async fn start(context: Context) -> Outcome {
     let mut form = context.form();
     let runs = context.shared::<Runs>();
     let goal = Goal::read(&form)?;
-    let rate = form.number::<std::num::NonZeroU32>("throttle").map(|it| u64::from(it.get()) << 20);
+    let rate = form.number::<std::num::NonZeroU32>("throttle").map(|mebibytes| u64::from(mebibytes.get()) << 20);
+
     let active = runs.active();
     let previewed = context
         .shared::<Previews>()
         .0
         .lock()
         .iter()
-        .find(|it| it.id == form.get("plan") && it.goal == goal && (active.is_none() || it.run == active))
+        .find(|shown| shown.id == form.get("plan") && shown.goal == goal && (active.is_none() || shown.run == active))
         .cloned();
     if previewed.is_none() {
         form.fail(OUTDATED);
@@ -188,6 +192,7 @@ pub(super) async fn start(context: Context) -> Outcome {
     if let Some(topic) = goal.topic() {
         form.confirm(topic);
     }
+
     let Some(Preview { mut moves, .. }) = previewed.filter(|_| form.is_valid()) else {
         return preview(&context, goal, form).await;
     };
@@ -198,13 +203,14 @@ pub(super) async fn start(context: Context) -> Outcome {
         // A plan that was made without the balancer's status could fill a broker that it is draining.
         reassignment::balancer::status_for_drain(&context.admin()).await?;
     }
+
     let parts = Parts { disks: true, broker_configs: true, reassignments: true };
     let snapshot = Snapshot::read(&context.admin(), parts, STYLE).await?;
     let (snapshot, current, mut findings) = make_plan(&goal, snapshot, &mut form).await?;
     let shown = targets(&[], &moves);
     match goal {
         // A run of this node starts new moves all the time, and the preview has said that it stops.
-        Goal::Cancel if active.is_none() && !current.iter().all(|it| shown.contains_key(&it.key)) => {
+        Goal::Cancel if active.is_none() && !current.iter().all(|moving| shown.contains_key(&moving.key)) => {
             form.fail(OUTDATED)
         }
         Goal::Cancel => moves = current,
@@ -212,12 +218,14 @@ pub(super) async fn start(context: Context) -> Outcome {
             findings.extend(plan::check(&snapshot, &moves).into_iter().chain(Throttle::new(&snapshot, rate).conflict()))
         }
     }
+
     if let Some(it) = findings.iter().find(|finding| finding.severity == health::finding::Severity::Error) {
         form.fail(format!("Nothing was changed, because {}: {}.", it.problem, it.remedy.replace('`', "")));
     }
     if !form.is_valid() {
         return preview(&context, goal, form).await;
     }
+
     let has_placement = !form.get("exclude").is_empty() || form.is_checked("ignore_racks");
     runs.start(&context, Job { goal, snapshot, moves, rate, has_placement })?;
     context.redirect("operations/reassignments", "")

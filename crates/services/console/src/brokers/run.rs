@@ -129,16 +129,21 @@ impl Job {
             }
             return Ok(ended?);
         }
+
         let mut for_balancer = None;
         if let Goal::Drain(id) = self.goal
             && self.snapshot.brokers.get(&id).is_some_and(|broker| broker.liveness != Liveness::Unlisted)
             && let Some(balancer) =
-                Some(reassignment::balancer::status_for_drain(admin).await?).filter(|it| it.is_working())
+                Some(reassignment::balancer::status_for_drain(admin).await?).filter(|status| status.is_working())
         {
             // The balancer continues the drain if this node stops.
             if !self.has_placement && self.rate == Some(balancer.bytes_per_second) {
-                if let Some(it) = reassignment::placement::too_full_for_balancer(&self.snapshot, &[id]) {
-                    return Err(AdminError::Invalid(format!("{}: {}; {}", it.problem, it.cause, it.remedy)).into());
+                if let Some(finding) = reassignment::placement::too_full_for_balancer(&self.snapshot, &[id]) {
+                    return Err(AdminError::Invalid(format!(
+                        "{}: {}; {}",
+                        finding.problem, finding.cause, finding.remedy
+                    ))
+                    .into());
                 }
                 return hand_over(admin, runs, id).await;
             }
@@ -151,17 +156,19 @@ impl Job {
             }
             for_balancer = Some(id);
         }
+
         run::execute(admin, runs, &mut throttle, &self.moves, MAX_MOVES, self.goal == Goal::Rebalance).await?;
         if let Some(id) = for_balancer {
             // Otherwise the balancer would fill the broker again.
             return hand_over(admin, runs, id).await;
         }
+
         let Goal::Drain(id) = self.goal else { return Ok(()) };
         // A broker that is behind on the metadata may still show the old replicas of a moved partition.
         let moved = run::targets(&run::in_progress(&self.snapshot), &self.moves);
         let now = Snapshot::read_layout(admin, None, STYLE).await?;
-        let offline = now.select(|it| it.replicas.contains(&id) && it.leader.is_none());
-        match &now.select(|it| it.replicas.contains(&id) && !moved.contains_key(&it.key))[..] {
+        let offline = now.select(|partition| partition.replicas.contains(&id) && partition.leader.is_none());
+        match &now.select(|partition| partition.replicas.contains(&id) && !moved.contains_key(&partition.key))[..] {
             [] => Ok(()),
             left if left == offline => Err(AdminError::Invalid(reassignment::placement::offline_text(left)).into()),
             added => Err(AdminError::Invalid(format!(

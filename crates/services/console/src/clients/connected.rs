@@ -156,7 +156,7 @@ impl Row {
             age: versions.first().map(clients::Version::age),
             oldest_versions: versions
                 .into_iter()
-                .map(|it| Version { api: it.api, version: it.version, behind: it.behind, is_old: it.is_old })
+                .map(|used| Version { api: used.api, version: used.version, behind: used.behind, is_old: used.is_old })
                 .collect(),
             rejected: client.rejected.iter().map(|request| request.text()).collect(),
             client_id: client.client_id,

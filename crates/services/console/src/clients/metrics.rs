@@ -55,6 +55,7 @@ pub(super) async fn list(context: Context) -> Outcome {
     let mut request = DescribeActivityRequest { filter, limit: MAX_SERIES_PER_BROKER, ..Default::default() };
     request.set_wants_client_metrics(true);
     let survey = Survey::require(&context, &request, "client metrics").await?;
+
     let mut rows: Vec<Row> = Vec::new();
     for (id, response) in survey.responses() {
         let Some(pushed) = response.client_metrics().and_then(|json| serde_json::from_slice::<Pushed>(json).ok())
@@ -68,6 +69,7 @@ pub(super) async fn list(context: Context) -> Outcome {
         }
         rows.extend(pushed.series);
     }
+
     // A client that has moved to another broker is on both for a while. The later push counts.
     rows.shared_sort_by(|a, b| (a.key(), Reverse(a.pushed_at_ms)).cmp(&(b.key(), Reverse(b.pushed_at_ms))));
     rows.dedup_by(|a, b| a.key() == b.key());

@@ -40,7 +40,7 @@ impl Plugin {
 
 async fn plugins(worker: &Connect) -> Result<Vec<Plugin>, Error> {
     let listed = worker.call(Method::GET, &["connector-plugins"], "", None).await?;
-    let plugin = |it: &Value| Plugin { class: text(&it["class"]), kind: text(&it["type"]) };
+    let plugin = |listed: &Value| Plugin { class: text(&listed["class"]), kind: text(&listed["type"]) };
     let mut plugins: Vec<Plugin> = items(&listed).iter().map(plugin).collect();
     plugins.shared_sort_by(|a, b| a.name().cmp(b.name()));
     Ok(plugins)
@@ -189,7 +189,9 @@ fn reject_masks(form: &mut Form, config: &Config) {
 async fn validate(worker: &Connect, config: &Config, form: &mut Form) -> Result<Option<Report>, Error> {
     match Report::validate(worker, config).await {
         Ok(report) => {
-            report.errors().for_each(|(key, message)| form.reject(&field_of(&key), message));
+            for (key, message) in report.errors() {
+                form.reject(&field_of(&key), message);
+            }
             Ok(Some(report))
         }
         Err(error) if error.status == StatusCode::FORBIDDEN => Err(error),

@@ -27,8 +27,12 @@ pub(crate) async fn failures(context: &Context) -> Vec<Failure> {
 impl Failure {
     /// The findings for the connectors that have not raised an error themselves.
     pub(crate) fn not_among(failures: &[Failure], raised: &[Finding]) -> Vec<Finding> {
-        let raised = raised.iter().flat_map(|it| &it.conditions).filter(|it| it.severity == CONNECTOR_FAILED.severity);
-        let is_new = |new: &&Active| !raised.clone().any(|it| it.subject.connector == new.subject.connector);
+        let raised = raised
+            .iter()
+            .flat_map(|finding| &finding.conditions)
+            .filter(|condition| condition.severity == CONNECTOR_FAILED.severity);
+        let is_new =
+            |new: &&Active| !raised.clone().any(|condition| condition.subject.connector == new.subject.connector);
         let conditions = failures.iter().map(|failure| &failure.condition).filter(is_new).cloned().collect();
         health::conditions::findings(Listing { conditions, ..Listing::default() })
     }

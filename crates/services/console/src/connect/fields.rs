@@ -41,7 +41,7 @@ pub(super) fn read(form: &Form) -> (Config, String) {
         }
     }
     let mut invalid = Vec::new();
-    for line in form.raw(EXTRA_FIELD).lines().map(str::trim).filter(|it| !it.is_empty() && !it.starts_with('#')) {
+    for line in form.raw(EXTRA_FIELD).lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
         match line.split_once('=').filter(|(key, _)| !key.trim().is_empty()) {
             Some((key, value)) => _ = config.insert(key.trim().to_owned(), value.trim().to_owned()),
             None => invalid.push(line),
@@ -102,7 +102,9 @@ impl Report {
             }
         }
         let mut sections = Vec::from([MAIN_SECTION, OWN_SECTION].map(Section::new));
-        for (title, mut field) in fields.into_iter().filter(|(_, it)| it.key != NAME_KEY && it.key != CLASS_KEY) {
+        for (title, mut field) in
+            fields.into_iter().filter(|(_, field)| field.key != NAME_KEY && field.key != CLASS_KEY)
+        {
             field.fill(config, &masker, form);
             let index = sections.iter().position(|section| section.title == title).unwrap_or_else(|| {
                 sections.push(Section::new(&title));

@@ -56,12 +56,15 @@ pub(crate) fn worker(context: &Context) -> Result<Connect, Error> {
 /// The connectors of every Connect cluster that responds. `report` gets the errors other than a missing permission.
 pub(crate) async fn all_connectors(context: &Context, report: impl Fn(Error)) -> Vec<Connector> {
     let clusters = context.all_connect_clusters().map_err(&report).unwrap_or_default();
-    let lists = clusters.iter().map(|(_, it)| it.call(Method::GET, &["connectors"], "expand=status&expand=info", None));
+    let lists =
+        clusters.iter().map(|(_, worker)| worker.call(Method::GET, &["connectors"], "expand=status&expand=info", None));
     let lists = join_all(Vec::from_iter(lists)).await;
     let mut connectors = Vec::new();
     for ((path, worker), list) in clusters.iter().zip(lists) {
         match list {
-            Ok(list) => connectors.extend(Connector::all_in(context, &list).map(|it| it.listed_at(path, worker))),
+            Ok(list) => {
+                connectors.extend(Connector::all_in(context, &list).map(|connector| connector.listed_at(path, worker)))
+            }
             Err(error) if error.status == StatusCode::FORBIDDEN => {}
             Err(error) => report(error),
         }

@@ -79,8 +79,9 @@ impl Job {
                 Some((TopicPartition::new(&position[1], position[2].parse().ok()?), position[3].parse().ok()?))
             }),
             is_record_gone: false,
-            record: position
-                .map(|it| (it[0].to_owned(), format!("records/{}/{}/{}", url::segment(&it[1]), &it[2], &it[3]))),
+            record: position.map(|parts| {
+                (parts[0].to_owned(), format!("records/{}/{}/{}", url::segment(&parts[1]), &parts[2], &parts[3]))
+            }),
             is_stalled: items(&status["conditions"]).iter().any(|condition| condition["name"] == TASK_STALLED.name),
             restart_count: status["restart_count"].as_u64(),
             next_restart_ms: status["next_restart_ms"].as_i64(),
@@ -151,7 +152,9 @@ impl Connector {
     /// `list` is the response to `GET /connectors?expand=status&expand=info`.
     pub(super) fn all_in(context: &Context, list: &Value) -> impl Iterator<Item = Connector> {
         let connectors = list.as_object().into_iter().flatten();
-        connectors.map(|(name, it)| Connector::of(context, name, &it["status"], &config_of(&it["info"]["config"])))
+        connectors.map(|(name, expanded)| {
+            Connector::of(context, name, &expanded["status"], &config_of(&expanded["info"]["config"]))
+        })
     }
 
     /// Links it below the list of its own Connect cluster.
@@ -253,7 +256,7 @@ pub(crate) async fn list(context: Context) -> Outcome {
     }
     connectors.shared_sort_by(|a, b| a.name.cmp(&b.name));
     if listing.sort == "state" {
-        connectors.sort_by_cached_key(|it| (!it.has_failed(), it.instance.state.clone()));
+        connectors.sort_by_cached_key(|connector| (!connector.has_failed(), connector.instance.state.clone()));
     }
     let connectors = listing.page_of(connectors);
     context.page("Connect", &List { topic, clusters, is_configured: true, default_url, connectors, listing })
@@ -334,7 +337,11 @@ async fn findings(context: &Context, connector: &Connector) -> Findings {
     let mut findings = Findings::of(context, subject).await;
     for row in &mut findings.rows {
         let start = row.cause.lines().next().unwrap_or_default();
-        if connector.jobs().filter_map(|job| job.trace.as_ref()).any(|it| it == MASKED_ERROR || it.contains(start)) {
+        if connector
+            .jobs()
+            .filter_map(|job| job.trace.as_ref())
+            .any(|trace| trace == MASKED_ERROR || trace.contains(start))
+        {
             "see the error below".clone_into(&mut row.cause);
         }
     }

@@ -31,9 +31,10 @@ pub(crate) struct Configured {
 
 impl Configured {
     pub(super) fn of(config: &Config) -> Configured {
-        let value = |key: &str| config.get(key).map(|it| it.trim()).filter(|it| !it.is_empty());
+        let value = |key: &str| config.get(key).map(|text| text.trim()).filter(|text| !text.is_empty());
         let lists = TOPIC_KEYS.iter().filter(|key| **key != DEAD_LETTER_KEY).filter_map(|key| value(key));
-        let names: BTreeSet<String> = lists.flat_map(|list| list.split(',')).map(|it| it.trim().to_owned()).collect();
+        let names: BTreeSet<String> =
+            lists.flat_map(|list| list.split(',')).map(|name| name.trim().to_owned()).collect();
         let is_routed = value("topics").is_none() && value("transforms").is_some();
         let is_literal = !names.is_empty() && !names.iter().any(|name| name.contains('$'));
         // A standing query reads the topics in its statement.
@@ -58,17 +59,21 @@ pub(super) async fn users(context: &Context, worker: &Connect, all: &Value, topi
             false => others.push(name.clone()),
         }
     }
+
     if others.len() > MAX_LOOKUPS {
         context.missing(format!("Beyond the first {MAX_LOOKUPS} connectors, only the configuration was searched."));
         others.truncate(MAX_LOOKUPS);
     }
+
     for names in others.chunks(LOOKUPS_AT_ONCE) {
         let lookups: Vec<_> = names.iter().map(|name| part(worker, name, "topics")).collect();
         let responses = join_all(lookups).await;
         let has_failed = responses.iter().all(Result::is_err);
         for (name, response) in names.iter().zip(responses) {
             let used = context.partial("The topics that connectors have used", response).unwrap_or_default();
-            found.extend(items(&used[name]["topics"]).iter().any(|item| item == topic).then(|| name.clone()));
+            if items(&used[name]["topics"]).iter().any(|item| item == topic) {
+                found.insert(name.clone());
+            }
         }
         if has_failed {
             break;
@@ -82,5 +87,5 @@ fn names_topic(config: &Value, topic: &str) -> bool {
     let compile =
         |pattern: &str| RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(MAX_PATTERN_BYTES).build().ok();
     listed.any(|name| name.trim() == topic)
-        || config["topics.regex"].as_str().and_then(compile).is_some_and(|it| it.is_match(topic))
+        || config["topics.regex"].as_str().and_then(compile).is_some_and(|pattern| pattern.is_match(topic))
 }

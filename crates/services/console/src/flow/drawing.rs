@@ -104,12 +104,16 @@ impl Drawing {
         let mut readers = Side::new(topics, |topic| &topic.readers);
         readers.take_queries_from(&mut writers);
         let mut sides = [writers, readers];
+
         let mut y = 1;
         for (index, topic) in topics.iter().enumerate() {
             // A topic starts level with the first of the boxes that it brings in.
             let starts = sides.iter().filter(|side| side.peers.iter().any(|edges| edges[0].topic == index));
             y = starts.map(|side| side.bottom).fold(y, usize::max);
-            sides.iter_mut().zip([COLUMNS[0], COLUMNS[2]]).for_each(|(side, x)| side.place(topics, index, x, y));
+            for (side, x) in sides.iter_mut().zip([COLUMNS[0], COLUMNS[2]]) {
+                side.place(topics, index, x, y);
+            }
+
             let rates = [topic.bytes_in_per_second, topic.bytes_out_per_second].map(fmt::byte_rate);
             let link = format!("records/{}", url::segment(&topic.name));
             let peer = Peer { kind: "Topic", name: topic.name.clone(), link, tone: "info", ..Peer::default() };
@@ -118,6 +122,7 @@ impl Drawing {
             y += node.height() + GAP;
             drawing.boxes.push(node);
         }
+
         drawing.height = sides.iter().map(|side| side.bottom).fold(y, usize::max);
         for Side { peers, boxes, .. } in sides {
             for (edges, node) in peers.iter().zip(boxes) {
@@ -222,7 +227,9 @@ fn wrapped(text: &str, font_size: usize, first_width: usize) -> Vec<String> {
     while lines.len() < MAX_LINES {
         let limit = if lines.is_empty() { first_width } else { TEXT_WIDTH };
         let mut characters = rest.char_indices();
-        let Some((end, _)) = characters.find(|(at, it)| width(&rest[..at + it.len_utf8()], font_size) > limit) else {
+        let Some((end, _)) =
+            characters.find(|(at, character)| width(&rest[..at + character.len_utf8()], font_size) > limit)
+        else {
             lines.push(rest.to_owned());
             return lines;
         };

@@ -166,7 +166,7 @@ async fn show(context: Context) -> Outcome {
     add_clients(&mut topics, &rates, &connectors);
 
     let running = reports.lags().into_iter().filter(|lag| lag.members > 0).take(MAX_DESCRIBED_GROUPS);
-    let running = running.map(|it| it.group.clone()).collect();
+    let running = running.map(|lag| lag.group.clone()).collect();
     let (members, ()) = tokio::join!(
         Members::of_groups(&context, running),
         add_groups(&context, &mut topics, reports.lags(), &connectors)
@@ -178,12 +178,14 @@ async fn show(context: Context) -> Outcome {
         for topic in topics.values_mut().filter(|topic| connector.configured.names.contains(&topic.name)) {
             let peers = if connector.is_sink() { &mut topic.readers } else { &mut topic.writers };
             let peer = Peer::of_connector(connector);
-            if !peers.iter().any(|it| it.link == peer.link) {
+            if !peers.iter().any(|known| known.link == peer.link) {
                 peers.insert(0, peer);
             }
         }
     }
-    mirrors.iter().for_each(|mirror| add_mirror(&mut topics, mirror));
+    for mirror in mirrors.iter() {
+        add_mirror(&mut topics, mirror);
+    }
 
     let mut topics: Vec<Topic> = topics.into_values().collect();
     for peers in topics.iter_mut().flat_map(|topic| [&mut topic.writers, &mut topic.readers]) {
@@ -211,17 +213,19 @@ async fn choose_topics(
     ranked: &Reports,
     named: Vec<&str>,
 ) -> Result<BTreeMap<String, Topic>, crate::frame::Error> {
-    let mut clients: Vec<&ClientRate> = ranked.iter().flat_map(|it| &it.clients).collect();
+    let mut clients: Vec<&ClientRate> = ranked.iter().flat_map(|report| &report.clients).collect();
     clients.shared_sort_by(|a, b| (b.rates[0] + b.rates[1]).total_cmp(&(a.rates[0] + a.rates[1])));
     let lists = [
         clients.iter().map(|client| &*client.topic).collect(),
         ranked.lags().iter().map(|lag| &*lag.topic).collect(),
         named,
     ];
+
     let longest = lists.iter().map(Vec::len).max().unwrap_or(0);
     let in_turns = (0..longest).flat_map(|index| lists.iter().filter_map(move |list| list.get(index).copied()));
     let mut seen = BTreeSet::new();
     let wanted = in_turns.filter(|topic| !context.config().is_internal(topic) && seen.insert(*topic)).take(MAX_TOPICS);
+
     let names = Some(wanted.map(Into::into).collect());
     let (mut found, _) = usage::gather(context, DescribeActivityRequest { names, ..Default::default() }).await?;
     if found.len() < MAX_TOPICS {
@@ -232,6 +236,7 @@ async fn choose_topics(
         };
         found.extend(usage::gather(context, others).await?.0);
     }
+
     let mut topics = BTreeMap::new();
     for usage in found {
         if topics.len() < MAX_TOPICS {
@@ -258,7 +263,7 @@ fn add_clients(topics: &mut BTreeMap<String, Topic>, clients: &[&ClientRate], co
         } else {
             continue;
         };
-        match peers.iter_mut().find(|it| (it.kind, &it.name) == (peer.kind, &peer.name)) {
+        match peers.iter_mut().find(|known| (known.kind, &known.name) == (peer.kind, &peer.name)) {
             Some(known) => *known.bytes_per_second.get_or_insert(0.0) += f64::from(rate),
             None => peers.push(Peer { bytes_per_second: Some(rate.into()), ..peer }),
         }
@@ -305,9 +310,9 @@ fn add_mirror(topics: &mut BTreeMap<String, Topic>, mirror: &health::mirrors::Mi
         let Some(topic) = topics.get_mut(mirrored.name.as_str()) else { continue };
         let state = Some(mirrored.state.to_string()).filter(|state| state != "mirroring");
         let mut lag = Lag::default();
-        lag.records = Some(mirrored.lag_records).filter(|it| *it >= 0);
+        lag.records = Some(mirrored.lag_records).filter(|records| *records >= 0);
         lag.lag_records = lag.records;
-        lag.ms = Some(mirrored.lag_ms).filter(|it| *it >= 0);
+        lag.ms = Some(mirrored.lag_ms).filter(|ms| *ms >= 0);
         topic.writers.insert(
             0,
             Peer {

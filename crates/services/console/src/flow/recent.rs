@@ -66,7 +66,7 @@ impl Recent<'_> {
         let age_ms = self.uses.now_ms - at_ms;
         let has_room = age_ms < IDLE_MS || (age_ms < SHOWN_FOR_MS && peers.len() < MAX_PEERS);
 
-        match peers.iter_mut().find(|it| (it.kind, &it.name) == (peer.kind, &peer.name)) {
+        match peers.iter_mut().find(|known| (known.kind, &known.name) == (peer.kind, &peer.name)) {
             Some(known) => {
                 known.seen_ms_ago = Some(age_ms.min(known.seen_ms_ago.unwrap_or(i64::MAX)));
                 if let Some(rate) = peer.bytes_per_second {

@@ -85,7 +85,7 @@ impl Chart {
     /// The vertical axis. It includes 0.
     fn range(&self) -> Range<f64> {
         let values = || self.series.iter().flat_map(|series| &series.values);
-        let lowest = values().flatten().copied().filter(|it| it.is_finite()).fold(0.0, f64::min);
+        let lowest = values().flatten().copied().filter(|value| value.is_finite()).fold(0.0, f64::min);
         let bottom = if lowest < 0.0 && !self.points.is_empty() { -self.round_up(-lowest) } else { 0.0 };
         bottom..self.round_up(highest(values()))
     }
@@ -132,7 +132,7 @@ impl Chart {
     fn columns(&self) -> Vec<(String, String, String)> {
         let width = WIDTH / self.len().saturating_sub(1).max(1) as f64;
         let column = |index: usize| {
-            let values = self.series.iter().filter_map(|it| Some((&it.name, self.text(it, index)?)));
+            let values = self.series.iter().filter_map(|series| Some((&series.name, self.text(series, index)?)));
             let lines: String = values.map(|(name, value)| format!("\n{name}: {value}")).collect();
             let in_utc = || format!("{} UTC", fmt::time(self.start_ms + self.step_ms * index as i64));
             let time = self.points.get(index).map_or_else(in_utc, |(_, label)| label.clone());
@@ -166,7 +166,7 @@ fn even_x(index: usize, len: usize) -> f64 {
 
 /// The largest value, or 1 if none is positive.
 fn highest<'a>(values: impl Iterator<Item = &'a Option<f64>>) -> f64 {
-    values.flatten().copied().filter(|it| it.is_finite() && *it > 0.0).reduce(f64::max).unwrap_or(1.0)
+    values.flatten().copied().filter(|value| value.is_finite() && *value > 0.0).reduce(f64::max).unwrap_or(1.0)
 }
 
 /// The SVG paths of one series.
@@ -182,8 +182,9 @@ impl Shape {
     fn of(values: &[Option<f64>], x: &dyn Fn(usize) -> f64, range: Range<f64>) -> Shape {
         let y = |value: f64| HEIGHT * (1.0 - (value.max(range.start) - range.start) / (range.end - range.start));
         let zero = (y(0.0) * 10.0).round() / 10.0;
-        let point =
-            |(index, value): (usize, &Option<f64>)| value.filter(|it| it.is_finite()).map(|it| (x(index), y(it)));
+        let point = |(index, value): (usize, &Option<f64>)| {
+            value.filter(|value| value.is_finite()).map(|value| (x(index), y(value)))
+        };
         let points: Vec<Option<(f64, f64)>> = values.iter().enumerate().map(point).collect();
         let mut shape = Shape::default();
         for run in points.split(Option::is_none) {

@@ -74,7 +74,7 @@ impl ConsoleConfig {
 
     /// Whether Kafka or a service keeps its own state in the topic.
     pub(crate) fn is_internal(&self, topic: &str) -> bool {
-        types::is_internal(topic) || self.service_topics.iter().any(|it| it == topic)
+        types::is_internal(topic) || self.service_topics.iter().any(|name| name == topic)
     }
 
     /// Without `connect.url`, uses the worker at this URL whenever one of the same cluster runs there. This has no effect

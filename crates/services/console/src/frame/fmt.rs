@@ -11,7 +11,7 @@ macro_rules! numbers {
     ($($type:ty),*) => {
         $(impl Number for $type {
             fn value(&self) -> Option<f64> {
-                Some(*self as f64).filter(|it| it.is_finite())
+                Some(*self as f64).filter(|value| value.is_finite())
             }
         })*
     };
@@ -46,27 +46,27 @@ pub(crate) fn plural(number: impl Number, noun: &str) -> String {
 
 /// `0.25`, `12.5`, `1.23k`, `45M`.
 pub(crate) fn compact(number: impl Number) -> String {
-    show(number.value(), |it| scaled(it, 1000.0, &["", "k", "M", "G", "T"]))
+    show(number.value(), |value| scaled(value, 1000.0, &["", "k", "M", "G", "T"]))
 }
 
 /// `512 B`, `1.5 MiB`.
 pub(crate) fn bytes(number: impl Number) -> String {
-    show(number.value(), |it| scaled(it, 1024.0, &[" B", " KiB", " MiB", " GiB", " TiB", " PiB", " EiB"]))
+    show(number.value(), |value| scaled(value, 1024.0, &[" B", " KiB", " MiB", " GiB", " TiB", " PiB", " EiB"]))
 }
 
 /// `1.5 MiB/s`.
 pub(crate) fn byte_rate(number: impl Number) -> String {
-    show(number.value(), |it| bytes(it) + "/s")
+    show(number.value(), |value| bytes(value) + "/s")
 }
 
 /// `1.23k/s`.
 pub(crate) fn rate(number: impl Number) -> String {
-    show(number.value(), |it| compact(it) + "/s")
+    show(number.value(), |value| compact(value) + "/s")
 }
 
 /// A fraction of one as `12.5%`.
 pub(crate) fn percent(number: impl Number) -> String {
-    show(number.value(), |it| three_digits(it * 100.0) + "%")
+    show(number.value(), |value| three_digits(value * 100.0) + "%")
 }
 
 /// Milliseconds as `250 ms`, `1.5 s`, `4 min 23 s`, `3 h` or `7 days 2 h`.
@@ -114,7 +114,7 @@ pub(crate) fn pieces(text: impl AsRef<str>) -> Vec<String> {
 }
 
 fn timestamp(millis: Option<f64>, pattern: &str) -> String {
-    let time = millis.filter(|it| *it >= 0.0).and_then(|it| jiff::Timestamp::from_millisecond(it as i64).ok());
+    let time = millis.filter(|ms| *ms >= 0.0).and_then(|ms| jiff::Timestamp::from_millisecond(ms as i64).ok());
     time.map_or_else(|| UNKNOWN.to_owned(), |time| time.strftime(pattern).to_string())
 }
 

@@ -29,7 +29,7 @@ impl Listing {
     /// `default_sort` is a column, with a leading `-` for descending order.
     pub(crate) fn new(context: &Context, default_sort: &str) -> Listing {
         let search = context.query("q").to_owned();
-        let sort = Some(context.query("sort")).filter(|it| !it.is_empty()).unwrap_or(default_sort);
+        let sort = Some(context.query("sort")).filter(|sort| !sort.is_empty()).unwrap_or(default_sort);
         Listing {
             words: search.split_whitespace().take(16).map(str::to_lowercase).collect(),
             search,

@@ -112,7 +112,7 @@ impl Visit {
     /// The absolute path of such a page.
     pub(super) fn location(&self, link: &str) -> String {
         let link = link.trim_start_matches("./");
-        let is_inside = !link.starts_with('/') && link.bytes().all(|it| it.is_ascii_graphic() && it != b'\\');
+        let is_inside = !link.starts_with('/') && link.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
         format!("{}/{}", self.root, if is_inside { link } else { "" })
     }
 }

@@ -192,14 +192,17 @@ async fn dispatch(
         Target::Root => return Ok(visit.redirect("")),
         Target::NotFound => return Err(Error::not_found("The console has no page at this address.")),
     };
+
     let config = &visit.shared.config;
     let session = match config.login {
         Login::None => visit.shared.sessions.anonymous(&config.client)?,
         _ => session.ok_or_else(|| Error::new(StatusCode::UNAUTHORIZED, ""))?,
     };
+
     let names = RawPathParams::from_request_parts(&mut parts, &()).await;
     let names = names.map_err(|_| Error::invalid("A name in the address is not valid UTF-8."))?;
     let names = names.iter().map(|(key, value)| (key.to_owned(), url::name_of(value).to_owned())).collect();
+
     // A form takes up to three bytes for each byte, and has some other fields.
     let length = visit.header("content-length").parse().unwrap_or(usize::MAX);
     if let Some(limit) = max_upload_bytes.filter(|limit| length > 4 * limit) {
@@ -207,6 +210,7 @@ async fn dispatch(
         return Err(Error::new(StatusCode::PAYLOAD_TOO_LARGE, message));
     }
     let body = if visit.is_get { Body::default() } else { read(parts, body).await? };
+
     let mut with_connect = visit.clone();
     if visit.connect_url.is_none() {
         with_connect.connect_url = services::discover_connect(&visit.shared, &session).await;
@@ -215,6 +219,7 @@ async fn dispatch(
     if kind != RouteKind::Change {
         return handler(context).await;
     }
+
     let entry = audit::Entry::new(visit, context.principal().or(context.user()).unwrap_or_default(), &context.form());
     let outcome = match config.is_read_only {
         true => Err(Error::forbidden("This console is read-only (vltava.console.read.only). Nothing was changed.")),

@@ -187,7 +187,7 @@ pub(super) async fn discover_connect(shared: &Shared, session: &Session) -> Opti
             Some(worker["kafka_cluster_id"] == cluster.cluster_id.as_str())
         };
         // A worker that is only slow stays.
-        is_found = tokio::time::timeout(DISCOVERY_TIMEOUT, search).await.map_or(is_found, |it| it == Some(true));
+        is_found = tokio::time::timeout(DISCOVERY_TIMEOUT, search).await.map_or(is_found, |found| found == Some(true));
         *discovery.0.lock() = (Some(shared.clock.monotonic()), is_found);
     }
     is_found.then(|| url.clone())

@@ -94,9 +94,11 @@ impl Sessions {
                 "This node has {MAX_SESSIONS} sessions. Use another, or retry later."
             )));
         }
+
         let id = URL_SAFE_NO_PAD.encode(runtime::random_bytes::<32>());
         table.insert(id.clone(), session.clone());
         access::report_login(&session, address);
+
         let table = self.by_id.clone();
         let key = id.clone();
         let clock = self.clock.clone();
@@ -142,9 +144,9 @@ impl Sessions {
 
     fn session(&self, client: ClientConfig, user: Option<&User>) -> Result<Arc<Session>, Error> {
         Ok(Arc::new(Session {
-            user: user.map(|it| it.name.clone()),
-            principal: user.map_or_else(|| Some("User:ANONYMOUS".to_owned()), |it| it.principal.clone()),
-            credentials: user.map(|it| it.credentials.clone()),
+            user: user.map(|user| user.name.clone()),
+            principal: user.map_or_else(|| Some("User:ANONYMOUS".to_owned()), |user| user.principal.clone()),
+            credentials: user.map(|user| user.credentials.clone()),
             admin: Admin::new(AdminConfig::new(client.clone()))?,
             client,
             registry: OnceLock::new(),

@@ -57,7 +57,8 @@ impl Link {
 impl fmt::Display for Link {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // With `./`, a browser never reads the path as a scheme or a host.
-        let is_plain = self.path.starts_with(|it: char| it.is_ascii_alphabetic()) && !self.path.contains(':');
+        let is_plain =
+            self.path.starts_with(|character: char| character.is_ascii_alphabetic()) && !self.path.contains(':');
         write!(f, "{}{}", if is_plain { "" } else { "./" }, self.path)?;
         if self.parameters.is_empty() {
             return Ok(());

@@ -44,6 +44,7 @@ pub(crate) async fn find(context: &Context) -> Vec<Behind> {
     let reports =
         Reports::read(context, &ActivityQuery { lags: Some(history::first(MAX_ROWS)), ..ActivityQuery::default() })
             .await;
+
     let mut candidates = reports.lags();
     let mut seen = BTreeSet::new();
     // A redrive keeps its progress as the offsets of a group, which no consumer follows.
@@ -58,6 +59,7 @@ pub(crate) async fn find(context: &Context) -> Vec<Behind> {
     if candidates.is_empty() {
         return Vec::new();
     }
+
     let listed: Vec<Listed<'_>> = candidates.iter().copied().map(Listed::from).collect();
     let measure = async {
         let mut positions = lag::of_listed(context, &listed).await;
@@ -68,6 +70,7 @@ pub(crate) async fn find(context: &Context) -> Vec<Behind> {
         context.missing("The lag of groups: their coordinators or their partitions' leaders do not respond.");
         return Vec::new();
     };
+
     let mut behind = Vec::new();
     for (candidate, positions) in candidates.iter().zip(positions) {
         let mut lag = Lag::of(&positions);
@@ -76,17 +79,15 @@ pub(crate) async fn find(context: &Context) -> Vec<Behind> {
         let unread = positions.iter().filter(|(_, position)| position.lag_records != Some(0));
         let topics = Vec::from_iter(BTreeSet::from_iter(unread.map(|(partition, _)| &*partition.topic)));
         let topics = health::finding::some_of(&topics);
-        behind.extend(lag.is_behind().then(|| Behind {
-            id: candidate.group.clone(),
-            members: candidate.members,
-            topics,
-            lag,
-        }));
+        if lag.is_behind() {
+            behind.push(Behind { id: candidate.group.clone(), members: candidate.members, topics, lag });
+        }
     }
+
     if behind.len() == MAX_CANDIDATES {
         context.missing(format!("The overview examines {MAX_CANDIDATES} groups. More may be behind."));
     }
-    behind.shared_sort_by_key(|it| Reverse(it.lag.ms));
+    behind.shared_sort_by_key(|group| Reverse(group.lag.ms));
     behind
 }
 

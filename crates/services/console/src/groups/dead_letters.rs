@@ -57,7 +57,7 @@ impl Page {
 
     /// The tone and the text of a letter's state.
     fn state(&self, partition: &i32, offset: &i64) -> (&'static str, &'static str) {
-        match self.pending.iter().flatten().find(|it| it.partition.partition == *partition) {
+        match self.pending.iter().flatten().find(|pending| pending.partition.partition == *partition) {
             None => ("", "unknown"),
             Some(it) if *offset < it.offsets.start || it.handled.contains(offset) => ("ok", "handled"),
             Some(_) => ("warn", "waiting"),
@@ -107,7 +107,7 @@ pub(super) async fn submit(context: Context) -> Outcome {
 }
 
 fn options(group: &str, form: &mut Form) -> Options {
-    let positions = form.get("skip").split([',', ' ']).filter(|it| !it.is_empty()).map(|position| {
+    let positions = form.get("skip").split([',', ' ']).filter(|part| !part.is_empty()).map(|position| {
         let (partition, offset) = position.split_once(':')?;
         partition.parse().ok().zip(offset.parse().ok())
     });

@@ -66,7 +66,8 @@ pub(super) async fn offsets(context: Context) -> Outcome {
     let mut form = context.form();
     let id = context.name("group");
     let topic = form.required("topic");
-    let partitions: Vec<TopicPartition> = page.committed.iter().filter(|it| *it.topic == *topic).cloned().collect();
+    let partitions: Vec<TopicPartition> =
+        page.committed.iter().filter(|partition| *partition.topic == *topic).cloned().collect();
     if partitions.is_empty() {
         form.reject("topic", "The group has no offsets in this topic.");
     } else if form.confirm(id) {

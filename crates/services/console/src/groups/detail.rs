@@ -81,8 +81,11 @@ pub(super) async fn offsets(context: Context) -> Outcome {
         "time" => rows.shared_sort_by_key(|(_, position)| position.lag_ms),
         _ => {}
     }
-    let owners: BTreeMap<&TopicPartition, &GroupMember> =
-        group.members.iter().flat_map(|member| member.assignment.iter().map(move |it| (it, member))).collect();
+    let owners: BTreeMap<&TopicPartition, &GroupMember> = group
+        .members
+        .iter()
+        .flat_map(|member| member.assignment.iter().map(move |partition| (partition, member)))
+        .collect();
     let row = |(partition, position): (&TopicPartition, &Position)| PartitionRow {
         topic: partition.topic.to_string(),
         partition: partition.partition,
@@ -142,12 +145,19 @@ pub(super) async fn members(context: Context) -> Outcome {
     let positions = positions.pop().unwrap_or_default();
     let mut standby_tasks = standby_tasks(&context, &group).await;
     let mut listing = Listing::new(&context, "client");
-    let matches = |it: &&GroupMember| listing.matches(&format!("{} {} {}", it.member_id, it.client_id, it.host));
+    let matches =
+        |member: &&GroupMember| listing.matches(&format!("{} {} {}", member.member_id, member.client_id, member.host));
     let mut members: Vec<&GroupMember> = group.members.iter().filter(matches).collect();
     members.shared_sort_by_key(|member| (&member.client_id, &member.member_id));
     let row = |member: &GroupMember| {
         let assignment = by_topic(&member.assignment);
-        let lag = Lag::of(&member.assignment.iter().filter_map(|it| Some((it.clone(), *positions.get(it)?))).collect());
+        let lag = Lag::of(
+            &member
+                .assignment
+                .iter()
+                .filter_map(|partition| Some((partition.clone(), *positions.get(partition)?)))
+                .collect(),
+        );
         MemberRow {
             id: member.member_id.clone(),
             instance_id: member.instance_id.clone(),

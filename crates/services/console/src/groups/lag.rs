@@ -75,7 +75,7 @@ impl Position {
     fn set_measured(&mut self, measured: Option<health::lag::Lag>) {
         let is_empty = self.uncommitted() == Some(0);
         self.measured = measured;
-        self.lag_records = measured.map(|it| it.records).or(is_empty.then_some(0));
+        self.lag_records = measured.map(|lag| lag.records).or(is_empty.then_some(0));
         self.lag_ms = measured.and_then(|measured| measured.ms).or(is_empty.then_some(0));
     }
 }
@@ -174,7 +174,7 @@ pub(crate) async fn of_listed(context: &Context, groups: &[Listed<'_>]) -> Vec<P
     let active: Vec<String> =
         groups.iter().filter(|group| group.has_members).map(|group| group.id.to_owned()).collect();
     let described = context.admin().describe_groups(active).await;
-    let errors = described.values().filter_map(|it| it.as_ref().err());
+    let errors = described.values().filter_map(|result| result.as_ref().err());
     report(
         context,
         "The assignments of",
@@ -194,14 +194,17 @@ pub(crate) async fn in_records(
     ids: &[(&str, bool)],
     assigned: &BTreeMap<&str, Vec<TopicPartition>>,
 ) -> Vec<Positions> {
-    let [consumers, shares]: [Vec<String>; 2] =
-        [false, true].map(|is_share| ids.iter().filter(|it| it.1 == is_share).map(|it| it.0.to_owned()).collect());
+    let [consumers, shares]: [Vec<String>; 2] = [false, true].map(|is_share| {
+        ids.iter().filter(|(_, is_share_group)| *is_share_group == is_share).map(|(id, _)| (*id).to_owned()).collect()
+    });
     let mut committed = context.admin().list_offsets_of_groups(&consumers).await;
     let mut started = context.admin().list_offsets_of_share_groups(&shares).await;
-    report(context, "The start offsets of", "group", started.values().filter_map(|it| it.as_ref().err()));
+
+    report(context, "The start offsets of", "group", started.values().filter_map(|result| result.as_ref().err()));
     let partitions = started.values().flatten().flat_map(BTreeMap::values);
     report(context, "The start offsets of", "partition", partitions.filter_map(|partition| partition.as_ref().err()));
-    report(context, "The committed offsets of", "group", committed.values().filter_map(|it| it.as_ref().err()));
+    report(context, "The committed offsets of", "group", committed.values().filter_map(|result| result.as_ref().err()));
+
     let positions_of = |&(id, is_share): &(&str, bool)| {
         let assigned = assigned.get(id).into_iter().flatten();
         let owned = Position { is_assigned: !is_share, ..Position::default() };
@@ -219,6 +222,7 @@ pub(crate) async fn in_records(
         positions.retain(|key, _| ["", &*key.topic].contains(&context.name("topic")));
         positions
     };
+
     let mut groups: Vec<Positions> = ids.iter().map(positions_of).collect();
     add_other_partitions(context, &mut groups).await;
     add_log_offsets(context, &mut groups).await;
@@ -228,12 +232,13 @@ pub(crate) async fn in_records(
 
 /// A member may have left before its first commit in a partition, or the partition may be new.
 async fn add_other_partitions(context: &Context, groups: &mut [Positions]) {
-    let topics_of = |positions: &Positions| BTreeSet::from_iter(positions.keys().map(|it| it.topic.to_string()));
+    let topics_of =
+        |positions: &Positions| BTreeSet::from_iter(positions.keys().map(|partition| partition.topic.to_string()));
     let topics: BTreeSet<String> = groups.iter().flat_map(topics_of).collect();
     let described = context.admin().describe_topics(topics).await;
     // A sink's configuration may name a topic that does not exist yet.
     let is_absent =
-        |name: &str| described.get(name).is_some_and(|it| it.as_ref().is_err_and(health::snapshot::is_deleted));
+        |name: &str| described.get(name).is_some_and(|result| result.as_ref().is_err_and(health::snapshot::is_deleted));
     for positions in groups {
         positions.retain(|partition, position| position.committed.is_some() || !is_absent(&partition.topic));
         for topic in topics_of(positions).iter().filter_map(|name| described.get(name)?.as_ref().ok()) {
@@ -275,12 +280,16 @@ async fn add_log_offsets(context: &Context, groups: &mut [Positions]) {
 pub(crate) async fn add_time(context: &Context, groups: &mut [Positions]) {
     let mut lags = Vec::new();
     for positions in groups.iter_mut() {
-        lags.push(positions.iter_mut().filter_map(|(key, it)| Some((key, it.measured.as_mut()?))).collect());
+        lags.push(
+            positions.iter_mut().filter_map(|(key, position)| Some((key, position.measured.as_mut()?))).collect(),
+        );
     }
     if health::lag::measure(&context.admin(), lags, MAX_SEARCHES, context.now_ms()).await.is_err() {
         context.missing("The lag in time needs the permission Read on the group's topics.");
     }
-    groups.iter_mut().flatten().for_each(|(_, position)| position.set_measured(position.measured));
+    for (_, position) in groups.iter_mut().flatten() {
+        position.set_measured(position.measured);
+    }
 }
 
 /// Adds one notice for all errors of a call.

@@ -78,6 +78,7 @@ pub(crate) async fn show(context: Context) -> Outcome {
     let query = context.form();
     let is_by_lag = listing.sort == "lag";
     let after = Some(query.raw("page")).filter(|id| !id.is_empty() && !is_by_lag);
+
     let (mut groups, mut positions, total, next) = if is_by_lag {
         let (groups, positions, total) = furthest_behind(&context, &listing.search).await?;
         (groups, positions, total, None)
@@ -89,6 +90,7 @@ pub(crate) async fn show(context: Context) -> Outcome {
         let positions = positions_of(&context, &found.groups).await;
         (found.groups, positions, found.total, next)
     };
+
     let trends = Trend::of_groups(&context, groups.iter().map(|group| group.id.clone()).collect());
     let (trends, (), ()) =
         tokio::join!(trends, summaries::count_members(&context, &mut groups), lag::add_time(&context, &mut positions));
@@ -98,6 +100,7 @@ pub(crate) async fn show(context: Context) -> Outcome {
         let topics = topics.into_iter().map(str::to_owned).collect();
         Row { trend: trend.unless_partial(&lag), group, topics, lag }
     };
+
     let groups = groups.into_iter().zip(positions).zip(trends).map(row).collect();
     let first = after.map(|_| context.link().with("page", ""));
     context.page("Consumer groups", &Page { topic, groups, total, next, first, listing, is_by_lag })

@@ -84,10 +84,13 @@ pub(super) async fn subtract(admin: &Admin, groups: &mut [Positions]) {
             search.committed.insert(committed.max(position.start.unwrap_or(0)));
         }
     }
+
     for round in 0..MAX_ROUNDS {
         let offsets = searches.iter().filter_map(|(key, search)| Some((key.clone(), search.next_offset(round)?)));
         let mut offsets: Vec<_> = offsets.take(MAX_PARTITIONS).collect();
-        let Some(bytes) = ROUND_BYTES.checked_div(offsets.len()).map(|it| it.min(MAX_PARTITION_BYTES)) else { break };
+        let Some(bytes) = ROUND_BYTES.checked_div(offsets.len()).map(|share| share.min(MAX_PARTITION_BYTES)) else {
+            break;
+        };
         for (index, backlog) in brokers::backlogs(admin, &offsets, bytes).await.into_iter().rev() {
             let (partition, offset) = offsets.swap_remove(index);
             searches.entry(partition).and_modify(|search| search.add(offset, backlog));
@@ -105,6 +108,7 @@ pub(super) async fn subtract(admin: &Admin, groups: &mut [Positions]) {
             }
         }
     }
+
     for (partition, position) in groups.iter_mut().flatten() {
         position.is_upper_bound = position.lag > Some(0);
         let (Some(search), Some(committed)) = (searches.get(partition), position.committed) else { continue };
@@ -112,6 +116,7 @@ pub(super) async fn subtract(admin: &Admin, groups: &mut [Positions]) {
             search.gaps.iter().map(|gap| (gap.end.min(search.end) - gap.start.max(committed)).max(0)).sum();
         position.after_gaps =
             search.gaps.iter().fold(committed, |next, gap| if gap.contains(&next) { gap.end } else { next });
+
         // The gaps may or may not be among the offsets that a share group has finished.
         let offsets = health::lag::offsets_behind(committed, search.end);
         let is_ambiguous = empty > 0 && position.lag < Some(offsets);
@@ -123,6 +128,7 @@ pub(super) async fn subtract(admin: &Admin, groups: &mut [Positions]) {
             // The lag of a share group already lacks the offsets that it has finished.
             records => position.lag = position.lag.map(|lag| lag.min(records)),
         }
+
         let is_complete = search.seen_from <= committed && search.position >= search.end;
         position.is_upper_bound = (is_ambiguous || !is_complete) && position.lag > Some(0);
     }

@@ -178,7 +178,8 @@ async fn selected_partitions(
                 return Err(("partitions", format!("The topic has the partitions 0 to {}.", count - 1)));
             }
             let ranges = &selection.partitions;
-            let selected = (0..count).filter(|it| ranges.is_empty() || ranges.iter().any(|range| range.contains(it)));
+            let selected =
+                (0..count).filter(|number| ranges.is_empty() || ranges.iter().any(|range| range.contains(number)));
             selected.map(|partition| TopicPartition::new(topic.as_str(), partition)).collect()
         }
     };
@@ -234,7 +235,7 @@ async fn commit(context: &Context, group: &Head, changes: &[Change]) -> Result<R
             changes.iter().map(|change| (change.key(), CommittedOffset::new(change.offset))).collect();
         context.admin().alter_group_offsets(&group.id, offsets).await?
     };
-    let failures: Vec<_> = outcomes.iter().filter_map(|(key, it)| Some((key, it.as_ref().err()?))).collect();
+    let failures: Vec<_> = outcomes.iter().filter_map(|(key, outcome)| Some((key, outcome.as_ref().err()?))).collect();
     let Some(&(partition, error)) = failures.first() else { return Ok(Ok(())) };
     match (outcomes.len() - failures.len(), error.code()) {
         (0, Some(ErrorCode::UnknownMemberId)) => Ok(Err(HAS_MEMBERS.to_owned())),

@@ -66,7 +66,7 @@ async fn paged_by_brokers(
         request.set_groups_of_topic(topic.to_owned());
     }
     let responses = admin.describe_activity(&brokers, &request).await;
-    let is_unfiltered = responses.values().flatten().any(|it| !it.is_filtered_by_topic());
+    let is_unfiltered = responses.values().flatten().any(|response| !response.is_filtered_by_topic());
     if (is_unfiltered && !topic.is_empty())
         || responses
             .values()
@@ -123,7 +123,7 @@ async fn all(context: &Context, search: &str) -> Result<Found, Error> {
         let ids: Vec<String> = groups.iter().map(|group| group.id.clone()).collect();
         let offsets = context.admin().list_offsets_of_groups(&ids).await;
         groups.retain(
-            |group| matches!(offsets.get(&group.id), Some(Ok(it)) if it.keys().any(|key| *key.topic == *topic)),
+            |group| matches!(offsets.get(&group.id), Some(Ok(committed)) if committed.keys().any(|key| *key.topic == *topic)),
         );
     }
     Ok(Found { total: groups.len(), groups })

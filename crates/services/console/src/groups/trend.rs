@@ -29,12 +29,13 @@ impl Trend {
     /// One for each group. On the page of a topic, it covers that topic.
     pub(super) async fn of_groups(context: &Context, ids: Vec<String>) -> Vec<Trend> {
         let axis = Axis::until(context.now_ms(), STEP_MS, POINTS);
-        let topic = Some(context.name("topic").to_owned()).filter(|it| !it.is_empty());
+        let topic = Some(context.name("topic").to_owned()).filter(|name| !name.is_empty());
         let graphs = ids.into_iter().map(|id| GraphQuery { subject: Subject::Group(id), topic: topic.clone(), axis });
         let query = ActivityQuery { graphs: graphs.collect(), ..ActivityQuery::default() };
         let reports = Reports::read(context, &query).await;
         let trend = |index| {
-            let values: Vec<_> = reports.line(&query, index).into_iter().map(|it| Some(f64::from(it?[0]))).collect();
+            let values: Vec<_> =
+                reports.line(&query, index).into_iter().map(|point| Some(f64::from(point?[0]))).collect();
             let known = Vec::from_iter(values.iter().flatten().copied());
             Trend { direction: direction(&known), is_stuck: is_stuck(&known), values }
         };
@@ -69,7 +70,7 @@ impl Trend {
 fn direction(values: &[f64]) -> Option<&'static str> {
     let recent = &values[values.len().saturating_sub(DIRECTION_POINTS)..];
     let range = |half: &[f64]| half.iter().copied().reduce(f64::min).zip(half.iter().copied().reduce(f64::max));
-    let (older, newer) = Some(recent).filter(|it| it.len() >= MIN_DIRECTION_POINTS)?.split_at(recent.len() / 2);
+    let (older, newer) = Some(recent).filter(|points| points.len() >= MIN_DIRECTION_POINTS)?.split_at(recent.len() / 2);
     let (older_min, older_max) = range(older)?;
     let (newer_min, newer_max) = range(newer)?;
     // A coordinator samples once a minute, so the halves can share a value.
@@ -83,7 +84,7 @@ fn direction(values: &[f64]) -> Option<&'static str> {
 /// The lag of a group that works is never the same for minutes, unless it is 0.
 fn is_stuck(values: &[f64]) -> bool {
     let recent = &values[values.len().saturating_sub(DIRECTION_POINTS)..];
-    recent.len() >= MIN_DIRECTION_POINTS && recent.iter().all(|it| *it > 0.0 && *it == recent[0])
+    recent.len() >= MIN_DIRECTION_POINTS && recent.iter().all(|lag| *lag > 0.0 && *lag == recent[0])
 }
 
 #[cfg(test)]

@@ -56,7 +56,7 @@ impl Row {
     fn of(key: &TopicPartition, reassignment: &Reassignment, survey: &Survey) -> Row {
         let Reassignment { replicas, adding, removing } = reassignment;
         let without = |ids: &[i32]| replicas.iter().copied().filter(|id| !ids.contains(id)).collect();
-        let leader = replicas.iter().filter_map(|id| replica(survey, *id, key)).find(|it| it.is_leader);
+        let leader = replicas.iter().filter_map(|id| replica(survey, *id, key)).find(|found| found.is_leader);
         let copies = adding.iter().map(|&broker| {
             let both = leader.zip(replica(survey, broker, key));
             NewReplica {
@@ -70,7 +70,7 @@ impl Row {
             partition: key.partition,
             from: without(adding),
             to: without(removing),
-            size_bytes: leader.map(|it| it.size_bytes),
+            size_bytes: leader.map(|leader| leader.size_bytes),
             copies: copies.collect(),
         }
     }

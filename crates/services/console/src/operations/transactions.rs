@@ -72,32 +72,36 @@ async fn find_hanging(context: &Context, minutes: u32) -> Result<(usize, Option<
     let request = DescribeActivityRequest { include_open_transactions: true, ..Default::default() };
     let survey = Survey::require(context, &request, "transactions").await?;
     let mut blocked: Vec<&Blocked> = survey.responses().flat_map(|(_, response)| &response.open_transactions).collect();
-    blocked.shared_sort_by_key(|it| it.last_stable_offset - it.high_watermark);
+    blocked.shared_sort_by_key(|partition| partition.last_stable_offset - partition.high_watermark);
     if blocked.len() > MAX_SEARCHED_PARTITIONS {
         let searched = fmt::plural(MAX_SEARCHED_PARTITIONS, "partition");
         context.missing(format!("Only the {searched} with the most blocked records were searched."));
     }
-    let key = |it: &Blocked| TopicPartition::new(it.topic.as_str(), it.partition);
-    let keys: Vec<TopicPartition> = blocked.iter().take(MAX_SEARCHED_PARTITIONS).map(|it| key(it)).collect();
+
+    let key = |partition: &Blocked| TopicPartition::new(partition.topic.as_str(), partition.partition);
+    let keys: Vec<TopicPartition> =
+        blocked.iter().take(MAX_SEARCHED_PARTITIONS).map(|partition| key(partition)).collect();
     let found = context.admin().find_hanging_transactions(keys, context.now_ms(), i64::from(minutes) * 60_000).await;
     let Some((found, failed)) = context.partial("Hanging transactions", found) else {
         return Ok((blocked.len(), None));
     };
+
     if let Some((key, error)) = failed.first_key_value() {
         context.missing(format!("The producers of {}, such as {key}: {error}", fmt::plural(failed.len(), "partition")));
     }
     if found.len() > MAX_HANGING_ROWS {
         context.missing(format!("The page shows {MAX_HANGING_ROWS} of {} hanging transactions.", found.len()));
     }
-    let rows = found.into_iter().take(MAX_HANGING_ROWS).filter_map(|it| {
-        let start_offset = it.producer.transaction_start_offset?;
-        let high_watermark = blocked.iter().find(|blocked| key(blocked) == it.partition)?.high_watermark;
+
+    let rows = found.into_iter().take(MAX_HANGING_ROWS).filter_map(|transaction| {
+        let start_offset = transaction.producer.transaction_start_offset?;
+        let high_watermark = blocked.iter().find(|blocked| key(blocked) == transaction.partition)?.high_watermark;
         Some(Hanging {
-            topic: it.partition.topic.to_string(),
-            partition: it.partition.partition,
+            topic: transaction.partition.topic.to_string(),
+            partition: transaction.partition.partition,
             start_offset,
-            producer_id: it.producer.producer_id,
-            last_write_ms: it.producer.last_timestamp_ms,
+            producer_id: transaction.producer.producer_id,
+            last_write_ms: transaction.producer.last_timestamp_ms,
             blocked_records: (high_watermark - start_offset).max(0),
         })
     });
@@ -112,21 +116,21 @@ async fn list_open(context: &Context, listing: &mut Listing) -> Result<Vec<Open>
     for (broker, error) in &listed.failed {
         context.missing(format!("The transactions that broker {broker} coordinates: {error}"));
     }
-    listed.found.retain(|it| listing.matches(&it.transactional_id));
+    listed.found.retain(|transaction| listing.matches(&transaction.transactional_id));
     listed.found.shared_sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
     let shown = listing.page_of(listed.found);
-    let ids: Vec<String> = shown.iter().map(|it| it.transactional_id.clone()).collect();
+    let ids: Vec<String> = shown.iter().map(|transaction| transaction.transactional_id.clone()).collect();
     let mut described = admin.describe_transactions(ids).await;
-    let rows = shown.into_iter().filter_map(|it| {
-        let details = match described.remove(&it.transactional_id)? {
+    let rows = shown.into_iter().filter_map(|transaction| {
+        let details = match described.remove(&transaction.transactional_id)? {
             Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => return None,
             details => context.partial("The details of a transaction", details),
         };
         Some(Open {
-            transactional_id: it.transactional_id,
-            state: details.as_ref().map_or(it.state, |it| it.state.clone()),
-            producer_id: it.producer_id,
-            open_ms: details.as_ref().and_then(|it| Some((context.now_ms() - it.start_time_ms?).max(0))),
+            transactional_id: transaction.transactional_id,
+            state: details.as_ref().map_or(transaction.state, |details| details.state.clone()),
+            producer_id: transaction.producer_id,
+            open_ms: details.as_ref().and_then(|details| Some((context.now_ms() - details.start_time_ms?).max(0))),
             timeout_ms: details.as_ref().map(|detail| detail.timeout_ms),
             partitions: details.map(|detail| some_of(&detail.partitions)).unwrap_or_default(),
         })

@@ -42,23 +42,26 @@ impl Graphs {
         let responses = || survey.responses().filter(|(id, _)| broker.is_none_or(|broker| broker == *id));
         let (_, newest) = responses().max_by_key(|(_, response)| response.now_at_ms)?;
         let brokers: Vec<_> = responses().map(|(id, response)| (id, &response.samples[..])).collect();
+
         let now_ms = newest.now_at_ms;
         let interval_ms = newest.sample_interval_ms.into();
         let recent = History::new(brokers.clone(), now_ms, interval_ms, MIN_SPAN_MS);
         let history = History::new(brokers, now_ms, interval_ms, history::span_ms(context));
-        let bytes_in = history.sum(|it| it.bytes_in_per_sec);
-        let bytes_out = history.sum(|it| it.bytes_out_per_sec);
-        let log_bytes = history.sum(|it| it.log_bytes as f64);
+        let bytes_in = history.sum(|sample| sample.bytes_in_per_sec);
+        let bytes_out = history.sum(|sample| sample.bytes_out_per_sec);
+        let log_bytes = history.sum(|sample| sample.log_bytes as f64);
+
         let latest = |value| recent.sum(value).into_iter().rev().flatten().next();
         let latency = if broker.is_some() { "Latency" } else { "Latency of the slowest broker" };
         let chart = |title, unit| Chart::new(title, history.start_ms, history.step_ms, unit);
-        let millis = |micros: fn(&Sample) -> i64| history.combine(|it| micros(it) as f64 / 1e3, f64::max);
+        let millis = |micros: fn(&Sample) -> i64| history.combine(|sample| micros(sample) as f64 / 1e3, f64::max);
         let gaps = if broker.is_some() { Gaps::default() } else { Gaps::of(survey) };
         let until_ms = gaps.until_ms();
+
         Some(Graphs {
-            bytes_in_per_sec: latest(|it| it.bytes_in_per_sec),
-            bytes_out_per_sec: latest(|it| it.bytes_out_per_sec),
-            log_bytes: latest(|it| it.log_bytes as f64),
+            bytes_in_per_sec: latest(|sample| sample.bytes_in_per_sec),
+            bytes_out_per_sec: latest(|sample| sample.bytes_out_per_sec),
+            log_bytes: latest(|sample| sample.log_bytes as f64),
             panel: Panel::new(
                 context,
                 vec![
@@ -67,12 +70,12 @@ impl Graphs {
                         .series("Out", bytes_out)
                         .incomplete_until(until_ms),
                     chart("Records", fmt::rate)
-                        .series("In", history.sum(|it| it.records_in_per_sec))
+                        .series("In", history.sum(|sample| sample.records_in_per_sec))
                         .incomplete_until(until_ms),
                     chart(latency, fmt::duration)
-                        .series("Produce p50", millis(|it| it.produce_p50_micros))
-                        .series("Produce p99", millis(|it| it.produce_p99_micros))
-                        .series("Fetch p99", millis(|it| it.fetch_p99_micros))
+                        .series("Produce p50", millis(|sample| sample.produce_p50_micros))
+                        .series("Produce p99", millis(|sample| sample.produce_p99_micros))
+                        .series("Fetch p99", millis(|sample| sample.fetch_p99_micros))
                         .incomplete_until(until_ms),
                     history.add_disk_lines(chart("Disk use", fmt::bytes), log_bytes, until_ms),
                 ],
@@ -94,7 +97,7 @@ struct History<'a> {
 impl<'a> History<'a> {
     fn new(brokers: Vec<(i32, &'a [Sample])>, now_ms: i64, interval_ms: i64, max_span_ms: i64) -> History<'a> {
         let interval_ms = interval_ms.max(1_000);
-        let oldest_ms = brokers.iter().filter_map(|(_, samples)| samples.first()).map(|it| it.at_ms).min();
+        let oldest_ms = brokers.iter().filter_map(|(_, samples)| samples.first()).map(|sample| sample.at_ms).min();
         let age_ms = now_ms - oldest_ms.unwrap_or(now_ms);
         let span_ms = age_ms.clamp(MIN_SPAN_MS, max_span_ms);
         // Samples that are older than an hour are further apart.
@@ -136,7 +139,7 @@ impl<'a> History<'a> {
         if self.brokers.len() > MAX_LINES {
             return chart.series("All brokers", sum).incomplete_until(incomplete_until_ms);
         }
-        let line = |samples| self.line(samples, |it| it.log_bytes as f64);
+        let line = |samples| self.line(samples, |sample| sample.log_bytes as f64);
         self.brokers.iter().fold(chart, |chart, (id, samples)| chart.series(format!("Broker {id}"), line(samples)))
     }
 }

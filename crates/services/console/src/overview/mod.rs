@@ -68,7 +68,7 @@ async fn overview(context: Context) -> Outcome {
         brokers: survey.cluster.nodes.len(),
         running_brokers: nodes.iter().filter(|node| node.is_broker && node.is_running()).count(),
         topics: crate::topics::count(&context, responder).await,
-        partitions: status.map(|it| it.partition_count),
+        partitions: status.map(|status| status.partition_count),
         graphs: Graphs::of(&context, &survey, None),
         quorum: quorum.as_ref().ok().map(Quorum::of),
         nodes,

@@ -50,9 +50,13 @@ pub(super) async fn examine(
             (visible.map(|(listing, _)| health::conditions::findings(listing)).unwrap_or_default(), None)
         }
     };
+
     found.extend(Failure::not_among(&connectors, &found));
     let mut findings = Findings::by_cause(context, found).await;
-    findings.rows.iter_mut().flat_map(|row| &mut row.subjects).for_each(|link| Failure::relink(&connectors, link));
+    for link in findings.rows.iter_mut().flat_map(|row| &mut row.subjects) {
+        Failure::relink(&connectors, link);
+    }
+
     let mut tone = findings.tone();
     let mut details = Vec::new();
     let problems = findings.problems();
@@ -61,6 +65,7 @@ pub(super) async fn examine(
     let count = problems.len() + groups.iter().filter(|group| !Failure::has_group(&connectors, group.label())).count();
     let shows_problem = |worst: &&Row| stopped_writes.is_none() && (worst.is_error || groups.is_empty());
     details.extend(findings.rows.first().filter(shows_problem).and_then(|worst| worst.clients_sentence.clone()));
+
     let sentence = match (stopped_writes, findings.rows.first(), groups) {
         (Some((sentence, detail)), ..) => {
             tone = "bad";
@@ -73,7 +78,9 @@ pub(super) async fn examine(
         }
         (None, Some(worst), _) if worst.is_error || groups.is_empty() => {
             let affected = fmt::plural(worst.partition_count, "partition");
-            details.extend((worst.partition_count > 0).then(|| format!("This affects {affected}.")));
+            if worst.partition_count > 0 {
+                details.push(format!("This affects {affected}."));
+            }
             match worst.cause.len() > MAX_HEADLINE_CAUSE_BYTES {
                 true => format!("{}.", worst.problem),
                 false => format!("{}: {}.", worst.problem, worst.cause.trim_end_matches('.')),
@@ -92,7 +99,10 @@ pub(super) async fn examine(
             "The cluster is healthy.".to_owned()
         }
     };
-    details.extend((count > 1).then(|| format!("{} are listed below.", fmt::plural(count, "problem"))));
+
+    if count > 1 {
+        details.push(format!("{} are listed below.", fmt::plural(count, "problem")));
+    }
     details.extend(rejection.map(|error| if is_unsupported(error) { NOT_VLTAVA } else { NOT_ALLOWED }.to_owned()));
     Verdict { tone, sentence, detail: details.join(" "), findings }
 }
@@ -121,7 +131,7 @@ async fn examine_cluster(
     };
     found.extend(health::alerts::findings(survey.responses()));
     // The brokers' metadata can differ for a moment. The one that knows of most problems decides.
-    if let Some((id, report)) = survey.responses().max_by_key(|(_, it)| it.topic_count) {
+    if let Some((id, report)) = survey.responses().max_by_key(|(_, response)| response.topic_count) {
         let has_unreachable = down.iter().any(|id| survey.results.contains_key(id));
         let others = if has_unreachable {
             crate::topics::first_names(context, id, MAX_EXAMINED_TOPICS).await
@@ -131,7 +141,8 @@ async fn examine_cluster(
         found.extend(add_topics(context, &mut snapshot, report, others, quorum.is_ok()).await);
     }
     let findings = checks::faults(&snapshot, STYLE).into_iter().chain(found).collect();
-    let total = survey.responses().map(|(_, it)| usize::try_from(it.status.partition_count).unwrap_or(0)).max();
+    let total =
+        survey.responses().map(|(_, response)| usize::try_from(response.status.partition_count).unwrap_or(0)).max();
     let stopped = stopped_writes(&snapshot, total.unwrap_or(0), |topic| context.config().is_internal(topic));
     (health::conditions::without_duplicates(findings), stopped)
 }
@@ -153,9 +164,11 @@ fn stopped_writes(snapshot: &Snapshot, total: usize, is_internal: impl Fn(&str) 
     let mut down: Vec<i32> = snapshot.brokers.keys().copied().filter(|id| !snapshot.is_alive(*id)).collect();
     // While there is a quorum, a broker that does not respond is fenced within seconds, or only the console misses it.
     let unreachable = if has_quorum { Vec::new() } else { down.clone() };
-    let is_stopped = |it: &&Partition| writes::obstacle(it.leader, &it.isr, it.min_isr, &unreachable).is_some();
+    let is_stopped = |partition: &&Partition| {
+        writes::obstacle(partition.leader, &partition.isr, partition.min_isr, &unreachable).is_some()
+    };
     let stopped: Vec<&Partition> = snapshot.partitions.iter().filter(is_stopped).collect();
-    down.retain(|id| !has_quorum || stopped.iter().any(|it| it.replicas.contains(id)));
+    down.retain(|id| !has_quorum || stopped.iter().any(|partition| partition.replicas.contains(id)));
     let cause = match (has_quorum, &down[..]) {
         (true, []) => "too few replicas are in sync".to_owned(),
         (true, _) => format!("{} down", named_are("broker", &down)),
@@ -181,7 +194,7 @@ fn stopped_writes(snapshot: &Snapshot, total: usize, is_internal: impl Fn(&str) 
             format!("Writes fail in {bound}{} of {all}: {cause}.", fmt::count(stopped.len()))
         }
     };
-    let mut topics: Vec<&str> = stopped.iter().map(|it| &*it.key.topic).collect();
+    let mut topics: Vec<&str> = stopped.iter().map(|partition| &*partition.key.topic).collect();
     topics.shared_sort_by_key(|topic| (is_internal(topic), *topic));
     topics.dedup();
     let partitions = fmt::plural(stopped.len(), "partition");

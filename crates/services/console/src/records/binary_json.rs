@@ -84,7 +84,7 @@ impl<'a> Printer<'a> {
             0xc3 => self.put("true"),
             0xc4..=0xc6 => self.take(number).and_then(|bytes| self.bytes(bytes)),
             0xc7..=0xc9 | 0xd4..=0xd8 => {
-                self.take(number + 1).and_then(|it| self.extension(it[0].cast_signed(), &it[1..]))
+                self.take(number + 1).and_then(|bytes| self.extension(bytes[0].cast_signed(), &bytes[1..]))
             }
             0xca => self.float(f32::from_bits(number as u32)),
             0xcb => self.float(f64::from_bits(number)),
@@ -159,6 +159,7 @@ impl<'a> Printer<'a> {
         self.put(if is_map { "{" } else { "[" })?;
         let mut count = 0;
         let mut keys = Vec::new();
+
         while length.map_or_else(|| !self.take_break(), |length| count < length) {
             self.put(if count > 0 { "," } else { "" })?;
             if is_map {
@@ -174,6 +175,7 @@ impl<'a> Printer<'a> {
             self.value()?;
             count += 1;
         }
+
         keys.shared_sort_by(|a, b| self.out[a.clone()].cmp(&self.out[b.clone()]));
         if keys.windows(2).any(|pair| self.out[pair[0].clone()] == self.out[pair[1].clone()]) {
             return Err("two keys of a map would be the same in JSON");

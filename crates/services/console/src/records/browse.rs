@@ -67,6 +67,7 @@ pub(super) async fn show(context: Context) -> Outcome {
     if let Err(error) = source::check_partition(query.scope.partition, extent.partition_count) {
         form.reject("partition", error);
     }
+
     let title = format!("Records of {topic}");
     let waiting = context.link().with("wait", true);
     let mut page = Browse {
@@ -82,6 +83,7 @@ pub(super) async fn show(context: Context) -> Outcome {
     if !page.form.is_valid() {
         return context.rejected(&title, &page);
     }
+
     if page.form.is_checked("live") {
         page.tail = Some(tail::link(&query));
     } else if query.filter.is_empty() {

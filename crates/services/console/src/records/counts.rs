@@ -92,6 +92,7 @@ async fn count(source: Source, query: Query, extent: Extent, column: Column) -> 
     let mut counts = Counts { is_complete: true, warnings: query.doubts, ..Counts::default() };
     let mut by_value: BTreeMap<Option<Vec<u8>>, u64> = BTreeMap::new();
     let mut undecoded: Option<String> = None;
+
     while let Some(event) = reader.next().await {
         match event {
             Event::Record(record) => {
@@ -104,6 +105,7 @@ async fn count(source: Source, query: Query, extent: Extent, column: Column) -> 
                         undecoded.get_or_insert_with(|| reason.to_string());
                     }
                 }
+
                 let parts = [key.or(record.key.as_deref()), value.or(record.value.as_deref())];
                 let found = Fields::new(&record, parts).text(&column, MAX_VALUE_BYTES);
                 let is_short = found.as_ref().is_none_or(|found| found.len() <= MAX_VALUE_BYTES);
@@ -130,6 +132,7 @@ async fn count(source: Source, query: Query, extent: Extent, column: Column) -> 
     if by_value.len() >= MAX_VALUES {
         counts.warnings.push(format!("Only the first {} different values were counted.", fmt::count(MAX_VALUES)));
     }
+
     let mut values: Vec<_> = by_value.into_iter().collect();
     values.shared_sort_by_key(|(_, records)| u64::MAX - records);
     for (value, records) in values.into_iter().take(MAX_ROWS) {

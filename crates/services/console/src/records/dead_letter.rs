@@ -57,12 +57,12 @@ impl DeadLetter {
         };
         Some(DeadLetter {
             topic: header("topic")?,
-            partition: header("partition").and_then(|it| it.parse().ok()),
-            offset: header("offset").and_then(|it| it.parse().ok()),
+            partition: header("partition").and_then(|text| text.parse().ok()),
+            offset: header("offset").and_then(|text| text.parse().ok()),
             group: header("group"),
             connector: header("connector.name"),
             cause: header("message").or_else(|| header("exception.message")).unwrap_or_default(),
-            deliveries: header("delivery.count").and_then(|it| it.parse().ok()),
+            deliveries: header("delivery.count").and_then(|text| text.parse().ok()),
             has_copy: prefix == CONNECT_PREFIX || redrive::Letter(record).copy().is_some(),
             identity: if prefix == SHARE_PREFIX { Identity::of(record) } else { Identity::default() },
             warning: None,
@@ -117,7 +117,9 @@ impl Letters {
             Some(LetterRow { partition: row.partition, offset: row.offset, timestamp_ms: row.timestamp_ms, letter })
         });
         scan.failures.check_access()?;
-        scan.warnings().into_iter().for_each(|warning| context.missing(warning));
+        for warning in scan.warnings() {
+            context.missing(warning);
+        }
         let mut rows: Vec<LetterRow> = rows.collect();
         original::verify(context, rows.iter_mut().map(|row| &mut row.letter).collect()).await;
         Ok(Letters { rows })

@@ -136,6 +136,7 @@ impl Schemas {
         if bytes.len() > MAX_PAYLOAD_BYTES {
             return Err(Undecoded::TooLarge);
         }
+
         let payload = loop {
             let id = match decoder.open_cached(bytes, header)? {
                 Lookup::Ready(payload) => break payload,
@@ -147,6 +148,7 @@ impl Schemas {
             if self.failed_lookups >= MAX_FAILED_LOOKUPS {
                 return Err(Undecoded::NotLookedUp(id));
             }
+
             let decoder = decoder.clone();
             let fetched = runtime.spawn(async move { decoder.fetch(id).await }).await;
             if let Err(error) = fetched.unwrap_or_else(|error| Err(Error::Unavailable(error.to_string()))) {
@@ -155,6 +157,7 @@ impl Schemas {
                 return Err(error.into());
             }
         };
+
         payload.codec.decode_json_within(payload.bytes, MAX_JSON_BYTES, json)?;
         if let SchemaId::Id(id) = payload.id {
             let is_trusted = match self.trusted.get(&(part, id)) {

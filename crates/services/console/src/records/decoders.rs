@@ -72,7 +72,9 @@ fn float(bytes: &[u8]) -> Option<String> {
 fn uuid(bytes: &[u8]) -> Option<String> {
     match bytes.len() {
         16 => Some([0..4, 4..6, 6..8, 8..10, 10..16].map(|part| hex(&bytes[part]).replace(' ', "")).join("-")),
-        36 if bytes.iter().all(|it| it.is_ascii_hexdigit() || *it == b'-') => String::from_utf8(bytes.to_vec()).ok(),
+        36 if bytes.iter().all(|byte| byte.is_ascii_hexdigit() || *byte == b'-') => {
+            String::from_utf8(bytes.to_vec()).ok()
+        }
         _ => None,
     }
 }

@@ -80,10 +80,9 @@ fn with_headers(record: &ConsumerRecord) -> Result<Form, Error> {
             true => percent_encode(bytes, ESCAPED).to_string(),
             false => editable(bytes).unwrap_or_default().to_owned(),
         };
-        let lines = record
-            .headers
-            .iter()
-            .map(|it| Vec::from_iter([&it.key].into_iter().chain(&it.value).map(|it| text(it))).join("="));
+        let lines = record.headers.iter().map(|header| {
+            Vec::from_iter([&header.key].into_iter().chain(&header.value).map(|part| text(part))).join("=")
+        });
         let lines = Vec::from_iter(lines).join("\n");
         let parsed = parse_headers(&lines, is_escaped).ok()?;
         let original = record.headers.iter().map(|header| (&header.key[..], header.value.as_deref()));

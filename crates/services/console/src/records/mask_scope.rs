@@ -42,7 +42,7 @@ pub(super) async fn learn(context: &Context) {
         let Some(topic) = configured.dead_letters.as_ref().filter(|_| known.len() < MAX_TOPICS) else { continue };
         let sources = known.entry(topic.clone()).or_insert(Some(BTreeSet::new()));
         let union = sources.as_ref().zip(configured.all()).map(|(old, new)| old | new);
-        *sources = union.filter(|it| it.len() <= MAX_SOURCES);
+        *sources = union.filter(|topics| topics.len() <= MAX_SOURCES);
     }
 }
 
@@ -149,8 +149,9 @@ impl Masker {
 /// A failed lookup must not show more than a successful one: the topic may be deleted, or the user may lack
 /// DescribeConfigs.
 fn may_hold_dead_letters(configs: Option<Vec<ConfigEntry>>) -> bool {
-    let is_enabled =
-        |it: &ConfigEntry| it.name == "errors.deadletterqueue.group.enable" && it.value.as_deref() == Some("true");
+    let is_enabled = |entry: &ConfigEntry| {
+        entry.name == "errors.deadletterqueue.group.enable" && entry.value.as_deref() == Some("true")
+    };
     configs.is_none_or(|entries| entries.iter().any(is_enabled))
 }
 

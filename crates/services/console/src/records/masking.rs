@@ -86,7 +86,9 @@ impl MaskingRules {
     pub(super) fn mask_with_sources(&self, topic: &str, sources: Option<&BTreeSet<String>>) -> Option<Mask> {
         let rules = self.0.iter().filter(|rule| matches(&rule.topics, topic) || rule.covers(sources));
         rules.map(|rule| rule.mask.clone()).reduce(|mut all, mask| {
-            all.paths.iter_mut().zip(mask.paths).for_each(|(all, paths)| all.extend(paths));
+            for (all, paths) in all.paths.iter_mut().zip(mask.paths) {
+                all.extend(paths);
+            }
             all.headers.extend(mask.headers);
             all
         })
@@ -139,7 +141,7 @@ fn matches(patterns: &[String], name: &str) -> bool {
 
 /// `card_number` and `cardNumber` are the same field, as in Protobuf.
 fn normalized(name: &str) -> impl Iterator<Item = char> {
-    name.chars().filter(|it| !matches!(it, '_' | '-')).flat_map(char::to_lowercase)
+    name.chars().filter(|character| !matches!(character, '_' | '-')).flat_map(char::to_lowercase)
 }
 
 impl Mask {
@@ -157,7 +159,7 @@ impl Mask {
             _ if field
                 .split_whitespace()
                 .skip(1)
-                .any(|it| matches!(it.split('.').next(), Some("key" | "value" | "header"))) =>
+                .any(|word| matches!(word.split('.').next(), Some("key" | "value" | "header"))) =>
             {
                 return false;
             }
@@ -165,7 +167,7 @@ impl Mask {
             ["header", _, ..] => self.headers.push(steps[1..].join(".")),
             [part @ ("key" | "value"), ..] => {
                 self.paths[usize::from(part == "value")]
-                    .push(steps[1..].iter().map(|it| normalized(it).collect()).collect());
+                    .push(steps[1..].iter().map(|step| normalized(step).collect()).collect());
             }
             _ => return false,
         }
@@ -260,7 +262,9 @@ impl Search<'_> {
             }
             _ => self.scanner.skip().map(|_| false).ok()?,
         };
-        self.found.extend(is_hidden.then_some(start..self.scanner.position()));
+        if is_hidden {
+            self.found.push(start..self.scanner.position());
+        }
         (self.found.len() <= MAX_HIDDEN_FIELDS).then_some(())
     }
 
@@ -268,6 +272,7 @@ impl Search<'_> {
         let mut has_more = self.scanner.open(close).ok()?;
         let mut is_any = false;
         let mut packed = None;
+
         while has_more {
             if close == b']' {
                 self.value(paths, is_opaque)?;
@@ -285,6 +290,7 @@ impl Search<'_> {
             }
             has_more = self.scanner.more(close).ok()?;
         }
+
         self.found.extend(packed.filter(|_| is_any));
         Some(())
     }

@@ -33,8 +33,8 @@ impl Identity {
             str::from_utf8(found.value.as_deref()?).ok()
         };
         Identity {
-            topic_id: header("vltava.dlq.topic.id").and_then(|it| it.parse().ok()),
-            leader_epoch: header("vltava.dlq.leader.epoch").and_then(|it| it.parse().ok()),
+            topic_id: header("vltava.dlq.topic.id").and_then(|text| text.parse().ok()),
+            leader_epoch: header("vltava.dlq.leader.epoch").and_then(|text| text.parse().ok()),
             copy: Letter(letter).copy().map(|(key, value)| hash([&key, &value])),
         }
     }
@@ -62,7 +62,7 @@ pub(super) async fn mark_gone(admin: &Admin, rows: &mut [Row]) {
     let positions: BTreeSet<Position> = rows.iter().filter_map(|row| row.dead_letter.as_ref()?.position()).collect();
     let absent = pages::absent_records(admin, positions).await;
     for letter in rows.iter_mut().filter_map(|row| row.dead_letter.as_deref_mut()) {
-        letter.is_gone = letter.position().is_some_and(|it| absent.contains(&it));
+        letter.is_gone = letter.position().is_some_and(|position| absent.contains(&position));
     }
 }
 
@@ -74,7 +74,9 @@ pub(super) async fn verify(context: &Context, mut letters: Vec<&mut DeadLetter>)
             // If an existing topic cannot be read, the link leads to that error and not to a wrong record.
             let verified = verify_topic(context, topic, &mut letters).await;
             if verified.is_err_and(|error| error.status == axum::http::StatusCode::NOT_FOUND) {
-                letters.iter_mut().filter(|letter| letter.topic == *topic).for_each(|letter| letter.is_gone = true);
+                for letter in letters.iter_mut().filter(|letter| letter.topic == *topic) {
+                    letter.is_gone = true;
+                }
             }
         }
     };
@@ -87,6 +89,7 @@ async fn verify_topic(context: &Context, topic: &str, letters: &mut [&mut DeadLe
     let source = Source::of(context, IsolationLevel::ReadUncommitted, View::of(context, topic, &mut Form::default()))?;
     let extent = source.extent(Scope::default()).await?;
     let ids = topic_ids(&source.admin, topic).await;
+
     let mut offsets: BTreeMap<i32, BTreeSet<i64>> = BTreeMap::new();
     for letter in letters.iter_mut().filter(|letter| letter.topic == topic) {
         let Some((partition, offset)) = letter.partition.zip(letter.offset) else { continue };
@@ -97,10 +100,12 @@ async fn verify_topic(context: &Context, topic: &str, letters: &mut [&mut DeadLe
             offsets.entry(partition).or_default().insert(offset);
         }
     }
+
     let mut reader = source.reader();
     for (partition, offsets) in offsets {
         reader.add(partition, &Vec::from_iter(offsets.into_iter().map(|offset| offset..offset + 1)));
     }
+
     while let Some(event) = reader.next().await {
         let Event::Record(found) = event else { continue };
         // A letter and its original can have different masks.
@@ -111,7 +116,7 @@ async fn verify_topic(context: &Context, topic: &str, letters: &mut [&mut DeadLe
             letters.iter_mut().filter(|letter| letter.topic == topic && (letter.partition, letter.offset) == position)
         {
             let mismatch = letter.identity.mismatch(&found, content, ids.as_deref());
-            letter.warning = mismatch.map(|it| format!("The record at this offset {it}."));
+            letter.warning = mismatch.map(|difference| format!("The record at this offset {difference}."));
         }
     }
     Ok(())
@@ -124,5 +129,5 @@ async fn topic_ids(admin: &Admin, topic: &str) -> Option<Vec<Uuid>> {
     let entries = configs.into_values().next()?.ok()?;
     let former =
         entries.iter().find(|entry| entry.name == "vltava.former.topic.ids").and_then(|entry| entry.value.as_deref());
-    Some(former.unwrap_or_default().split(',').filter_map(|it| it.parse().ok()).chain([id]).collect())
+    Some(former.unwrap_or_default().split(',').filter_map(|earlier| earlier.parse().ok()).chain([id]).collect())
 }

@@ -60,7 +60,7 @@ pub(super) async fn show(context: Context) -> Outcome {
     if let Some(registry) = context.registry()? {
         let subjects = context.partial("The topic's subjects", registry.subjects(Some(&page.topic), false).await);
         for part in PARTS {
-            if subjects.iter().flatten().any(|it| *it == format!("{}-{part}", page.topic)) {
+            if subjects.iter().flatten().any(|subject| *subject == format!("{}-{part}", page.topic)) {
                 fill_sample(&context, &registry, &mut page.form, part).await;
             }
         }
@@ -95,8 +95,10 @@ async fn process(context: Context, sends: bool) -> Outcome {
         fill_sample(&context, &registry, &mut form, part).await;
         return Page::new(&context, form).respond(&context);
     }
+
     let partition = form.number("partition");
     source::check_partition(partition, partition_count).unwrap_or_else(|error| form.reject("partition", error));
+
     let mut warnings = String::new();
     let key = if form.raw("key").is_empty() && !form.is_checked("empty_key") {
         None
@@ -111,12 +113,14 @@ async fn process(context: Context, sends: bool) -> Outcome {
         }
         None
     };
+
     let headers = parse_headers(form.raw("headers"), form.is_checked("escaped"));
     let headers = headers.inspect_err(|error| form.reject("headers", error)).unwrap_or_default();
     let headers: Vec<_> = headers.iter().map(|(name, value)| (name.as_str(), value.as_deref())).collect();
     let key = key.as_deref();
     let value = value.as_deref();
     let record = ProducerRecord { partition, key, value, headers: &headers, ..ProducerRecord::to(&topic) };
+
     // The page sends the warnings that it has shown.
     if sends && !warnings.is_empty() && form.fields().any(|(field, shown)| field == "warned" && shown != warnings) {
         form.fail(format!("Nothing was sent.{warnings} Produce again to accept this."));
@@ -125,6 +129,7 @@ async fn process(context: Context, sends: bool) -> Outcome {
     if sends && let Some(redirect) = send(&context, &mut form, record, &warnings).await? {
         return Ok(redirect);
     }
+
     let [key, value] = [key, value].map(|part| part.map_or_else(|| "null".to_owned(), |bytes| fmt::bytes(bytes.len())));
     let verdict = form.is_valid().then(|| format!("Key: {key}. Value: {value}. Nothing was sent.{warnings}"));
     Page { verdict, ..Page::new(&context, form) }.respond(&context)
@@ -136,7 +141,7 @@ async fn writer(context: &Context, registry: &Client, form: &mut Form, part: &st
     let mut options = EncoderOptions::default();
     options.subject = SubjectStrategy::Fixed(form.get(&subject).to_owned());
     options.selection = form.number(&format!("{part}_schema_id")).map_or(Selection::Latest, Selection::Id);
-    options.message = Some(form.get(&format!("{part}_message")).to_owned()).filter(|it| !it.is_empty());
+    options.message = Some(form.get(&format!("{part}_message")).to_owned()).filter(|name| !name.is_empty());
     let writer = Encoder::new(registry.clone(), options).fetch(context.name("topic"), None).await;
     writer.inspect_err(|error| form.reject(&subject, error)).ok()
 }
@@ -185,7 +190,7 @@ pub(super) fn parse_headers(lines: &str, is_escaped: bool) -> Result<Vec<Header>
         match is_escaped {
             true => Some((
                 percent_decode_str(name).decode_utf8().ok()?.into_owned(),
-                value.map(|it| percent_decode_str(it).collect()),
+                value.map(|encoded| percent_decode_str(encoded).collect()),
             )),
             false => value.filter(|_| !name.is_empty()).map(|value| (name.to_owned(), Some(value.as_bytes().to_vec()))),
         }
@@ -210,7 +215,7 @@ pub(super) async fn send(
     // A producer would create a missing topic.
     match source::partitions(&context.admin(), record.topic).await.map_err(Error::from) {
         Ok(all) => {
-            source::check_partition(record.partition, all.len()).unwrap_or_else(|it| form.reject("partition", it))
+            source::check_partition(record.partition, all.len()).unwrap_or_else(|error| form.reject("partition", error))
         }
         Err(error) => fail(form, Error::new(error.status, format!("Nothing was sent to {}: {error}", record.topic)))?,
     }

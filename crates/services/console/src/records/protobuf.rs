@@ -65,6 +65,7 @@ impl Uploads {
         if size > MAX_UPLOAD_BYTES || files.len() > MAX_FILES {
             return Err(format!("Upload at most {MAX_FILES} files with {} together.", fmt::bytes(MAX_UPLOAD_BYTES)));
         }
+
         let imported: Vec<String> = files.iter().flat_map(|file| imports(&file.text)).collect();
         let short_name = message.and_then(|name| name.rsplit('.').next()).unwrap_or_default();
         files.sort_by_cached_key(|file| {
@@ -72,14 +73,17 @@ impl Uploads {
             (defines, !imported.iter().any(|path| is_named(path, file)), file.name.clone())
         });
         let main = files.pop().ok_or("Choose a file, or paste its text.")?;
+
         let mut references = Vec::new();
         resolve(&main.text, &mut files, &mut references);
         let schema = Schema::parse(SchemaType::Protobuf, &main.text, &references).map_err(|error| {
             format!("{error}{}", [&main].into_iter().chain(&references).find_map(invisible).unwrap_or_default())
         })?;
         let codec = Codec::new(&schema, message).map_err(|error| error.to_string())?;
+
         let texts: Vec<&str> = references.iter().chain([&main]).map(|file| file.text.as_str()).collect();
         let hash = row::hex(&digest(&SHA256, texts.join("\0").as_bytes()).as_ref()[..16]).replace(' ', "");
+
         let mut uploads = self.0.lock();
         uploads.retain(|(known, ..)| *known != hash);
         uploads.push_front((hash.clone(), schema, size));
@@ -92,8 +96,10 @@ impl Uploads {
 
 /// Names the first invisible character outside line comments. Text from a web page often has no-break spaces.
 fn invisible(file: &ResolvedReference) -> Option<String> {
-    let is_invisible =
-        |it: &char| !it.is_ascii_whitespace() && (it.is_whitespace() || it.is_control() || *it == '\u{200b}');
+    let is_invisible = |character: &char| {
+        !character.is_ascii_whitespace()
+            && (character.is_whitespace() || character.is_control() || *character == '\u{200b}')
+    };
     let name = if file.name.is_empty() { "the text" } else { &file.name };
     file.text.lines().zip(1..).find_map(|(line, number)| {
         let code = u32::from(line.split("//").next()?.chars().find(is_invisible)?);

@@ -153,15 +153,20 @@ async fn read(context: &Context) -> Result<(Source, ConsumerRecord, bool), Error
     else {
         return Err(Error::not_found("The partition and the offset in the address must be numbers."));
     };
+
     super::mask_scope::learn(context).await;
     let mut form = context.form();
     let source = Source::of(context, IsolationLevel::ReadUncommitted, View::read(context, &mut form))?;
-    DECODER_FIELDS.iter().filter_map(|field| form.error(field)).for_each(|error| context.missing(error));
+    for error in DECODER_FIELDS.iter().filter_map(|field| form.error(field)) {
+        context.missing(error);
+    }
+
     let extent = source.extent(Scope { partition: Some(partition), ..Scope::default() }).await?;
     source::check_partition(Some(partition), extent.partition_count).map_err(Error::not_found)?;
     let Some(offsets) = extent.ranges.get(&partition) else {
         return Err(Error::unavailable(extent.failures.sentences().concat()));
     };
+
     let missing =
         |reason: &str| Error::not_found(format!("Partition {partition} has no record at offset {offset}: {reason}."));
     if offset < offsets.start {
@@ -170,6 +175,7 @@ async fn read(context: &Context) -> Result<(Source, ConsumerRecord, bool), Error
     if offset >= offsets.end {
         return Err(missing(&format!("the next record will get offset {}", offsets.end)));
     }
+
     let mut reader = source.reader();
     reader.add(partition, std::slice::from_ref(&(offset..offset + 1)));
     while let Some(event) = reader.next().await {

@@ -119,9 +119,10 @@ fn header_preview(record: &ConsumerRecord) -> String {
     };
     let first = record.headers.iter().take(LISTED_HEADERS);
     let mut parts: Vec<String> =
-        first.map(|it| format!("{}={}", show(Some(&it.key)), show(it.value.as_deref()))).collect();
-    parts
-        .extend((record.headers.len() > LISTED_HEADERS).then(|| format!("+{}", record.headers.len() - LISTED_HEADERS)));
+        first.map(|header| format!("{}={}", show(Some(&header.key)), show(header.value.as_deref()))).collect();
+    if record.headers.len() > LISTED_HEADERS {
+        parts.push(format!("+{}", record.headers.len() - LISTED_HEADERS));
+    }
     parts.join(", ")
 }
 
@@ -315,7 +316,7 @@ fn hex_dump(bytes: &[u8]) -> String {
     let mut dump = String::new();
     for (index, line) in bytes.chunks(BYTES_PER_DUMP_LINE).enumerate() {
         let ascii: String =
-            line.iter().map(|it| if matches!(it, b' '..=b'~') { char::from(*it) } else { '.' }).collect();
+            line.iter().map(|byte| if matches!(byte, b' '..=b'~') { char::from(*byte) } else { '.' }).collect();
         // Writing to a string cannot fail.
         let _ = writeln!(dump, "{:04x}  {:<47}  {ascii}", index * BYTES_PER_DUMP_LINE, hex(line));
     }

@@ -126,7 +126,8 @@ impl Source {
 
     async fn narrow(&self, extent: &mut Extent, spec: OffsetSpec, apply: fn(&mut Range<Offset>, Option<Offset>)) {
         let partitions = extent.ranges.iter().filter(|(_, range)| !range.is_empty());
-        let specs: Vec<_> = partitions.map(|(it, _)| (TopicPartition::new(self.topic.clone(), *it), spec)).collect();
+        let specs: Vec<_> =
+            partitions.map(|(number, _)| (TopicPartition::new(self.topic.clone(), *number), spec)).collect();
         for (TopicPartition { partition, .. }, listed) in self.admin.list_offsets(specs, self.isolation).await {
             match listed {
                 Ok(listed) => _ = extent.ranges.entry(partition).and_modify(|range| apply(range, listed.offset)),

@@ -52,6 +52,7 @@ async fn follow(source: Source, mut query: Query, output: &Output<Event>) -> Res
     let mut matcher = Matcher::new(&source, query.filter.clone(), scope);
     let mut partition_count = None;
     let mut reported = None;
+
     loop {
         let extent = source.extent(scope).await?;
         let first_new = *partition_count.get_or_insert(extent.partition_count);
@@ -61,6 +62,7 @@ async fn follow(source: Source, mut query: Query, output: &Output<Event>) -> Res
             let start = seen.get(partition).map_or(default, |seen| (*seen).clamp(offsets.start, offsets.end));
             (*partition, start..offsets.end)
         });
+
         let mut scan = Scan::new(source.clone(), matcher, ranges.collect(), Direction::Older, MAX_RECORDS_PER_ROUND);
         scan.failures = extent.failures;
         let has_news = scan.unread() > 0;
@@ -68,11 +70,13 @@ async fn follow(source: Source, mut query: Query, output: &Output<Event>) -> Res
             // The time may have ended during a fetch. Its records are here now, and must not count as skipped.
             scan.run(Duration::ZERO).await;
         }
+
         let mut rows = scan.rows().await;
         super::original::mark_gone(&source.admin, &mut rows).await;
         let round = Round { view: &query.view, rows, skipped_offsets: scan.remaining() };
         scan.failures.check_access()?;
         seen.extend(extent.ranges.iter().map(|(partition, offsets)| (*partition, offsets.end)));
+
         let warnings = Some(scan.warnings().join(" "));
         if has_news || warnings != reported {
             output.send(event(&round, &seen, warnings.as_deref())?).await;

@@ -18,7 +18,9 @@ pub(super) async fn show(context: Context) -> Outcome {
     let mut listing = Listing::new(&context, "name");
     let mut topics = context.admin().list_topics().await?;
     let shows_internal = context.query("internal") == "true";
-    topics.iter_mut().for_each(|topic| topic.is_internal |= context.config().service_topics.contains(&topic.name));
+    for topic in topics.iter_mut() {
+        topic.is_internal |= context.config().service_topics.contains(&topic.name);
+    }
     topics.retain(|topic| listing.matches(&topic.name) && (shows_internal || !topic.is_internal));
     topics.shared_sort_by(|left, right| (left.is_internal, &left.name).cmp(&(right.is_internal, &right.name)));
     let topics = listing.page_of(topics).into_iter().map(|topic| topic.name).collect();

@@ -73,7 +73,7 @@ impl Page {
             Err(error) => self.form.fail(error),
         }
         self.is_compatible?;
-        let old = self.latest.as_ref().map(|it| super::readable(&it.definition)).unwrap_or_default();
+        let old = self.latest.as_ref().map(|latest| super::readable(&latest.definition)).unwrap_or_default();
         self.lines = diff::lines(&old, &super::readable(&definition));
         let checked = (old, definition.schema_type, &definition.schema, &definition.references);
         self.checked = BuildHasherDefault::<DefaultHasher>::default().hash_one(checked).to_string();

@@ -71,7 +71,7 @@ pub(super) async fn set_subject_level(context: Context) -> Outcome {
     if !context.form().get("level").is_empty() {
         return set_level(&context, Some(subject)).await;
     }
-    if let Some(config) = registry.config(Some(subject), false).await?.filter(|it| it.contains_key(LEVEL_KEY)) {
+    if let Some(config) = registry.config(Some(subject), false).await?.filter(|config| config.contains_key(LEVEL_KEY)) {
         // The REST API can only delete a whole configuration.
         if let Some(key) = config.keys().find(|key| *key != LEVEL_KEY) {
             return Err(Error::invalid(format!(
@@ -105,7 +105,7 @@ pub(super) async fn delete(context: Context) -> Outcome {
             _ => registry
                 .delete_version(subject, version, false)
                 .await
-                .map(|it| format!("Deleted version {it} of {subject}.")),
+                .map(|deleted| format!("Deleted version {deleted} of {subject}.")),
         };
         match deleted {
             Ok(message) if version.is_some() && page.versions.len() > 1 => {

@@ -55,7 +55,9 @@ pub(crate) async fn show(context: Context) -> Outcome {
             page.details.extend(join_all(lookups).await);
         }
         let topics = super::existing_topics(&context, &page.subjects).await;
-        page.details.iter_mut().zip(topics).for_each(|(details, topic)| details.topic = topic);
+        for (details, topic) in page.details.iter_mut().zip(topics) {
+            details.topic = topic;
+        }
     }
     context.page("Schemas", &page)
 }

@@ -16,11 +16,11 @@ const PATTERNS: [(&str, PatternType); 2] = [("Literal", PatternType::Literal), (
 const ALL_OPERATIONS: &str = "ALL";
 
 fn name_of<T: PartialEq>(table: &[(&'static str, T)], value: T) -> &'static str {
-    table.iter().find(|(_, it)| *it == value).map_or("", |(name, _)| name)
+    table.iter().find(|(_, known)| *known == value).map_or("", |(name, _)| name)
 }
 
 fn named<T: Copy>(table: &[(&str, T)], name: &str) -> Option<T> {
-    table.iter().find(|(it, _)| *it == name).map(|(_, value)| *value)
+    table.iter().find(|(known, _)| *known == name).map(|(_, value)| *value)
 }
 
 fn operations() -> Vec<(&'static str, Granted)> {
@@ -182,6 +182,7 @@ fn read(form: &mut Form) -> Option<Vec<Acl>> {
     if let Err(error) = AclHost::parse(&host) {
         form.reject("host", error);
     }
+
     let permission = chosen(form, "permission", &PERMISSIONS);
     let pattern = chosen(form, "pattern", &PATTERNS);
     let kind = chosen(form, "resource_type", &resource_types())?;
@@ -192,6 +193,7 @@ fn read(form: &mut Form) -> Option<Vec<Acl>> {
     if pattern == Some(PatternType::Literal) && kind == AclResourceType::Topic && name != "*" && name.contains('*') {
         form.reject("resource", "No topic has a * in its name. Choose Prefixed and remove the *.");
     }
+
     let checked = checked_operations(form, kind);
     let (permission, pattern) = permission.zip(pattern).filter(|_| form.is_valid())?;
     let name = name.as_str();
@@ -220,8 +222,9 @@ fn chosen<T: Copy>(form: &mut Form, field: &str, table: &[(&str, T)]) -> Option<
 /// Each operation has a check box with its name.
 fn checked_operations(form: &mut Form, kind: AclResourceType) -> Vec<Granted> {
     let checked: Vec<Granted> =
-        operations().into_iter().filter(|(name, _)| form.is_checked(name)).map(|it| it.1).collect();
-    let is_foreign = |it: &Granted| matches!(it, Granted::One(operation) if !kind.operations().contains(operation));
+        operations().into_iter().filter(|(name, _)| form.is_checked(name)).map(|(_, granted)| granted).collect();
+    let is_foreign =
+        |granted: &Granted| matches!(granted, Granted::One(operation) if !kind.operations().contains(operation));
     if checked.is_empty() || checked.iter().any(is_foreign) {
         let names: Vec<&str> = kind.operations().iter().map(|operation| operation.name()).collect();
         form.reject("operations", format!("For a {}, choose ALL or some of {}.", kind.name(), names.join(", ")));

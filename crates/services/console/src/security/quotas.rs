@@ -61,7 +61,8 @@ impl Limit {
     fn parse(&self, text: &str) -> Option<f64> {
         let is_bytes = self.key.ends_with("byte_rate");
         let text = text.trim_end_matches("/s");
-        let (number, unit) = text.split_at(text.find(|it: char| it.is_ascii_alphabetic()).unwrap_or(text.len()));
+        let (number, unit) =
+            text.split_at(text.find(|character: char| character.is_ascii_alphabetic()).unwrap_or(text.len()));
         let factor = match unit.to_ascii_lowercase().as_str() {
             "" => 1,
             _ if !is_bytes => return None,
@@ -95,8 +96,10 @@ impl Quota {
             Some(name) => format!("{} {name}", kind.name()),
             None => format!("{DEFAULT} {}", kind.name()),
         };
-        let pairs =
-            entity.0.iter().map(|(kind, name)| name.as_deref().map_or((DEFAULT, kind.name()), |it| (kind.name(), it)));
+        let pairs = entity
+            .0
+            .iter()
+            .map(|(kind, name)| name.as_deref().map_or((DEFAULT, kind.name()), |name| (kind.name(), name)));
         let path = form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish();
         let name = entity.0.iter().map(name).collect::<Vec<_>>().join(", ");
         Quota { name, limits, link: format!("security/quotas/{}", url::segment(path)), entity }

@@ -21,7 +21,13 @@ struct User {
 
 impl User {
     fn new(name: String, credentials: BTreeMap<ScramMechanism, u32>) -> User {
-        User { name, credentials: credentials.into_iter().map(|(it, iterations)| (it.name(), iterations)).collect() }
+        User {
+            name,
+            credentials: credentials
+                .into_iter()
+                .map(|(mechanism, iterations)| (mechanism.name(), iterations))
+                .collect(),
+        }
     }
 
     async fn find(context: &Context, name: &str) -> Result<Option<User>, Error> {
@@ -73,7 +79,8 @@ pub(super) async fn list(context: Context) -> Outcome {
     let mut listing = Listing::new(&context, "name");
     let described = context.admin().describe_scram_credentials(Vec::<String>::new()).await?;
     let matching = described.into_iter().filter(|(name, _)| listing.matches(name));
-    let users = matching.filter_map(|(name, it)| Some(User::new(name, context.partial("A user", it)?))).collect();
+    let users =
+        matching.filter_map(|(name, result)| Some(User::new(name, context.partial("A user", result)?))).collect();
     context.page("Users", &List { users: listing.page_of(users), listing })
 }
 
@@ -123,14 +130,18 @@ impl Page {
         if security::is_reserved_name(name) {
             form.reject("password", "Names with O=vltava-system are reserved for certificates, and get no password.");
         }
-        let checked: Vec<_> = ScramMechanism::ALL.into_iter().filter(|it| form.is_checked(it.name())).collect();
+
+        let checked: Vec<_> =
+            ScramMechanism::ALL.into_iter().filter(|mechanism| form.is_checked(mechanism.name())).collect();
         if checked.is_empty() {
             form.reject("mechanisms", "Choose at least one mechanism.");
         }
+
         let iterations = form.number::<u32>("iterations");
-        if iterations.is_some_and(|it| !(MIN_ITERATIONS..=MAX_ITERATIONS).contains(&it)) {
+        if iterations.is_some_and(|count| !(MIN_ITERATIONS..=MAX_ITERATIONS).contains(&count)) {
             form.reject("iterations", format!("Enter a number from {MIN_ITERATIONS} to {MAX_ITERATIONS}."));
         }
+
         let password = form.raw("password").to_owned();
         if password.is_empty() {
             form.reject("password", "This field is required.");
@@ -140,7 +151,8 @@ impl Page {
         if !form.is_valid() {
             return Ok(false);
         }
-        let unchecked = self.user.iter().flat_map(User::mechanisms).filter(|it| !checked.contains(it));
+
+        let unchecked = self.user.iter().flat_map(User::mechanisms).filter(|mechanism| !checked.contains(mechanism));
         let set = |&mechanism| ScramChange::Set { mechanism, password: password.clone().into(), iterations };
         // The client applies the changes from the last to the first, so the user always has a credential.
         let changes: Vec<ScramChange> = unchecked.map(ScramChange::Delete).chain(checked.iter().map(set)).collect();
@@ -175,11 +187,11 @@ pub(super) async fn create(context: Context) -> Outcome {
 pub(super) async fn show(context: Context) -> Outcome {
     let user = User::named(&context).await?;
     let leftovers = activity::leftovers::of_user(&context.admin(), &user.name).await;
-    let list = |it: Leftover| Belonging {
-        kind: it.kind,
-        title: capitalized(it.title),
-        shown: it.some_names(),
-        names: it.names,
+    let list = |leftover: Leftover| Belonging {
+        kind: leftover.kind,
+        title: capitalized(leftover.title),
+        shown: leftover.some_names(),
+        names: leftover.names,
     };
 
     let mut page = Page::with_defaults(Some(user), Form::default());

@@ -227,6 +227,7 @@ impl Page {
         let mut bytes = 0;
         let mut times = Vec::new();
         let mut full_since: Option<Instant> = None;
+
         while let Some(event) = running.next().await? {
             if full_since.is_some_and(|since| since.elapsed() >= LOOK_AHEAD) {
                 if self.form.is_checked("skip_errors") {

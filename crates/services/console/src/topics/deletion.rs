@@ -77,7 +77,8 @@ pub(super) async fn submit(context: Context) -> Outcome {
     let mut form = context.form();
     let prefix = form.required("prefix");
     let mut names = matching(&context, &prefix).await?;
-    let listed: Vec<&str> = form.fields().filter(|(key, _)| *key == "topic").map(|it| it.1).take(MAX_TOPICS).collect();
+    let listed: Vec<&str> =
+        form.fields().filter(|(key, _)| *key == "topic").map(|(_, name)| name).take(MAX_TOPICS).collect();
     names.retain(|name| listed.contains(&name.as_str()));
     if names.is_empty() {
         form.fail("None of the listed topics exists any more. Nothing was deleted.");
@@ -85,13 +86,14 @@ pub(super) async fn submit(context: Context) -> Outcome {
 
     if form.is_valid() && form.confirm(&prefix) {
         let outcomes = context.admin().delete_topics(names).await;
-        let deleted: Vec<&String> = outcomes.iter().filter(|(_, it)| it.is_ok()).map(|(name, _)| name).collect();
+        let deleted: Vec<&String> =
+            outcomes.iter().filter(|(_, outcome)| outcome.is_ok()).map(|(name, _)| name).collect();
         if let Some(name) = deleted.last() {
             until_visible(&context, name, |partitions| partitions == 0).await;
         }
 
         let done = format!("Deleted {}.", fmt::plural(deleted.len(), "topic"));
-        match outcomes.iter().find_map(|(name, it)| Some((name, it.as_ref().err()?))) {
+        match outcomes.iter().find_map(|(name, outcome)| Some((name, outcome.as_ref().err()?))) {
             None => return context.redirect("topics", &done),
             Some((name, error)) => form.fail(format!("{done} The others remain, such as {name}: {error}")),
         }

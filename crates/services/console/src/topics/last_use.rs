@@ -60,7 +60,7 @@ impl Uses {
             context.missing(note + ".");
         }
 
-        let hides_clients = reports.of_brokers.values().flat_map(|broker| &broker.usage).any(|it| it.hides_users);
+        let hides_clients = reports.of_brokers.values().flat_map(|broker| &broker.usage).any(|usage| usage.hides_users);
         let usage = activity::topics::combine(&mut reports);
         Uses { now_ms: usage.now_ms, topics: usage.topics, hides_clients }
     }
@@ -95,7 +95,7 @@ impl LastUse {
         let Some(ms) = self.known_for_ms else {
             return "Not every broker reports the use of this topic, so any use may be missing.".to_owned();
         };
-        let reason = self.limit.as_ref().map(|it| format!(": {it}")).unwrap_or_default();
+        let reason = self.limit.as_ref().map(|limit| format!(": {limit}")).unwrap_or_default();
         format!("The brokers know every use of the last {}. Earlier ones may be missing{reason}.", format_duration(ms))
     }
 }

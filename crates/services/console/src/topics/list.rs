@@ -60,7 +60,7 @@ async fn rows(context: &Context, topics: Vec<Usage>) -> Vec<Row> {
     let admin = context.admin();
     let resources: Vec<_> = topics.iter().map(|topic| ConfigResource::topic(&topic.name)).collect();
     let doubtful = topics.iter().filter(|topic| topic.under_replicated > 0 || !topic.unreachable.is_empty());
-    let doubtful: Vec<String> = doubtful.map(|it| it.name.clone()).collect();
+    let doubtful: Vec<String> = doubtful.map(|topic| topic.name.clone()).collect();
     let (mut configs, mut described, uses) = tokio::join!(
         admin.describe_configs(resources, DescribeConfigs::default()),
         admin.describe_topics(doubtful),
@@ -95,7 +95,7 @@ fn retention(config: &[ConfigEntry]) -> Option<String> {
 pub(crate) async fn first_names(context: &Context, broker: i32, limit: i32) -> Vec<String> {
     let request = DescribeActivityRequest { include_topics: true, limit, ..without_internal(context) };
     let response = super::only(context.admin().describe_activity(&[broker], &request).await);
-    response.into_iter().flat_map(|it| it.topics).map(|topic| topic.name.to_string()).collect()
+    response.into_iter().flat_map(|response| response.topics).map(|topic| topic.name.to_string()).collect()
 }
 
 pub(crate) fn without_internal(context: &Context) -> DescribeActivityRequest {

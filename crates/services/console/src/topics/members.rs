@@ -44,7 +44,7 @@ impl Members {
         for (id, group) in context.admin().describe_groups(groups).await {
             for member in group.into_iter().flat_map(|group| group.members) {
                 let host = member.host.trim_start_matches('/');
-                for topic in BTreeSet::from_iter(member.assignment.iter().map(|it| &*it.topic)) {
+                for topic in BTreeSet::from_iter(member.assignment.iter().map(|partition| &*partition.topic)) {
                     let key = [topic, &member.client_id, host].map(str::to_owned);
                     members.0.entry(key).or_default().insert(id.clone());
                 }

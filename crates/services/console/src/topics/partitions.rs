@@ -94,17 +94,25 @@ pub(super) async fn show(context: Context) -> Outcome {
         Uses::with_clients(&context, vec![name.to_owned()]),
         Owners::visible(&admin),
     );
+
     let topic = topic?;
     let config = super::only(config).unwrap_or_default();
     let usage = context.partial("Sizes and rates", usage).and_then(|(mut topics, _)| topics.pop());
     let log_of = |partition| usage.as_ref()?.logs.get(&partition).copied();
     let rows = topic.partitions.into_iter().map(|partition| (log_of(partition.partition), partition));
-    let mut partitions: Vec<Partition> = rows.map(|(log, it)| Partition::new(it, log)).collect();
-    let unreachable = usage.as_ref().map_or(&[][..], |it| &it.unreachable);
-    for it in &mut partitions {
-        it.obstacle = writes::obstacle(it.leader, &it.isr, writes::min_isr(&config, it.replicas.len()), unreachable);
+    let mut partitions: Vec<Partition> = rows.map(|(log, described)| Partition::new(described, log)).collect();
+
+    let unreachable = usage.as_ref().map_or(&[][..], |usage| &usage.unreachable);
+    for partition in &mut partitions {
+        partition.obstacle = writes::obstacle(
+            partition.leader,
+            &partition.isr,
+            writes::min_isr(&config, partition.replicas.len()),
+            unreachable,
+        );
     }
     let without_writes = partitions.iter().filter(|partition| partition.obstacle.is_some()).count();
+
     let mut listing = Listing::new(&context, "partition");
     match listing.sort.as_str() {
         "leader" => partitions.shared_sort_by_key(|partition| partition.leader),
@@ -114,6 +122,7 @@ pub(super) async fn show(context: Context) -> Outcome {
         "size" => partitions.shared_sort_by_key(|partition| partition.bytes),
         _ => {}
     }
+
     let mut partitions = listing.page_of(partitions);
     let storage = add_tiers(&context, &topic.name, &config, &mut partitions).await;
     let page = Page {

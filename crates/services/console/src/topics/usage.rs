@@ -96,6 +96,7 @@ pub(crate) async fn gather(
     let admin = context.admin();
     let brokers = active_brokers(&admin).await?;
     let request = DescribeActivityRequest { include_topics: true, ..selection };
+
     let mut topics = BTreeMap::new();
     let mut total = None;
     let mut failure = None;
@@ -105,7 +106,9 @@ pub(crate) async fn gather(
             Ok(response) => response,
             Err(error) => {
                 context.missing(format!("Sizes and rates leave out broker {broker}: {error}"));
-                unreachable.extend((!crate::survey::is_rejection(&error)).then_some(broker));
+                if !crate::survey::is_rejection(&error) {
+                    unreachable.push(broker);
+                }
                 failure = Some(error.into());
                 continue;
             }
@@ -115,9 +118,13 @@ pub(crate) async fn gather(
             topics.entry(topic.name.clone()).or_insert_with(|| Usage::of(topic)).add(topic);
         }
     }
-    topics.values_mut().for_each(|topic| topic.is_partial = topic.offline > 0 || failure.is_some());
-    topics.values_mut().for_each(|topic| topic.is_internal |= context.config().service_topics.contains(&topic.name));
-    topics.values_mut().for_each(|topic| topic.unreachable.clone_from(&unreachable));
+
+    for topic in topics.values_mut() {
+        topic.is_partial = topic.offline > 0 || failure.is_some();
+        topic.is_internal |= context.config().service_topics.contains(&topic.name);
+        topic.unreachable.clone_from(&unreachable);
+    }
+
     let total =
         total.ok_or_else(|| failure.unwrap_or_else(|| Error::unavailable("The cluster has no active broker.")))?;
     Ok((topics.into_values().collect(), total))
@@ -133,7 +140,11 @@ pub(super) async fn until_visible(context: &Context, name: &str, is_applied: imp
         let brokers = active_brokers(&admin).await.unwrap_or_default();
         loop {
             let responses = admin.describe_activity(&brokers, &request).await;
-            if responses.values().flatten().all(|it| is_applied(it.topics.first().map_or(0, |it| it.partition_count))) {
+            if responses
+                .values()
+                .flatten()
+                .all(|response| is_applied(response.topics.first().map_or(0, |topic| topic.partition_count)))
+            {
                 return;
             }
             tokio::time::sleep(POLL_INTERVAL).await;

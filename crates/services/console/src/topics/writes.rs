@@ -21,10 +21,10 @@ pub(crate) fn obstacle(
 
 /// The value of a key in a topic's configuration.
 pub(super) fn value<'a>(config: &'a [ConfigEntry], key: &str) -> Option<&'a str> {
-    config.iter().find(|it| it.name == key)?.value.as_deref()
+    config.iter().find(|entry| entry.name == key)?.value.as_deref()
 }
 
 /// `min.insync.replicas` as brokers apply it. It counts as 1 for a user who may not read the configuration.
 pub(super) fn min_isr(config: &[ConfigEntry], replicas: usize) -> usize {
-    value(config, "min.insync.replicas").and_then(|it| it.parse().ok()).unwrap_or(1).min(replicas)
+    value(config, "min.insync.replicas").and_then(|count| count.parse().ok()).unwrap_or(1).min(replicas)
 }

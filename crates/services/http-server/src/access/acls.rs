@@ -41,7 +41,7 @@ impl BrokerSettings {
     /// These settings, replaced by the keys that have a value.
     pub(crate) fn overlaid<'a>(mut self, value: &dyn Fn(&str) -> Option<&'a str>) -> Result<BrokerSettings, String> {
         if let Some(text) = value("super.users") {
-            let users = text.split(';').map(str::trim).filter(|it| !it.is_empty()).map(Principal::parse);
+            let users = text.split(';').map(str::trim).filter(|user| !user.is_empty()).map(Principal::parse);
             let users = users.collect::<Result<_, _>>().map_err(|error| format!("`super.users`: {error}"))?;
             self.super_users = Arc::new(users);
         }
@@ -135,7 +135,8 @@ impl Acls {
 
     async fn load(&self) -> Result<Snapshot, AdminError> {
         let loaded_at = self.clock.monotonic();
-        let previous = self.snapshot.lock().clone().filter(|it| loaded_at < it.settings_loaded_at + SETTINGS_REFRESH);
+        let previous =
+            self.snapshot.lock().clone().filter(|snapshot| loaded_at < snapshot.settings_loaded_at + SETTINGS_REFRESH);
         let (broker, settings_loaded_at) = match previous {
             Some(previous) => (previous.broker.clone(), previous.settings_loaded_at),
             None => (self.broker_settings().await?, loaded_at),

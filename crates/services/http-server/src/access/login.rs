@@ -160,7 +160,7 @@ async fn present_token(mut connection: RawConnection, token: &str) -> Result<Opt
 fn reported_principal(response: &SaslAuthenticateResponse) -> Result<Option<Principal>, Failure> {
     let Some(name) = response.principal() else { return Ok(None) };
     let groups = response.principal_groups().unwrap_or("[]");
-    let principal = Principal::parse(name).ok().and_then(|it| it.with_encoded_groups(groups.as_bytes()));
+    let principal = Principal::parse(name).ok().and_then(|principal| principal.with_encoded_groups(groups.as_bytes()));
     principal.map(Some).ok_or_else(|| Failure::Unavailable("the response has an invalid principal".to_owned()))
 }
 
@@ -190,5 +190,5 @@ pub(crate) fn token_principal(token: &str, claim: &str) -> Result<Principal, Htt
     let claims = claims.and_then(|bytes| serde_json::from_slice::<serde_json::Value>(&bytes).ok());
     let subject = claims.as_ref().and_then(|claims| claims.get(claim)?.as_str()).map(str::trim);
     let missing = || HttpError::new(401, format!("the token is not a JWT with the claim '{claim}'"));
-    subject.filter(|it| !it.is_empty()).map(Principal::user).ok_or_else(missing)
+    subject.filter(|subject| !subject.is_empty()).map(Principal::user).ok_or_else(missing)
 }

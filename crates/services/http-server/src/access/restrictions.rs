@@ -89,7 +89,8 @@ fn has_method(properties: &Properties) -> bool {
 
 /// Whether the original would make its callers send a password or a token.
 pub(crate) fn asks_for_credentials(properties: &Properties) -> bool {
-    has_method(properties) || forms(properties, "rest.extension.classes").any(|(_, it)| it.contains(BASIC_AUTH_CLASS))
+    has_method(properties)
+        || forms(properties, "rest.extension.classes").any(|(_, classes)| classes.contains(BASIC_AUTH_CLASS))
 }
 
 /// Fails for the first key that restricts access and would have no effect.

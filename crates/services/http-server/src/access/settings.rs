@@ -78,8 +78,9 @@ impl HttpSettings {
         restrictions::check(service, properties)?;
         let mut tls_keys = restrictions::with_tls_restrictions(service, properties);
         let server = ServerConfig::from_properties(&tls_keys, default_listener)?;
-        tls_keys
-            .retain(|key, _| ["ssl.", "listeners.https.", "listener.name.https."].iter().any(|it| key.starts_with(it)));
+        tls_keys.retain(|key, _| {
+            ["ssl.", "listeners.https.", "listener.name.https."].iter().any(|prefix| key.starts_with(prefix))
+        });
         let peer_keys = properties.iter().filter_map(|(key, value)| Some((key.strip_prefix(PEER_PREFIX)?, value)));
         let peer_keys = Properties::from_iter(peer_keys.map(|(key, value)| (key.to_owned(), value.clone())));
 
@@ -275,7 +276,7 @@ fn login(properties: &Properties, cluster: &ClientConfig) -> Result<Option<Login
     let mechanism = match get(properties, LOGIN_MECHANISM) {
         Some(name) => Some(
             Mechanism::parse(name)
-                .filter(|it| *it != Mechanism::Gssapi)
+                .filter(|mechanism| *mechanism != Mechanism::Gssapi)
                 .ok_or_else(|| invalid(LOGIN_MECHANISM, name, "PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512"))?,
         ),
         None => Mechanism::parse(&cluster.sasl_mechanism),
@@ -284,5 +285,5 @@ fn login(properties: &Properties, cluster: &ClientConfig) -> Result<Option<Login
     if let Some(servers) = get(properties, LOGIN_SERVERS) {
         client.bootstrap_servers = ClientConfig::new(servers).bootstrap_servers;
     }
-    Ok(Some(Login::new(client, uses_tls, mechanism.filter(|it| it.takes_password()))))
+    Ok(Some(Login::new(client, uses_tls, mechanism.filter(|mechanism| mechanism.takes_password()))))
 }

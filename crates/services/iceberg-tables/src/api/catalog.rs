@@ -204,7 +204,9 @@ async fn tables(shared: State, caller: Login, Path(namespace): Path<String>) -> 
     let checks: Vec<iceberg::Result<bool>> = stream::iter(checks).buffered(MAX_CONCURRENT_CHECKS).collect().await;
     let mut identifiers = Vec::new();
     for (name, exists) in names.iter().zip(checks) {
-        identifiers.extend(exists?.then(|| json!({"namespace": [namespace], "name": name})));
+        if exists? {
+            identifiers.push(json!({"namespace": [namespace], "name": name}));
+        }
     }
     Ok(ok(&json!({"identifiers": identifiers})))
 }

@@ -141,7 +141,8 @@ impl Stored {
         }
         let own =
             || conditions.into_iter().flatten().filter(|condition| condition.subject.topic.as_deref() == Some(name));
-        let stall = own().find(|condition| condition.name == TABLE_STALLED.name).map(|it| it.cause.clone());
+        let stall =
+            own().find(|condition| condition.name == TABLE_STALLED.name).map(|condition| condition.cause.clone());
         let obstacle = self.progress.as_ref().zip(topic).and_then(|(progress, topic)| progress.obstacle(topic));
         let stall = self.failure.clone().filter(|_| !self.is_late).or(stall);
         let (state, cause) = match (topic, obstacle, stall) {
@@ -174,7 +175,9 @@ impl Stored {
             .extend(self.topic_failure.as_ref().map(|cause| format!("the state of table {name} is unknown: {cause}")));
         let log_failure = topic.and_then(|topic| topic.log_failure.as_ref());
         unknown.extend(log_failure.map(|cause| format!("the lag of table {name} is unknown: {cause}")));
-        unknown.extend(conditions.is_none().then(|| "the conditions of tables could not be read in time".to_owned()));
+        if conditions.is_none() {
+            unknown.push("the conditions of tables could not be read in time".to_owned());
+        }
         if !unknown.is_empty() {
             fields["unknown"] = unknown.into();
         }
@@ -276,9 +279,9 @@ pub(super) async fn list(shared: &Shared, deadlines: Deadlines, is_visible: impl
         table.topic_failure = table.topic.as_ref().and_then(|topic| failures.get(topic)).cloned();
     }
     let owners =
-        stored.iter().map(|(name, it)| ((it.topic.clone().unwrap_or_else(|| name.clone()), name.clone()), None));
+        stored.iter().map(|(name, table)| ((table.topic.clone().unwrap_or_else(|| name.clone()), name.clone()), None));
     let mut entries: BTreeMap<(String, String), Option<&Topic>> =
-        owners.filter(|((it, _), _)| is_visible(it)).collect();
+        owners.filter(|((topic, _), _)| is_visible(topic)).collect();
     entries.extend(topics.iter().map(|topic| ((topic.name.clone(), topic.table_name()), Some(topic))));
 
     let conditions = conditions.as_deref();
@@ -301,12 +304,14 @@ pub(super) async fn one(
     let loaded = load.await.unwrap_or_else(|_| Stored::late());
     let none = Stored::default();
     let stored = loaded.for_topic(name, &none);
+
     // The logs are described after the load, so that they are not behind the table.
     let (mut topics, conditions) = read_cluster(shared, vec![name.to_owned()], Some(name), deadlines.cluster).await?;
     let topic = topics.pop();
     let Some(mut fields) = stored.describe(shared, name, &table_name, topic.as_ref(), conditions.as_deref()) else {
         return Ok(None);
     };
+
     let positions = stored.progress.as_ref().map_or(&[][..], |progress| &progress.positions);
     let logs = topic.as_ref().map_or(&[][..], |topic| &topic.logs);
     let partition = |index: usize| {
@@ -315,12 +320,14 @@ pub(super) async fn one(
         json!({"partition": index, "offset": offset, "end": log.map(|log| log.end)})
     };
     fields["partitions"] = (0..positions.len().max(logs.len())).map(partition).collect();
+
     if topic.is_none() && fields["cause"].is_null() {
         fields["cause"] = "the topic has been deleted".into();
     }
     fields["error_rows"] = stored.error_rows.into();
     fields["ignored_keys"] = topic.as_ref().map(|topic| stored.ignored_keys(topic)).unwrap_or_default().into();
     fields["columns"] = stored.columns.clone().into();
+
     if !shows_columns && stored.fields.is_some() {
         let mut unknown = fields["unknown"].as_array().cloned().unwrap_or_default();
         unknown.push(format!("the columns of table {name} are hidden without Read on its topic").into());
@@ -332,14 +339,17 @@ pub(super) async fn one(
 
 fn connection_lines(shared: &Shared, name: &str, own_url: &str) -> Value {
     let namespace = &shared.config.namespace;
-    let external = shared.config.catalog.as_ref().map(|it| &it.options);
+    let external = shared.config.catalog.as_ref().map(|catalog| &catalog.options);
     let url = external.map_or(own_url, |options| &options.uri);
     let warehouse = external.and_then(|options| options.warehouse.as_deref());
-    let has_login =
-        external.map_or(shared.config.requires_authentication(), |it| it.credential.is_some() || it.token.is_some());
+    let has_login = external.map_or(shared.config.requires_authentication(), |options| {
+        options.credential.is_some() || options.token.is_some()
+    });
     let mut keys = vec![("uri", url)];
     keys.extend(warehouse.map(|warehouse| ("warehouse", warehouse)));
-    keys.extend(has_login.then_some(("credential", "USER:PASSWORD")));
+    if has_login {
+        keys.push(("credential", "USER:PASSWORD"));
+    }
     let login = if has_login { "CLIENT_ID 'USER', CLIENT_SECRET 'PASSWORD'" } else { "AUTHORIZATION_TYPE 'none'" };
     let arguments: String = keys.iter().map(|(key, value)| format!(", {key}=\"{value}\"")).collect();
     let flags: String =

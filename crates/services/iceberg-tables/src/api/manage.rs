@@ -42,15 +42,19 @@ pub(super) async fn resume(shared: &Shared, name: &str) -> Result<Option<Vec<Str
         let Some(table) = shared.lake.catalog.load(&table_name).await? else { return Ok(None) };
         Mode::for_topic(&table, name).ok_or_else(|| not_own(&table))?;
         let Some(progress) = Progress::of(&table)? else { return Ok(Some(Vec::new())) };
+
         // The logs are described after the load, so that they are not behind the table.
         let gone = || Error::Stopped(format!("the topic {name} does not exist, so its table has nothing to resume"));
         let topic = shared.describe_whole(name).await?.ok_or_else(gone)?;
         progress.check_not_moved(&topic)?;
+
         let mut accepted: Vec<String> =
             progress.obstacle(&topic).into_iter().chain(progress.difference.clone()).collect();
         let mut resumed =
             if accepted.is_empty() { progress.clone() } else { progress.resumed(&topic, shared.lake.clock.now_ms()) };
-        accepted.extend((!progress.errors.is_empty()).then(|| "rows have errors".to_owned()));
+        if !progress.errors.is_empty() {
+            accepted.push("rows have errors".to_owned());
+        }
         if !accepted.is_empty() {
             resumed.errors.clear();
             resumed.date_lost_rows(&table).await?;
@@ -60,6 +64,7 @@ pub(super) async fn resume(shared: &Shared, name: &str) -> Result<Option<Vec<Str
         }
         Ok(Some(accepted))
     });
+
     let accepted = accepted.await?;
     if accepted.as_ref().is_some_and(|accepted| !accepted.is_empty()) {
         shared.changed.lock().insert(name.to_owned());

@@ -146,6 +146,6 @@ async fn drop_table(shared: State, caller: Caller, Path(topic): Path<String>, ur
     if !manage::drop_table(&shared, &topic, &table_name, discards_rows(&uri)).await? {
         return Err(no_table(&topic));
     }
-    let is_rebuilt = shared.topics.borrow().get(&topic).is_some_and(|it| !it.has_service_name);
+    let is_rebuilt = shared.topics.borrow().get(&topic).is_some_and(|known| !known.has_service_name);
     Ok(ok(&serde_json::json!({"topic": topic, "rebuilds": is_rebuilt})))
 }

@@ -113,6 +113,7 @@ pub(crate) async fn start_over(
     let mut rows = Rows::starting_over(table)?;
     rows.renames = stored.renames.without_rows();
     rows.declare(&topic.options.columns);
+
     let old_schema = table.metadata.schema()?;
     // A declaration can have the name from before a rename.
     rows.learn_from(&old_schema, false);
@@ -122,19 +123,24 @@ pub(crate) async fn start_over(
     let mut values = Vec::new();
     let mut strays = Strays::default();
     let mut is_json = true;
-    let is_kept =
-        |it: &&ConsumerRecord| progress.emptied_below.get(&it.partition.partition).is_none_or(|end| it.offset >= *end);
+
+    let is_kept = |record: &&ConsumerRecord| {
+        progress.emptied_below.get(&record.partition.partition).is_none_or(|end| record.offset >= *end)
+    };
     for record in newest.iter().filter(is_kept) {
         if let Err(id) = decoder.decode(record, topic.options.format) {
             fetch_schema(lake, id).await?;
         }
-        let value = decoder.decode(record, topic.options.format).ok().and_then(|it| debezium::row_of(it, mode));
+        let value =
+            decoder.decode(record, topic.options.format).ok().and_then(|envelope| debezium::row_of(envelope, mode));
         let Some(value @ (Value::Json(..) | Value::Typed(..))) = value else { continue };
+
         // A schema shows all types at once. JSON shows only those of its values.
         is_json = matches!(value, Value::Json(_, None));
         if let Value::Json(text, None) = &value {
             strays.count(text);
         }
+
         let Ok(envelope) = decoder.decode(record, topic.options.format) else { continue };
         values.push((record, envelope, value));
         if !is_json {

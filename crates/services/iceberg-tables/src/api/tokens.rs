@@ -46,7 +46,7 @@ impl TokenAccess {
             let corrupt = |_| format!("{path} is corrupt; delete it, and restart the table services");
             let key = bytes
                 .map_err(|error| error.to_string())
-                .and_then(|it| UnboundKey::new(&AES_256_GCM, &it).map_err(corrupt));
+                .and_then(|bytes| UnboundKey::new(&AES_256_GCM, &bytes).map_err(corrupt));
             key.map(LessSafeKey::new).map_err(|cause| {
                 // The caller may not be authenticated, so only the log has the location.
                 tracing::warn!(cause, "cannot load the key of the catalog's tokens");

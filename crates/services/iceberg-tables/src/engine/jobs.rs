@@ -23,7 +23,8 @@ impl Job {
         match self {
             Job::Open(state) => {
                 // The list of enabled topics lags. A table that was disabled and dropped since must not be rebuilt.
-                let topic = shared.describe_whole(name).await?.filter(|it| it.is_enabled).ok_or(Error::Dormant)?;
+                let topic =
+                    shared.describe_whole(name).await?.filter(|topic| topic.is_enabled).ok_or(Error::Dormant)?;
                 if is_standby(&shared.admin, name).await? {
                     return Err(Error::Dormant);
                 }

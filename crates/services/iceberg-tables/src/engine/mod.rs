@@ -102,12 +102,14 @@ impl Engine {
         let mut engine = Engine { shared, slots: HashMap::new(), consumer: None, jobs: JoinSet::new(), memory: 0 };
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         loop {
             if let Some(resident_bytes) = engine.shared.config.purge_above_bytes
                 && runtime::heap::has_allocated(HEAP_CHECK_BYTES)
             {
                 runtime::heap::purge_above(resident_bytes);
             }
+
             let may_read = engine.jobs.len() < MAX_JOBS && engine.memory <= engine.shared.config.buffer_bytes;
             let consumer = engine.consumer.as_mut().filter(|_| may_read);
             let record = async { Some(consumer?.stream().next().await) };
@@ -131,6 +133,7 @@ impl Engine {
                 }
             }
         }
+
         // What is not committed in time is read again by the next writer.
         let _ = tokio::time::timeout(STOP_TIMEOUT, engine.commit_all()).await;
     }
@@ -140,7 +143,9 @@ impl Engine {
             let reading = self.slots.iter().filter(|(_, slot)| matches!(slot.phase, Phase::Reading(_)));
             let names: Vec<String> =
                 reading.map(|(name, _)| name.clone()).take(MAX_JOBS.saturating_sub(self.jobs.len())).collect();
-            names.iter().for_each(|name| self.start(name, |writer| Job::Close(writer, Error::Dormant)));
+            for name in names.iter() {
+                self.start(name, |writer| Job::Close(writer, Error::Dormant));
+            }
             let Some(Ok((name, outcome))) = self.jobs.join_next().await else { return };
             self.finish(&name, outcome);
         }
@@ -154,6 +159,7 @@ impl Engine {
         let Some(consumer) = &mut self.consumer else { return Ok(()) };
         let mut stream = consumer.stream();
         let mut record = first?;
+
         for count in 1.. {
             let Some(Slot { phase: Phase::Reading(writer), memory, .. }) = self.slots.get_mut(&*record.partition.topic)
             else {
@@ -165,11 +171,13 @@ impl Engine {
                 self.start(&name, |writer| Job::Provide(writer, need, Some(record)));
                 break;
             }
+
             self.memory = self.memory - *memory + writer.memory();
             *memory = writer.memory();
             if count == MAX_BURST || self.memory > self.shared.config.buffer_bytes {
                 break;
             }
+
             let Some(next) = stream.next().now_or_never() else { break };
             record = next?;
         }
@@ -192,7 +200,9 @@ impl Engine {
                 tracing::warn!(%partition, end, "the log was truncated below what its table has read");
                 writer.rewind(partition.partition, end.unwrap_or(0));
                 scans.cancel();
-                self.consumer.iter_mut().for_each(|consumer| _ = consumer.seek(partition, end.unwrap_or(0)));
+                if let Some(consumer) = &mut self.consumer {
+                    let _ = consumer.seek(partition, end.unwrap_or(0));
+                }
             }
             _ => self.start(name, |writer| Job::Close(writer, Error::Unavailable(error.to_string()))),
         }
@@ -206,7 +216,9 @@ impl Engine {
         let Phase::Reading(writer) = std::mem::replace(&mut slot.phase, Phase::Busy) else { return };
         slot.worked = Instant::now();
         // This fails only for partitions that are not assigned.
-        self.consumer.iter_mut().for_each(|consumer| _ = consumer.pause(&slot.partitions));
+        if let Some(consumer) = &mut self.consumer {
+            let _ = consumer.pause(&slot.partitions);
+        }
         self.spawn(name, job(writer));
     }
 
@@ -228,8 +240,10 @@ impl Engine {
             Ok(writer) => writer,
             Err(error) => return self.close(name, &error),
         };
+
         self.memory = self.memory - slot.memory + writer.memory();
         slot.memory = writer.memory();
+
         // The duration of a job does not count as time without records.
         slot.moved.0 += slot.worked.elapsed();
         slot.worked = Instant::now();
@@ -237,17 +251,22 @@ impl Engine {
             slot.opened = slot.worked;
             slot.moved.0 = slot.worked;
         }
+
         if std::mem::take(&mut slot.was_stopped)
-            || slot.failed_at.is_some_and(|it| slot.state.commits.load(Relaxed) > it)
+            || slot.failed_at.is_some_and(|commits| slot.state.commits.load(Relaxed) > commits)
         {
             slot.recover();
         }
+
         let difference = writer.committed.difference.iter().map(|cause| differs(name, cause, &self.shared.url));
         slot.difference
             .set(difference.chain(writer.committed.errors.iter().map(|error| error.condition(&writer.topic))));
+
         self.shared.writing.lock().insert(name.to_owned(), writer.topic.options.retention_ms);
         slot.phase = Phase::Reading(writer);
-        self.consumer.iter_mut().for_each(|consumer| _ = consumer.resume(&slot.partitions));
+        if let Some(consumer) = &mut self.consumer {
+            let _ = consumer.resume(&slot.partitions);
+        }
         self.assign_new_partitions(name);
     }
 
@@ -291,14 +310,16 @@ impl Engine {
         let Some(Slot { phase: Phase::Reading(writer), partitions, .. }) = self.slots.get_mut(name) else { return };
         let known = writer.progress.positions.iter().take(writer.topic.logs.len()).enumerate().skip(partitions.len());
         let new: Vec<(TopicPartition, Position)> =
-            known.map(|(index, it)| (TopicPartition::new(name, index as i32), *it)).collect();
+            known.map(|(index, position)| (TopicPartition::new(name, index as i32), *position)).collect();
         if new.is_empty() {
             return;
         }
         partitions.extend(new.iter().map(|(partition, _)| partition.clone()));
         self.assign();
         for (partition, Position(offset, epoch)) in new {
-            if let Some(Err(error)) = self.consumer.as_mut().map(|it| it.seek_with_epoch(&partition, offset, epoch)) {
+            if let Some(Err(error)) =
+                self.consumer.as_mut().map(|consumer| consumer.seek_with_epoch(&partition, offset, epoch))
+            {
                 return self.close(name, &Error::Unavailable(error.to_string()));
             }
         }

@@ -42,7 +42,9 @@ impl RangeReader {
         let records = self.consumer.poll(TICK).await.map_err(failed)?;
 
         for (partition, position) in self.consumer.positions() {
-            let Some(range) = self.open.get_mut(&partition).filter(|it| it.start != position.offset) else { continue };
+            let Some(range) = self.open.get_mut(&partition).filter(|range| range.start != position.offset) else {
+                continue;
+            };
             self.moved = Instant::now();
             range.start = position.offset;
             if range.is_empty() {

@@ -60,7 +60,9 @@ impl Scans {
             let cause = format!("cannot read the topic to find deleted keys: {error}");
             TABLE_UNMAINTAINED.because(cause).topic(&writer.topic.name).key("deleted keys")
         }));
-        outcome.into_iter().for_each(|keys| writer.end_scan(keys));
+        if let Ok(keys) = outcome {
+            writer.end_scan(keys);
+        }
     }
 }
 
@@ -79,6 +81,7 @@ async fn read(shared: &Shared, mut scan: LogScan) -> Result<LogKeys> {
         specs.push((partition.clone(), since_ms.map_or(OffsetSpec::Earliest, OffsetSpec::Timestamp)));
         ends.insert(partition, end);
     }
+
     let mut ranges = BTreeMap::new();
     for (partition, listed) in shared.admin.list_offsets(specs, IsolationLevel::ReadCommitted).await {
         let end = ends[&partition];
@@ -86,12 +89,14 @@ async fn read(shared: &Shared, mut scan: LogScan) -> Result<LogKeys> {
         scan.begin_at(partition.partition, start);
         ranges.insert(partition, start..end);
     }
+
     let mut reader = RangeReader::new(shared, ranges)?;
     while let Some(records) = reader.next().await? {
         for record in records.iter() {
             scan.add(record).await?;
         }
     }
+
     let topic = shared.describe_whole(&name).await?.ok_or_else(|| failed("it has been deleted"))?;
     scan.finish(&topic)
 }

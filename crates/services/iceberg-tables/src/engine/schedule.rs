@@ -31,16 +31,19 @@ impl Engine {
         let now = Instant::now();
         let topics = shared.topics.borrow().clone();
         let members = shared.members.borrow().clone();
+
         for name in topics.keys().filter(|name| members.owns(name)) {
             if !self.slots.contains_key(name) {
                 self.add(name, now);
             }
         }
+
         for (partition, next) in self.consumer.iter().flat_map(vltava_client::Consumer::positions) {
             if let Some(Slot { phase: Phase::Reading(writer), .. }) = self.slots.get_mut(&*partition.topic) {
                 writer.skip_to(partition.partition, Position(next.offset, next.leader_epoch));
             }
         }
+
         let changed = std::mem::take(&mut *shared.changed.lock());
         for name in self.slots.keys().cloned().collect::<Vec<_>>() {
             let topic = topics.get(&name);
@@ -64,6 +67,7 @@ impl Engine {
                         writer.observe(topic.clone());
                         shared.writing.lock().insert(name.clone(), topic.options.retention_ms);
                     }
+
                     let stalled = |cause| TABLE_STALLED.because(cause).topic(&name).key("partitions");
                     slot.silent_leader.set(topic.log_failure.as_ref().map(stalled));
                     slot.scans.follow(&shared, writer);
@@ -75,6 +79,7 @@ impl Engine {
                 }
             }
         }
+
         shared.buffered_bytes.store(self.memory, Relaxed);
     }
 
@@ -110,7 +115,7 @@ impl Engine {
     pub(super) fn schedule(&mut self) {
         self.relieve_memory();
         let now = Instant::now();
-        let due = self.slots.iter().filter_map(|(name, slot)| Some((slot.due(now).filter(|it| *it <= now)?, name)));
+        let due = self.slots.iter().filter_map(|(name, slot)| Some((slot.due(now).filter(|due| *due <= now)?, name)));
         let mut due: Vec<(Instant, &String)> = due.collect();
         due.sort_unstable();
         let room = MAX_SCHEDULED_JOBS.saturating_sub(self.jobs.len());

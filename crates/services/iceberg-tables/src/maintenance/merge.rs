@@ -46,25 +46,31 @@ pub(crate) async fn merge_and_trim(
         let schema = table.metadata.schema()?;
         check_schema(&schema).map_err(iceberg::Error::Invalid)?;
         let live = table.live_files(kafka_field(&schema, KafkaColumn::Timestamp).id).await?;
+
         let retention_ms = retention_ms.filter(|_| Mode::of(&table) == Some(Mode::Append));
-        let cutoff = retention_ms.map(|it| lake.clock.now_ms().saturating_sub(it).saturating_mul(1000));
+        let cutoff =
+            retention_ms.map(|retention_ms| lake.clock.now_ms().saturating_sub(retention_ms).saturating_mul(1000));
         let old = live.data.iter().filter(|data| data.upper_bound.zip(cutoff).is_some_and(|(newest, it)| newest < it));
         let old: Vec<String> = old.map(|data| data.file.path.clone()).collect();
         if !old.is_empty() {
             commit(lake, state, name, Work::Trim(&old)).await?;
             continue;
         }
+
         if !live.dangling_deletes().is_empty() {
             commit(lake, state, name, Work::Tidy).await?;
             continue;
         }
+
         // The table reports this as a difference.
         if Progress::of(&table)?.is_some_and(|progress| progress.predates_reset()) {
             return Ok(true);
         }
+
         let mut narrow = state.narrow_files.lock().clone();
         narrow.retain(|path| live.data.iter().any(|data| data.file.path == *path));
         let Some(group) = plan(&live, &lake.maintenance, &narrow) else { return Ok(true) };
+
         let begun_ms = lake.clock.now_ms();
         let rewritten = rewrite(&table, &schema, &live, &group, &mut narrow).await;
         *state.narrow_files.lock() = narrow;
@@ -99,7 +105,8 @@ fn plan<'a>(live: &'a LiveFiles, settings: &Maintenance, narrow: &HashSet<String
         });
         return Some(files);
     }
-    let deleted = |data: &LiveFile| live.deletes_of(data).iter().map(|it| it.file.rows).fold(0, i64::saturating_add);
+    let deleted =
+        |data: &LiveFile| live.deletes_of(data).iter().map(|deletes| deletes.file.rows).fold(0, i64::saturating_add);
     let is_sparse = |data: &&LiveFile| {
         deleted(data) > 0 && deleted(data) as f64 * 100.0 >= data.file.rows as f64 * MAX_DELETED_PERCENT as f64
     };
@@ -107,7 +114,7 @@ fn plan<'a>(live: &'a LiveFiles, settings: &Maintenance, narrow: &HashSet<String
 }
 
 fn delete_paths(live: &LiveFiles, data: &LiveFile) -> Vec<String> {
-    let mut paths: Vec<String> = live.all_deletes_of(data).map(|it| it.file.path.clone()).collect();
+    let mut paths: Vec<String> = live.all_deletes_of(data).map(|deletes| deletes.file.path.clone()).collect();
     paths.sort_unstable();
     paths
 }
@@ -126,6 +133,7 @@ async fn rewrite(
         let reader = DataReader::open(&table.files, &only.file, schema).await?;
         own_schema = (reader.max_padding_bytes() > MAX_PADDING_BYTES).then(|| reader.present_schema().clone());
     }
+
     let schema = own_schema.as_ref().unwrap_or(schema);
     let mut writer = DataWriter::new(&table.files, schema, group[0].file.partition.clone())?;
     let mut inputs = Vec::new();
@@ -137,15 +145,18 @@ async fn rewrite(
             narrow.insert(data.file.path.clone());
             continue;
         }
+
         let deleted = live.deleted_positions(&table.files, data).await?;
         for (index, (rows, bytes)) in reader.groups().into_iter().enumerate() {
-            let has_deletes =
-                deleted.get(deleted.partition_point(|it| *it < rows.start)).is_some_and(|it| *it < rows.end);
+            let has_deletes = deleted
+                .get(deleted.partition_point(|position| *position < rows.start))
+                .is_some_and(|position| *position < rows.end);
             if !has_deletes && bytes >= MIN_COPIED_BYTES && writer.can_copy(&reader) {
                 writer.write(std::mem::replace(&mut batch, Batch::of(schema))).await?;
                 writer.copy_group(&reader, index).await?;
                 continue;
             }
+
             reader.select_group(index);
             let mut position = rows.start;
             while let Some(read) = reader.next().await? {
@@ -158,14 +169,17 @@ async fn rewrite(
                 }
             }
         }
+
         let kept = data.file.rows as u32 - deleted.len() as u32;
         inputs.push(Input { path: data.file.path.clone(), delete_paths: delete_paths(live, data), deleted, first });
         first =
             first.checked_add(kept).ok_or_else(|| iceberg::Error::Invalid("the files have too many rows".into()))?;
     }
+
     if inputs.is_empty() {
         return Ok(None);
     }
+
     writer.write(batch).await?;
     Ok(Some((writer.finish().await?, inputs)))
 }
@@ -200,6 +214,7 @@ async fn attempt(lake: &Lake, state: &TableState, name: &str, work: Work<'_>) ->
     let Some(table) = lake.load_own(state, name).await? else { return Ok(false) };
     let live = table.live_files(0).await?;
     let by_path: HashMap<&str, &LiveFile> = live.data.iter().map(|data| (data.file.path.as_str(), data)).collect();
+
     let paths: Vec<&String> = match work {
         Work::Tidy => Vec::new(),
         Work::Trim(paths) => paths.iter().collect(),
@@ -207,15 +222,18 @@ async fn attempt(lake: &Lake, state: &TableState, name: &str, work: Work<'_>) ->
     };
     let replaced: Option<Vec<&LiveFile>> = paths.iter().map(|path| by_path.get(path.as_str()).copied()).collect();
     let Some(replaced) = replaced else { return Ok(false) };
+
     let mut change = Change::default();
     if matches!(work, Work::Tidy) {
         change.removed = live.dangling_deletes();
         change.keeps_rows = true;
     }
+
     if let Work::Merge { file, inputs, begun_ms } = work {
         if !lake.is_fresh(begun_ms) {
             return Err(Error::Unavailable("a merge took longer than half of `orphan.retention.ms`".to_owned()));
         }
+
         let mut positions = Vec::new();
         for (input, data) in inputs.iter().zip(&replaced) {
             if delete_paths(&live, data) != input.delete_paths {
@@ -225,9 +243,11 @@ async fn attempt(lake: &Lake, state: &TableState, name: &str, work: Work<'_>) ->
                 positions.extend(moved);
             }
         }
+
         if live.has_equality_deletes {
             return Ok(false);
         }
+
         change.keeps_rows = true;
         if (positions.len() as i64) < file.rows {
             change.added.push(file.clone());
@@ -236,6 +256,7 @@ async fn attempt(lake: &Lake, state: &TableState, name: &str, work: Work<'_>) ->
             }
         }
     }
+
     for data in replaced {
         change.removed.push(data);
         change.removed.extend(live.deletes_of(data));
@@ -247,8 +268,9 @@ impl Input {
     /// The positions in the new file of the rows that were deleted during the merge. `None` if a deleted row is back, as
     /// after a rollback.
     fn later_deletes(&self, deleted: &[u32]) -> Option<Vec<u32>> {
-        let later =
-            deleted.iter().filter_map(|it| Some(self.first + it - self.deleted.binary_search(it).err()? as u32));
+        let later = deleted
+            .iter()
+            .filter_map(|position| Some(self.first + position - self.deleted.binary_search(position).err()? as u32));
         Some(later.collect::<Vec<_>>()).filter(|later| later.len() + self.deleted.len() == deleted.len())
     }
 }

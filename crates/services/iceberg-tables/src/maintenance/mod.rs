@@ -32,11 +32,13 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let settings = shared.lake.maintenance;
     let sweep_interval = Duration::from_millis(settings.orphan_retention_ms.unsigned_abs() / 4);
     let mut histories: HashMap<String, History> = HashMap::new();
+
     loop {
         tokio::time::sleep(settings.interval).await;
         let tables = shared.writing.lock().clone();
         let assigned: Vec<String> = shared.assigned.lock().keys().cloned().collect();
         histories.retain(|name, _| assigned.binary_search(name).is_ok());
+
         for (name, retention_ms) in tables {
             let Some(state) = shared.assigned.lock().get(&name).cloned() else { continue };
             // A process that restarts often must sweep too, and not all its tables at once.
@@ -46,11 +48,13 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 swept: Instant::now().checked_sub(earlier).unwrap_or_else(Instant::now),
                 raiser: shared.conditions.raiser(),
             });
+
             let commits = state.commits.load(Relaxed);
             let sweeps = history.swept.elapsed() >= sweep_interval;
             if history.commits == Some(commits) && !sweeps {
                 continue;
             }
+
             let work = async {
                 // A merge that keeps failing must not keep old files from being deleted.
                 let merged = merge_and_trim(&shared.lake, &state, &name, retention_ms).await;
@@ -59,20 +63,23 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 }
                 merged
             };
+
             let caught = AssertUnwindSafe(work).catch_unwind().await;
             let is_of_store = matches!(&caught, Ok(Err(error)) if error.is_of_store());
             let outcome = match caught {
                 Ok(outcome) => outcome.map_err(|error| error.to_string()),
                 Err(_) => Err("it has panicked; see the log".to_owned()),
             };
+
             history.commits = (outcome == Ok(true)).then_some(commits);
             match outcome {
                 Ok(_) if sweeps => history.swept = Instant::now(),
                 Ok(_) => {}
                 Err(ref cause) => tracing::debug!(topic = name, cause, "the maintenance of a table has failed"),
             }
+
             let failure = outcome.err().map(|cause| TABLE_UNMAINTAINED.because(cause).topic(&name));
-            history.raiser.set(failure.map(|it| it.waiting_for_store(is_of_store)));
+            history.raiser.set(failure.map(|condition| condition.waiting_for_store(is_of_store)));
         }
     }
 }

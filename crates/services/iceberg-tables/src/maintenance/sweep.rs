@@ -23,19 +23,23 @@ pub(crate) async fn sweep(lake: &Lake, state: &TableState, name: &str) -> Result
             committed => table = committed?,
         }
     }
+
     // Iceberg's mark of a table whose files are shared, as with the branches of a Nessie catalog.
     if table.metadata.properties.get("gc.enabled").is_some_and(|flag| !flag.eq_ignore_ascii_case("true")) {
         return Ok(());
     }
+
     let retention_ms = lake.maintenance.orphan_retention_ms;
-    let is_old_at =
-        |path: &str, time_ms: i64| table.files.creation_time(path).is_some_and(|it| it < time_ms - retention_ms);
+    let is_old_at = |path: &str, time_ms: i64| {
+        table.files.creation_time(path).is_some_and(|created_ms| created_ms < time_ms - retention_ms)
+    };
     let now_ms = lake.clock.now_ms();
     let mut orphans = BTreeSet::new();
     for directory in ["data", "manifests"] {
         orphans.extend(table.files.list(directory).await?.into_iter().filter(|path| is_old_at(path, now_ms)));
     }
     table.remove_referenced(&mut orphans).await?;
+
     let snapshot_ms = table.metadata.snapshot().map_or(0, |snapshot| snapshot.timestamp_ms);
     // The empty snapshot leaves a manifest list behind. So only data justifies one. Otherwise an idle table would keep
     // getting snapshots.
@@ -48,6 +52,7 @@ pub(crate) async fn sweep(lake: &Lake, state: &TableState, name: &str) -> Result
             committed => committed.map(|_| true)?,
         }
     };
+
     for path in orphans.iter().filter(|path| is_fenced || is_old_at(path, snapshot_ms)) {
         table.files.delete(path).await?;
     }

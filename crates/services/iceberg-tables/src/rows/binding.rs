@@ -78,8 +78,9 @@ impl Binder<'_> {
 
     fn bind_struct(&mut self, parent: &Field, shape: &Shape) -> Binding {
         let by_number =
-            |member: &Shape| member.number.as_ref().map(|it| sources::numbered(parent, it)).unwrap_or_default();
-        let mut members: Vec<(usize, Vec<usize>)> = shape.children.iter().map(|it| by_number(it)).enumerate().collect();
+            |member: &Shape| member.number.as_ref().map(|number| sources::numbered(parent, number)).unwrap_or_default();
+        let mut members: Vec<(usize, Vec<usize>)> =
+            shape.children.iter().map(|member| by_number(member)).enumerate().collect();
         members.retain(|(index, _)| !shape.children[*index].is_copy);
         // A renamed field keeps its columns, even if another field has taken its name.
         let has_own_name = |index: usize| !sources::named(parent, &shape.children[index].name).is_empty();
@@ -121,15 +122,18 @@ impl Binder<'_> {
         let first = columns.first().copied();
         let columns = self.layout.in_order(parent, columns);
         let is_chosen = |position: &usize| self.layout.is_chosen(column(position).id);
-        if self.terms.is_json && columns.iter().any(|it| is_chosen(it) && !self.fits(column(it), member, Way::Same)) {
+        if self.terms.is_json
+            && columns.iter().any(|index| is_chosen(index) && !self.fits(column(index), member, Way::Same))
+        {
             return None;
         }
 
         // No earlier value stays in the field's columns, so none needs to share one with the new values.
-        let is_replaced = self.terms.is_in_read || columns.iter().all(|it| self.empty_columns.contains(&column(it).id));
+        let is_replaced =
+            self.terms.is_in_read || columns.iter().all(|index| self.empty_columns.contains(&column(index).id));
         let is_exact = is_replaced && parent.id == 0 && !self.terms.is_json;
         let converts = self.terms.is_replayed && !self.terms.is_json && !is_exact;
-        let is_preferred = |it: &&usize| is_chosen(it) || (converts && first == Some(**it));
+        let is_preferred = |index: &&usize| is_chosen(index) || (converts && first == Some(**index));
         let preferred = columns.iter().filter(is_preferred).map(|column| (*column, Way::Converted));
         let ways = if is_exact {
             &[Way::Exact, Way::Promoted][..]
@@ -137,8 +141,8 @@ impl Binder<'_> {
             &[Way::Exact, Way::Same, Way::Promoted, Way::Contained]
         };
         let ways = ways.iter().copied();
-        let others = ways.flat_map(|way| columns.iter().map(move |it| (*it, way)));
-        let found = preferred.chain(others).find(|(it, way)| self.fits(column(it), member, *way));
+        let others = ways.flat_map(|way| columns.iter().map(move |index| (*index, way)));
+        let found = preferred.chain(others).find(|(index, way)| self.fits(column(index), member, *way));
         if found.is_some() {
             return found;
         }
@@ -150,9 +154,9 @@ impl Binder<'_> {
 
         // A value that not even a column of its own type can hold, such as an infinite timestamp, becomes text.
         let has_type = |own: &Field, kind: Kind| if is_exact { own.kind == kind } else { own.kind.includes(kind) };
-        let is_beyond = columns.iter().any(|it| has_types(column(it), member, &has_type));
+        let is_beyond = columns.iter().any(|index| has_types(column(index), member, &has_type));
         let wanted = if is_beyond { as_text(member) } else { member.clone() };
-        if let Some(text) = columns.iter().find(|it| is_beyond && self.fits(column(it), &wanted, Way::Same)) {
+        if let Some(text) = columns.iter().find(|index| is_beyond && self.fits(column(index), &wanted, Way::Same)) {
             return Some((*text, Way::Converted));
         }
         let alternatives = wanted.alternatives.iter().filter(|_| self.terms.is_json).map(|alternative| &**alternative);

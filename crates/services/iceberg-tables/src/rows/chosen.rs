@@ -143,7 +143,7 @@ fn locate<'a>(root: &'a Field, declared: &'a DeclaredColumn) -> Location<'a> {
     while let Some(name) = path.first() {
         let wanted = field_at(path, &declared.kind);
         let columns: Vec<&Field> =
-            sources::columns_of(parent, name).into_iter().map(|it| &parent.children[it]).collect();
+            sources::columns_of(parent, name).into_iter().map(|index| &parent.children[index]).collect();
         let first = match columns.first() {
             Some(first) => first,
             None if path.len() > 1 => return Location::Within(parent.id, path),
@@ -166,7 +166,7 @@ fn locate<'a>(root: &'a Field, declared: &'a DeclaredColumn) -> Location<'a> {
 
 /// The rest of a path that begins with this column. As in Iceberg, it may name a list's `element`.
 fn path_within<'a>(column: &Field, path: &'a [String]) -> &'a [String] {
-    let is_member = |name: &str| struct_in(column).is_some_and(|it| !sources::columns_of(it, name).is_empty());
+    let is_member = |name: &str| struct_in(column).is_some_and(|parent| !sources::columns_of(parent, name).is_empty());
     match path {
         [_, name, _, ..] if column.kind == Kind::List && name == "element" && !is_member(name) => &path[2..],
         _ => &path[1..],

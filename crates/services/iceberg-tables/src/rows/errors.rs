@@ -48,7 +48,9 @@ impl Problem {
         let mut lists = 0;
         let mut parent = root;
         while let Some(child) = parent.children.iter().find(|child| 2 * child.columns.len() > parent.columns.len()) {
-            path.extend((parent.kind == Kind::Struct).then_some(child));
+            if parent.kind == Kind::Struct {
+                path.push(child);
+            }
             lists = if parent.kind == Kind::List { lists + 1 } else { 0 };
             parent = child;
         }
@@ -118,7 +120,8 @@ impl From<StoredReport> for Report {
 impl Report {
     pub(crate) fn condition(&self, topic: &Topic) -> Condition {
         let setting = |path: &[String], kind: ColumnType| {
-            let is_apart = |it: &&DeclaredColumn| !it.path.starts_with(path) && !path.starts_with(&it.path);
+            let is_apart =
+                |declared: &&DeclaredColumn| !declared.path.starts_with(path) && !path.starts_with(&declared.path);
             let mut columns: Vec<String> =
                 topic.options.columns.iter().filter(is_apart).map(ToString::to_string).collect();
             columns.push(DeclaredColumn { path: path.to_vec(), kind }.to_string());

@@ -147,7 +147,7 @@ impl Draft<'_> {
         let source = sources::source_name(column).into_owned();
         let mut field = with_part(column, id, &new_part);
         let siblings: Vec<&Field> =
-            sources::named(parent, &source).into_iter().map(|it| &parent.children[it]).collect();
+            sources::named(parent, &source).into_iter().map(|index| &parent.children[index]).collect();
         if siblings.iter().any(|sibling| suffices(sibling, &field)) {
             return Ok(());
         }

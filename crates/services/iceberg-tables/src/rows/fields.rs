@@ -68,7 +68,7 @@ impl Rows {
     /// Remembers the fields of the columns that are the service's: those that it has added, or has written values to.
     pub(super) fn note_fields(&mut self) {
         let has_values =
-            |column: &Field| self.batch.columns[column.columns.clone()].iter().any(|it| !it.words().is_empty());
+            |column: &Field| self.batch.columns[column.columns.clone()].iter().any(|values| !values.words().is_empty());
         let is_own = |column: &&Field| {
             self.renames.fields.contains_key(&column.id) || column.id > self.last_written_id || has_values(column)
         };

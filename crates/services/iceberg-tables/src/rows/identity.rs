@@ -76,7 +76,8 @@ pub(super) fn compose(first: &[(String, String)], second: &[(String, String)]) -
 
 /// The other names that the columns of `schema` have in the table's schemas.
 pub(super) fn earlier_names(table: &Table, schema: &Schema) -> BTreeSet<(i32, String)> {
-    let present: BTreeMap<i32, &str> = schema.root().children.iter().map(|it| (it.id, it.name.as_str())).collect();
+    let present: BTreeMap<i32, &str> =
+        schema.root().children.iter().map(|column| (column.id, column.name.as_str())).collect();
     let fields = table.metadata.schemas.iter().filter_map(|schema| schema["fields"].as_array()).flatten();
     let named = fields.filter_map(|field| Some((i32::try_from(field["id"].as_i64()?).ok()?, field["name"].as_str()?)));
     let changed = named.filter(|(id, name)| present.get(id).is_some_and(|present| present != name));
@@ -158,7 +159,7 @@ impl Rows {
         {
             self.translation = Some(Translation { header: None, next, names: self.through(Vec::new(), next) });
         }
-        let later = self.translation.as_ref().map(|it| it.names.clone()).unwrap_or_default();
+        let later = self.translation.as_ref().map(|translation| translation.names.clone()).unwrap_or_default();
         if own.is_empty() { later } else { compose(&own, &later) }
     }
 
@@ -168,7 +169,7 @@ impl Rows {
             let (names, next) = ids.and_then(|ids| self.translate(record, &ids)).unwrap_or_default();
             self.translation = Some(Translation { header: Some(Bytes::copy_from_slice(header)), next, names });
         }
-        self.translation.as_ref().map(|it| it.names.clone()).unwrap_or_default()
+        self.translation.as_ref().map(|translation| translation.names.clone()).unwrap_or_default()
     }
 
     /// Continues a translation through the lineages from `next` on.
@@ -267,8 +268,10 @@ impl Rows {
         let is_halfway = |(old, new): &(String, String)| {
             header.ids.contains_key(new) && self.renames.migrated_name(old).is_some_and(|name| name != new.as_str())
         };
-        let is_unclear = |it: &(String, String)| if has_columns(self, &it.0) { !is_clear(it) } else { is_halfway(it) };
-        let unclear = moves.iter().find(|it| is_unclear(it)).map(|(name, _)| name.clone());
+        let is_unclear = |rename: &(String, String)| {
+            if has_columns(self, &rename.0) { !is_clear(rename) } else { is_halfway(rename) }
+        };
+        let unclear = moves.iter().find(|rename| is_unclear(rename)).map(|(name, _)| name.clone());
         // Columns without rows were declared, or created in advance, and so have the source's present names. The same
         // holds for the newest values that an earlier release has written.
         if self.is_blank || self.has_ignored_ids {

@@ -247,7 +247,7 @@ impl Row<'_> {
 
     /// The first of a field's columns that can hold the next value.
     fn choose(&self, parent: &Field, columns: &[usize], scanner: &Scanner<'_>) -> usize {
-        let accepts = |it: &&usize| self.accepts(&parent.children[**it], &mut scanner.clone()).unwrap_or(false);
+        let accepts = |index: &&usize| self.accepts(&parent.children[**index], &mut scanner.clone()).unwrap_or(false);
         if columns.len() == 1 { columns[0] } else { *columns.iter().find(accepts).unwrap_or(&columns[0]) }
     }
 

@@ -243,7 +243,9 @@ impl Row<'_> {
     #[inline]
     fn levels(&mut self, field: &Field, definition: i16, repetition: i16) {
         self.entries += field.columns.len();
-        self.columns[field.columns.clone()].iter_mut().for_each(|column| column.push_levels(definition, repetition));
+        for column in self.columns[field.columns.clone()].iter_mut() {
+            column.push_levels(definition, repetition);
+        }
     }
 
     #[inline]
@@ -289,7 +291,7 @@ impl Rows {
         let metadata = &table.metadata;
         let mut rows = Rows::new(schema, metadata.last_column_id, metadata.spec()?.clone())?;
         rows.partition_fields =
-            metadata.partition_specs.iter().flat_map(|spec| &spec.fields).map(|it| it.name.clone()).collect();
+            metadata.partition_specs.iter().flat_map(|spec| &spec.fields).map(|field| field.name.clone()).collect();
         rows.source_ids = metadata.source_ids().into_iter().collect();
         rows.last_adopted_id = last_adopted_id(table);
         rows.earlier_names = identity::earlier_names(table, &rows.schema);
@@ -358,7 +360,7 @@ impl Rows {
 
     /// The top-level fields that come from the values.
     pub(crate) fn data_fields(&self) -> impl Iterator<Item = &Field> {
-        self.schema.root().children.iter().enumerate().filter(|(index, _)| *index != self.kafka).map(|(_, it)| it)
+        self.schema.root().children.iter().enumerate().filter(|(index, _)| *index != self.kafka).map(|(_, field)| field)
     }
 
     /// Appends a record's row. Returns false if the row has an error.
@@ -386,7 +388,9 @@ impl Rows {
                 self.batch.discard_incomplete_row();
                 let kafka = &self.schema.root().children[self.kafka].columns;
                 let columns = self.batch.columns.iter_mut().enumerate().filter(|(index, _)| !kafka.contains(index));
-                columns.for_each(|(_, column)| column.push_levels(0, 0));
+                for (_, column) in columns {
+                    column.push_levels(0, 0);
+                }
                 self.bytes += ENTRY_BYTES * self.batch.columns.len();
                 cause.map(|cause| (Problem::Record, cause))
             }
@@ -415,6 +419,7 @@ impl Rows {
             Value::Json(_, shape) => shape.as_ref(),
             Value::Typed(_, shape) => Some(shape),
         };
+
         let is_json = matches!(value, Value::Json(..));
         let mut terms = Terms {
             is_replayed: self.is_replayed,
@@ -423,6 +428,7 @@ impl Rows {
             present_names,
             excluded: Vec::new(),
         };
+
         let mut rounds_left = MAX_SCHEMA_ROUNDS;
         loop {
             let binding = shape.map(|shape| self.binding(shape, &terms)).transpose()?;
@@ -446,6 +452,7 @@ impl Rows {
                 further: Vec::new(),
                 excluded: Vec::new(),
             };
+
             let written = match (value, &binding) {
                 (Value::Typed(datum, shape), Some(binding)) => row.typed_root(root, shape, binding, datum),
                 (Value::Json(text, _), _) => row.json_root(root, text),
@@ -454,18 +461,21 @@ impl Rows {
             if let Err(error) = written {
                 return self.append_without_nan(value, terms.present_names, error.to_string());
             }
+
             let Row { entries, misfit, found, keeps_raw, mut changes, further, excluded, .. } = row;
             for (id, new) in further {
                 if self.deserves_column(id, &new, shape.map(|shape| &**shape)) {
                     changes.push(SchemaChange::Split(id, new));
                 }
             }
+
             if (changes.is_empty() && excluded.is_empty()) || rounds_left == 0 {
                 self.bytes += ENTRY_BYTES * (entries + self.batch.columns.len());
                 self.last_binding = binding.filter(|_| !is_json);
                 let misfit = misfit.map(|misfit| self.describe_misfit(misfit, found, is_json));
                 return Ok(Outcome::Columns(misfit, keeps_raw));
             }
+
             self.batch.discard_incomplete_row();
             rounds_left = if self.evolve(changes)? || !excluded.is_empty() { rounds_left - 1 } else { 0 };
             terms.excluded.extend(excluded);
@@ -518,7 +528,9 @@ impl Rows {
 
     /// The columns of a shape. The first call adds those that are missing.
     fn binding(&mut self, shape: &Arc<Shape>, terms: &Terms) -> Result<Arc<Binding>, Full> {
-        if let Some((.., binding)) = self.bindings.iter().find(|it| Arc::ptr_eq(&it.0, shape) && it.1 == *terms) {
+        if let Some((.., binding)) =
+            self.bindings.iter().find(|cached| Arc::ptr_eq(&cached.0, shape) && cached.1 == *terms)
+        {
             return Ok(binding.clone());
         }
 
@@ -541,9 +553,12 @@ impl Rows {
     fn append_kafka(&mut self, record: &ConsumerRecord, mut error: Option<String>, keeps_raw: bool) -> bool {
         fn bytes(column: &mut Column, bytes: Option<&[u8]>, definition: i16, repetition: i16) -> usize {
             column.push_levels(definition - i16::from(bytes.is_none()), repetition);
-            bytes.into_iter().for_each(|bytes| column.push_bytes(bytes));
+            if let Some(bytes) = bytes {
+                column.push_bytes(bytes);
+            }
             bytes.map_or(0, <[u8]>::len)
         }
+
         let kafka = &self.schema.root().children[self.kafka];
         let columns = &mut self.batch.columns[kafka.columns.clone()];
         let timestamp = timestamp_of(record);
@@ -551,11 +566,15 @@ impl Rows {
         if timestamp.is_none() && record.timestamp_ms != -1 {
             error.get_or_insert_with(|| format!("the record's timestamp {} is out of range", record.timestamp_ms));
         }
+
         let numbers = [Some(record.partition.partition.into()), Some(record.offset), timestamp];
         for (column, number) in columns.iter_mut().zip(numbers) {
             column.push_levels(1 + i16::from(number.is_some()), 0);
-            number.into_iter().for_each(|number| column.push_word(number));
+            if let Some(number) = number {
+                column.push_word(number);
+            }
         }
+
         let mut size = bytes(&mut columns[KafkaColumn::Key as usize], record.key.as_deref(), 2, 0);
         for (index, header) in record.headers.iter().enumerate() {
             let key = String::from_utf8_lossy(&header.key);
@@ -573,9 +592,11 @@ impl Rows {
             columns[KafkaColumn::HeaderKey as usize].push_levels(2, 0);
             columns[KafkaColumn::HeaderValue as usize].push_levels(2, 0);
         }
+
         let raw = record.value.as_deref().filter(|_| keeps_raw || error.is_some());
         size += bytes(&mut columns[KafkaColumn::Value as usize], raw, 2, 0);
         size += bytes(&mut columns[KafkaColumn::Error as usize], error.as_deref().map(str::as_bytes), 2, 0);
+
         // The strings in the data columns are at most about as long as the value.
         self.bytes += size + record.value.as_ref().map_or(0, |value| value.len());
         self.batch.rows += 1;

@@ -55,7 +55,7 @@ impl Names {
         for number in 2.. {
             // A column `a.b` also takes `a`, whose member `b` would have the same path.
             let within = prefix_within(prefix, &name);
-            let has_members = self.0.range(within.clone()..).next().is_some_and(|it| it.starts_with(&within));
+            let has_members = self.0.range(within.clone()..).next().is_some_and(|name| name.starts_with(&within));
             if !has_members && self.0.insert(path(prefix, &name)) {
                 break;
             }

@@ -45,7 +45,8 @@ fn with_kafka(table: &Table) -> Result<Schema> {
     }
 
     let earlier = table.metadata.schemas.iter().rev().filter_map(|json| Schema::from_json(json).ok());
-    let intact = earlier.filter(|it| check_schema(it).is_ok()).find_map(|it| it.root().child(KAFKA).cloned());
+    let intact =
+        earlier.filter(|schema| check_schema(schema).is_ok()).find_map(|schema| schema.root().child(KAFKA).cloned());
     let mut kafka = intact.unwrap_or_else(kafka_struct);
     let mut last_id = table.metadata.last_column_id;
     kafka.assign_ids(&mut last_id);
@@ -64,7 +65,7 @@ fn compare(old: &Field, new: &Field, changes: &mut Vec<SchemaChange>) {
                 let name = sources::source_name(column);
                 // A declaration, or the last record's schema, can have a former name that no other field has taken.
                 let former =
-                    Vec::from_iter(sources::former_names(column).filter(|it| sources::named(old, it).is_empty()));
+                    Vec::from_iter(sources::former_names(column).filter(|name| sources::named(old, name).is_empty()));
                 let located = |name: String| Some((*sources::named(new, &name).first()?, name));
                 let Some((position, found)) = [name.to_string()].into_iter().chain(former).find_map(located) else {
                     continue;

@@ -98,7 +98,7 @@ impl Renames {
 
     /// The name to which the header of former names has led a field with this one.
     pub(super) fn migrated_name(&self, name: &str) -> Option<&str> {
-        let rename = self.current().into_iter().find(|rename| rename.names.iter().any(|it| it == name))?;
+        let rename = self.current().into_iter().find(|rename| rename.names.iter().any(|former| former == name))?;
         Some(rename.new_name())
     }
 
@@ -141,12 +141,14 @@ impl Renames {
         for (name, mut names) in header {
             names.push(name);
             let is_valid = names.len() > 1 && names.iter().all(|name| name.len() <= MAX_FIELD_NAME_BYTES);
-            let is_past = is_old && self.all().any(|it| it.names.starts_with(&names));
-            if !is_valid || is_past || current.iter().any(|it| it.names == names) {
+            let is_past = is_old && self.all().any(|rename| rename.names.starts_with(&names));
+            if !is_valid || is_past || current.iter().any(|rename| rename.names == names) {
                 continue;
             }
             let is_known = |position: &usize| {
-                current.iter().any(|it| it.new_name() == names[*position] && it.names.contains(&names[*position - 1]))
+                current
+                    .iter()
+                    .any(|rename| rename.new_name() == names[*position] && rename.names.contains(&names[*position - 1]))
             };
             let start = (1..names.len() - 1).rfind(is_known).unwrap_or(0);
             unseen.push(Rename { names, start, dropped: String::new() });
@@ -159,9 +161,11 @@ impl Renames {
         if self.migrations.last().is_none_or(|last| last.precedes(record)) {
             return Vec::new();
         }
-        let header = debezium::renames_header(record).and_then(|it| debezium::parse_header(it)).unwrap_or_default();
+        let header =
+            debezium::renames_header(record).and_then(|header| debezium::parse_header(header)).unwrap_or_default();
         let later = self.migrations.iter().rev().take_while(|migration| !migration.precedes(record));
-        let later: Vec<_> = later.map(|it| it.changes(&header)).take_while(|changes| !changes.is_empty()).collect();
+        let later: Vec<_> =
+            later.map(|migration| migration.changes(&header)).take_while(|changes| !changes.is_empty()).collect();
 
         let mut names = PresentNames::new();
         for (name, _) in later.iter().flatten() {
@@ -184,7 +188,7 @@ pub(super) fn present_name<'a>(names: &'a [(String, String)], name: &'a str) -> 
 impl Rows {
     /// Applies the renames that a change event is the first to show. Returns the names that have changed since the event.
     pub(super) fn follow_renames(&mut self, record: &ConsumerRecord, value: &Value<'_>) -> PresentNames {
-        let header = debezium::renames_header(record).filter(|it| self.applied_header.as_ref() != Some(it));
+        let header = debezium::renames_header(record).filter(|header| self.applied_header.as_ref() != Some(header));
         if let Some(header) = header
             && self.migrate(record, value, header)
         {
@@ -213,7 +217,7 @@ impl Rows {
 
         let has_columns = |name: &str| !sources::named(self.schema.root(), name).is_empty();
         let displaces = |rename: &Rename| {
-            has_columns(rename.new_name()) && renames.iter().all(|it| it.old_name() != rename.new_name())
+            has_columns(rename.new_name()) && renames.iter().all(|other| other.old_name() != rename.new_name())
         };
         let moved = || renames.iter().filter(|rename| has_columns(rename.old_name()));
         // The columns may have values from after the rename, of events that a restarted task has written.
@@ -242,8 +246,10 @@ impl Rows {
                 return false;
             }
         } else if !has_ids {
-            let renamed = moved().map(|it| (it.old_name().to_owned(), it.new_name().to_owned()));
-            let dropped = moved().filter(|it| displaces(it)).map(|it| (it.new_name().to_owned(), it.dropped.clone()));
+            let renamed = moved().map(|rename| (rename.old_name().to_owned(), rename.new_name().to_owned()));
+            let dropped = moved()
+                .filter(|rename| displaces(rename))
+                .map(|rename| (rename.new_name().to_owned(), rename.dropped.clone()));
             let change = SchemaChange::RenameAll(renamed.chain(dropped).collect());
             self.evolve(vec![change]).expect("a rename adds no column");
         }
@@ -255,7 +261,7 @@ impl Rows {
             .migrations
             .iter()
             .rposition(|migration| migration.precedes(record) || migration.time_ms == time_ms);
-        self.renames.migrations.insert(position.map_or(0, |it| it + 1), migration);
+        self.renames.migrations.insert(position.map_or(0, |index| index + 1), migration);
         true
     }
 
@@ -263,7 +269,7 @@ impl Rows {
     pub(super) fn name_for_dropped(&self, name: &str, first_number: usize) -> String {
         let is_free = |name: &String| {
             sources::named(self.schema.root(), name).is_empty()
-                && self.renames.all().all(|it| it.dropped != *name)
+                && self.renames.all().all(|rename| rename.dropped != *name)
                 && !self.has_id_named(name)
         };
         // The result is the name of a field too.

@@ -11,15 +11,16 @@ use super::{Rows, sources};
 impl Rows {
     /// The ids of the top-level columns to which the last row was written. With a schema, a null has its column too.
     pub(crate) fn columns_of_last_row(&self) -> impl Iterator<Item = i32> {
-        let is_bound =
-            |index: usize| self.last_binding.as_ref().and_then(|it| it.sources.get(index)?.as_ref()).is_some();
+        let is_bound = |index: usize| {
+            self.last_binding.as_ref().and_then(|binding| binding.sources.get(index)?.as_ref()).is_some()
+        };
         let has_value = |field: &Field| {
             self.batch.columns[field.columns.clone()].iter().any(|column| !column.last_span().values.is_empty())
         };
         let columns = self.schema.root().children.iter().enumerate();
         columns
             .filter(move |(index, field)| *index != self.kafka && (is_bound(*index) || has_value(field)))
-            .map(|it| it.1.id)
+            .map(|(_, field)| field.id)
     }
 
     /// The ids of the top-level columns that are not among these.
@@ -73,9 +74,11 @@ impl Rows {
     /// The columns of each top-level field that has several, in the order of the schema.
     fn split_fields(&self) -> Vec<Vec<&Field>> {
         let root = self.schema.root();
-        let names =
-            BTreeSet::from_iter(self.data_fields().filter(|it| sources::is_linked(it)).map(sources::source_name));
-        let columns = |name: &str| Vec::from_iter(sources::named(root, name).into_iter().map(|it| &root.children[it]));
+        let names = BTreeSet::from_iter(
+            self.data_fields().filter(|column| sources::is_linked(column)).map(sources::source_name),
+        );
+        let columns =
+            |name: &str| Vec::from_iter(sources::named(root, name).into_iter().map(|index| &root.children[index]));
         names.iter().map(|name| columns(name)).filter(|columns| columns.len() > 1).collect()
     }
 }

@@ -53,7 +53,9 @@ pub(super) fn push_datum(column: &mut Column, kind: Kind, encoding: Encoding, da
 pub(super) fn push_number(column: &mut Column, kind: Kind, text: &str) -> Option<()> {
     match kind {
         Kind::Double => column.push_float(text.parse().ok().filter(|number: &f64| keeps_digits(text, *number))?),
-        Kind::Float => column.push_float(data::json::float::<f32>(text).filter(|it| keeps_digits(text, *it))?.into()),
+        Kind::Float => {
+            column.push_float(data::json::float::<f32>(text).filter(|number| keeps_digits(text, *number))?.into())
+        }
         Kind::Long if let Ok(number) = text.parse() => column.push_word(number),
         _ => {
             let (unscaled, scale) = decimal_of(text)?;
@@ -111,7 +113,7 @@ fn push_scaled(column: &mut Column, kind: Kind, unscaled: i128, scale: i64) -> O
         Kind::Int => column.push_word(i32::try_from(rescaled(0)?).ok()?.into()),
         Kind::Long => column.push_word(rescaled(0)?.try_into().ok()?),
         Kind::Double => {
-            column.push_float(rescaled(0).filter(|it| it.unsigned_abs() <= 1 << f64::MANTISSA_DIGITS)? as f64)
+            column.push_float(rescaled(0).filter(|number| number.unsigned_abs() <= 1 << f64::MANTISSA_DIGITS)? as f64)
         }
         Kind::Decimal { precision, scale } => {
             let number = rescaled(scale).filter(|number| number.unsigned_abs() < 10_u128.pow(precision.into()))?;

@@ -40,14 +40,18 @@ pub(super) fn link(column: &mut Field, source: &str, former: &[String]) {
     let others = lines(column).filter(|line| !line.starts_with(SOURCE) && !line.starts_with(FORMER));
     let mut doc: Vec<String> = others.map(str::to_owned).collect();
     let quote = |name: &str| serde_json::Value::from(name);
-    doc.extend((source != column.name).then(|| format!("{SOURCE}{}", quote(source))));
+    if source != column.name {
+        doc.push(format!("{SOURCE}{}", quote(source)));
+    }
     doc.extend(former.iter().filter(|name| *name != source).map(|name| format!("{FORMER}{}", quote(name))));
     column.doc = (!doc.is_empty()).then(|| doc.join("\n"));
 }
 
 fn positions(parent: &Field, is_wanted: impl Fn(&Field) -> bool) -> Vec<usize> {
     let is_data = |column: &Field| parent.id != 0 || column.name != KAFKA;
-    (0..parent.children.len()).filter(|it| is_data(&parent.children[*it]) && is_wanted(&parent.children[*it])).collect()
+    (0..parent.children.len())
+        .filter(|index| is_data(&parent.children[*index]) && is_wanted(&parent.children[*index]))
+        .collect()
 }
 
 /// The positions of the columns of the field that has this name now.
@@ -58,7 +62,11 @@ pub(super) fn named(parent: &Field, name: &str) -> Vec<usize> {
 /// The same for a name in a record, which may be from before a rename.
 pub(super) fn columns_of(parent: &Field, name: &str) -> Vec<usize> {
     let current = named(parent, name);
-    if current.is_empty() { positions(parent, |column| former_names(column).any(|it| it == name)) } else { current }
+    if current.is_empty() {
+        positions(parent, |column| former_names(column).any(|former| former == name))
+    } else {
+        current
+    }
 }
 
 /// The same for a Protobuf field's number.
@@ -76,7 +84,8 @@ pub(crate) fn first_of_field(parent: &Field, column: &Field) -> i32 {
 
 /// The fields from below `root` down to the one with this id.
 pub(super) fn path_to(root: &Field, id: i32) -> Vec<&Field> {
-    let child = |parent: &&'_ Field| parent.children.iter().position(|it| it.id == id || it.find(id).is_some());
+    let child =
+        |parent: &&'_ Field| parent.children.iter().position(|child| child.id == id || child.find(id).is_some());
     let mut path = Vec::new();
     let mut parent = root;
     while let Some(index) = child(&parent) {

@@ -71,7 +71,9 @@ impl Strays {
         let mut note = |path, found| {
             if self.0.len() < MAX_FIELDS || self.0.contains_key(&path) {
                 let types = self.0.entry(path).or_default();
-                types.extend((types.len() < MAX_VALUES).then_some(found));
+                if types.len() < MAX_VALUES {
+                    types.push(found);
+                }
             }
             true
         };
@@ -98,7 +100,7 @@ impl Strays {
     /// In a tie, the oldest value decides, as it does in a new table.
     fn usual_type(&self, path: u64) -> Option<JsonType> {
         let types = self.0.get(&path)?;
-        types.iter().copied().max_by_key(|candidate| types.iter().filter(|it| *it == candidate).count())
+        types.iter().copied().max_by_key(|candidate| types.iter().filter(|other| *other == candidate).count())
     }
 }
 

@@ -125,7 +125,7 @@ pub(crate) fn source_ms(envelope: &Value<'_>) -> Option<i64> {
     }
 
     match envelope {
-        Value::Json(text, _) => serde_json::from_str::<Envelope>(text).ok().map(|it| it.source.ts_ms),
+        Value::Json(text, _) => serde_json::from_str::<Envelope>(text).ok().map(|envelope| envelope.source.ts_ms),
         Value::Typed(Datum::Items(fields), shape) => {
             let position = shape.position("source")?;
             let Datum::Items(source) = fields.get(position)? else { return None };

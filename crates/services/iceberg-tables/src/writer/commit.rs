@@ -35,9 +35,11 @@ impl Writer {
         if self.target.is_none() {
             self.create(self.plain_mode()).await?;
         }
+
         self.flush().await?;
         self.promote_columns();
         self.progress.commit = self.lake.new_commit_id();
+
         if let Some(target) = &mut self.target {
             self.progress.errors = target.rows.errors.reports();
             self.progress.renames = target.rows.renames.clone();
@@ -46,18 +48,21 @@ impl Writer {
                 self.progress.columns_commit = Some(self.progress.commit.clone());
             }
         }
+
         let positions = &self.progress.positions;
         self.progress
             .rebuilt_below
-            .retain(|partition, below| positions.get(*partition as usize).is_some_and(|it| it.0 < *below));
+            .retain(|partition, below| positions.get(*partition as usize).is_some_and(|position| position.0 < *below));
         if let Some(target) = self.target.as_mut().filter(|_| self.progress.rebuilt_below.is_empty()) {
             target.rows.former_types.keep_lost(target.rows.schema.root());
             self.progress.former_types = target.rows.former_types.clone();
         }
+
         let reconciles = self.due_log_keys().is_some();
         if reconciles {
             self.progress.doubts = self.new_doubts.clone();
         }
+
         let mut failures = 0;
         let table = loop {
             let error = match self.attempt().await {
@@ -75,26 +80,31 @@ impl Writer {
             tracing::debug!(topic = self.topic.name, %error, "retrying a commit");
             self.lake.back_off(failures).await;
         };
+
         let stored = Progress::of(&table)?;
         self.progress.is_edited = stored.as_ref().and_then(|progress| progress.is_edited);
         let has_ended_read = self.has_ended_read();
         self.progress.read = stored.as_ref().and_then(|progress| progress.read.clone());
         self.progress.last_read = stored.as_ref().and_then(|progress| progress.last_read.clone());
-        self.progress.empty_columns = stored.as_ref().map(|it| it.empty_columns.clone()).unwrap_or_default();
+        self.progress.empty_columns =
+            stored.as_ref().map(|progress| progress.empty_columns.clone()).unwrap_or_default();
         if let Some(report) = self.progress.last_read.as_ref().filter(|_| has_ended_read) {
             tracing::info!(topic = self.topic.name, result = %serde_json::json!(report), "applied a new read of the source");
         }
         self.progress.difference = stored.and_then(|progress| progress.difference);
+
         self.committed = self.progress.clone();
         self.log_keys.take_if(|_| reconciles);
         self.state.commits.fetch_add(1, Relaxed);
         self.state.set_committed(&self.committed, self.lake.clock.now_ms());
+
         let Some(target) = &mut self.target else { return Ok(()) };
         target.pending = Vec::new();
         target.pending_since_ms = None;
         target.upserts.clear();
         target.schema_id = table.metadata.current_schema_id;
         target.last_column_id = target.rows.last_id;
+
         // Another engine may have changed the schema since a commit whose response was lost.
         if table.metadata.schema()? != target.rows.schema {
             return Err(Error::Superseded);
@@ -108,7 +118,7 @@ impl Writer {
         let is_same = match (table, &self.target) {
             (Some(table), Some(target)) => {
                 let (commit, difference) =
-                    Progress::of(table)?.map(|it| (it.commit, it.difference)).unwrap_or_default();
+                    Progress::of(table)?.map(|progress| (progress.commit, progress.difference)).unwrap_or_default();
                 (commit == self.committed.commit || planted("table-ignores-other-writer"))
                     && difference == self.committed.difference
                     && table.metadata.table_uuid == target.uuid
@@ -131,6 +141,7 @@ impl Writer {
         if stored.as_ref().is_some_and(|progress| progress.commit == self.progress.commit) {
             return Ok(table);
         }
+
         self.check(Some(&table))?;
         let target: &Target = self.target.as_ref().ok_or(Error::Superseded)?;
         // This comes after the load, because maintenance commits a snapshot before it deletes files.
@@ -139,6 +150,7 @@ impl Writer {
                 "its files were not committed within half of `orphan.retention.ms`".to_owned(),
             ));
         }
+
         let log = self.due_log_keys();
         let has_deletes =
             target.mode != Mode::Append && (target.upserts.memory() > 0 || log.is_some() || self.has_ended_read());
@@ -152,6 +164,7 @@ impl Writer {
         if table.metadata.schema()? != target.rows.schema {
             change.schema = Some((&target.rows.schema, target.rows.last_id));
         }
+
         let mut progress = self.progress.clone();
         progress.foreign_rows = stored.as_ref().and_then(|stored| stored.foreign_rows);
         progress.is_edited = stored.map_or(Some(false), |stored| stored.is_edited);
@@ -163,12 +176,14 @@ impl Writer {
             }
             progress.foreign_rows = foreign_rows;
         }
+
         if findings.late_ms.is_some() && findings.late_ms <= progress.newest_placeholder_ms {
             progress.difference.get_or_insert_with(|| REORDERED.to_owned());
         }
         if findings.is_undecided && findings.is_loss_likely {
             progress.difference.get_or_insert_with(|| UNDECIDED.to_owned());
         }
+
         progress.count_read(&findings.read, &target.rows);
         let table = self.lake.commit(&table, change, Some(&progress)).await?;
         if findings.stale_rows > 0 {

@@ -167,7 +167,9 @@ impl RunFile {
                 if entry == 0 || hash_of(entry) > key {
                     break;
                 }
-                found.extend((hash_of(entry) == key).then_some(entry));
+                if hash_of(entry) == key {
+                    found.push(entry);
+                }
             }
         }
         Ok(())
@@ -228,6 +230,7 @@ impl KeyIndex {
         let mut entries = Vec::new();
         let mut position = 0_u32;
         let mut foreign_rows = 0;
+
         while let Some(batch) = reader.next().await? {
             let partitions = &batch.columns[0];
             let keys = &batch.columns[1];
@@ -242,8 +245,11 @@ impl KeyIndex {
                 }
             }
         }
+
         runs.push(self.local.write_run(&mut entries)?);
-        self.foreign_rows.extend((foreign_rows > 0).then(|| (file.path.clone(), foreign_rows)));
+        if foreign_rows > 0 {
+            self.foreign_rows.insert(file.path.clone(), foreign_rows);
+        }
         Ok(runs)
     }
 
@@ -252,6 +258,7 @@ impl KeyIndex {
         let Some(old) = self.local.file.as_ref().filter(|_| self.local.end - used > used.max(MIN_GARBAGE_BYTES)) else {
             return Ok(());
         };
+
         let new = tempfile::tempfile_in(&self.local.directory)?;
         let mut runs = self.runs.clone();
         let mut end = 0;
@@ -265,6 +272,7 @@ impl KeyIndex {
             run.start = end;
             end += run.bytes();
         }
+
         self.local.file = Some(new);
         self.local.end = end;
         self.runs = runs;

@@ -105,7 +105,7 @@ fn is_decimal(shape: &Shape) -> bool {
 
 /// The fields of a key, or its only value.
 fn fields_of(shape: &Shape) -> Vec<&Shape> {
-    if shape.kind == Some(Kind::Struct) { shape.children.iter().map(|it| &**it).collect() } else { vec![shape] }
+    if shape.kind == Some(Kind::Struct) { shape.children.iter().map(|child| &**child).collect() } else { vec![shape] }
 }
 
 /// Tells apart the keys of several kinds of records in one topic.
@@ -145,7 +145,7 @@ impl KeySchema {
         };
         let name = hash(name.unwrap_or_default());
         let scales: Vec<u8> = fields.iter().map(scale).flat_map(i32::to_le_bytes).collect();
-        let field = |it: &&Shape| (if is_plain { hash(&it.name) } else { 0 }, key_type(it));
+        let field = |shape: &&Shape| (if is_plain { hash(&shape.name) } else { 0 }, key_type(shape));
         KeySchema {
             family: if is_envelope { Family::Envelope(name) } else { Family::Registry(name) },
             details: if is_plain { hash(start) } else { hash(scales) },
@@ -255,14 +255,17 @@ impl Writer {
             None if has_null(key) => return Ok(()),
             None => KeySchema::inferred(key).filter(|_| mode.has_change_events()),
         };
-        if let Some(schema) = schema.filter(|it| !self.progress.key_types.schemas.contains(it)) {
+        if let Some(schema) = schema.filter(|schema| !self.progress.key_types.schemas.contains(schema)) {
             self.add_key_schema(schema, record)?;
         }
         self.progress.key_types.awaits_key_after_read &= !self.is_in_or_after_read(record);
 
         let forms = &mut self.target.as_mut().expect("the caller has its mode").key_forms;
         forms.truncate(MAX_SCHEMAS - 1);
-        forms.insert(0, start.map_or_else(|| KeyForm::Quotes(quotes(key)), |it| KeyForm::Start(it.to_vec().into())));
+        forms.insert(
+            0,
+            start.map_or_else(|| KeyForm::Quotes(quotes(key)), |start| KeyForm::Start(start.to_vec().into())),
+        );
         Ok(())
     }
 

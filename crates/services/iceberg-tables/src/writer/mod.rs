@@ -152,6 +152,7 @@ impl Writer {
         if let Some(other) = table.take_if(|table| Mode::for_topic(table, &topic.name).is_none()) {
             create::check_vacant(&other, &topic.name)?;
         }
+
         let stored = table.as_ref().map(Progress::of).transpose()?.flatten();
         let committed = stored.unwrap_or_else(|| Progress::initial(&topic, lake.clock.now_ms()));
         let snapshot = table.as_ref().and_then(|table| table.metadata.snapshot());
@@ -159,6 +160,7 @@ impl Writer {
         if let Some(obstacle) = committed.obstacle(&topic) {
             return Err(Error::Stopped(obstacle));
         }
+
         let hasher = state.index.lock().await.hasher();
         let target = table.as_ref().map(|table| Target::new(table, &topic, &committed, hasher)).transpose()?;
         let progress =
@@ -182,6 +184,7 @@ impl Writer {
             log_keys: None,
             has_differed: false,
         };
+
         writer.observe(topic);
         writer.remove_replaced_columns();
         Ok(writer)
@@ -247,7 +250,8 @@ impl Writer {
     /// Whether the pending files must be committed soon, before maintenance takes them for orphans.
     pub(crate) fn has_old_files(&self) -> bool {
         let since_ms = self.target.as_ref().and_then(|target| target.pending_since_ms);
-        since_ms.is_some_and(|it| self.lake.clock.now_ms() - it > self.lake.maintenance.orphan_retention_ms / 4)
+        since_ms
+            .is_some_and(|since_ms| self.lake.clock.now_ms() - since_ms > self.lake.maintenance.orphan_retention_ms / 4)
     }
 
     /// Appends a record, unless something is needed first.
@@ -262,9 +266,11 @@ impl Writer {
         if let Some(end) = end_of(record) {
             return self.end_read(record, end);
         }
+
         if self.topic.is_matched && self.topic.tombstone_retention_ms.is_some() && service_topics::has_state(record) {
             return Err(Need::Exclusion);
         }
+
         let has_filler_key = record.headers.iter().any(|header| header.key == FILLER_KEY_HEADER);
         let keyless = has_filler_key.then(|| ConsumerRecord { key: None, ..record.clone() });
         let record = keyless.as_ref().unwrap_or(record);
@@ -272,11 +278,13 @@ impl Writer {
         if self.target.as_ref().is_some_and(|target| target.needs_id_search) && debezium::ids_header(record).is_some() {
             return Err(Need::IdSearch);
         }
+
         let part = reads::part_of(record);
         self.follow_read(part.and_then(Part::id))?;
         self.has_differed = false;
         self.follow_key_names(record)?;
         self.follow_key_types(record)?;
+
         let value = self.decoder.decode(record, self.topic.options.format).map_err(Need::Schema)?;
         let mut has_placeholder = false;
         let mut is_row = false;
@@ -286,13 +294,16 @@ impl Writer {
                 target.rows.is_replayed = rebuilt_below.is_some_and(|below| record.offset < *below);
                 target.rows.is_in_read =
                     self.progress.read.as_ref().is_some_and(|read| read.includes_or_precedes(record, part));
+
                 let rows_before = target.rows.batch.rows;
                 let placeholders_before = target.upserts.unchanged.len();
                 let is_exact = target.append(record, value, &self.lake).map_err(|Full| Need::Flush)?;
                 self.state.count_record(is_exact);
+
                 let may_move = !matches!(target.mode, Mode::Append | Mode::UpsertByPartition) && record.key.is_some();
                 is_row = target.rows.batch.rows > rows_before;
                 has_placeholder = target.upserts.unchanged.len() > placeholders_before;
+
                 let is_local =
                     || self.topic.logs.len() > 1 && record.headers.iter().all(|header| header.key != BROADCAST_HEADER);
                 let keyless_change = target.upserts.take_keyless_change();
@@ -338,6 +349,7 @@ impl Writer {
                 self.undecided_bytes += size(record);
             }
         }
+
         self.skip_to(record.partition.partition, Position(record.offset, None));
         self.progress.positions[record.partition.partition as usize] = Position(record.offset + 1, record.leader_epoch);
         if has_placeholder {

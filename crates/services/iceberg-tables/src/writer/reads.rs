@@ -166,7 +166,7 @@ impl Writer {
     /// Opens the read with this id, unless it is open or over.
     #[inline]
     pub(super) fn follow_read(&mut self, id: Option<i64>) -> Result<(), Need> {
-        let (Some(id), Some(target)) = (id, self.target.as_mut().filter(|it| it.mode != Mode::Append)) else {
+        let (Some(id), Some(target)) = (id, self.target.as_mut().filter(|target| target.mode != Mode::Append)) else {
             return Ok(());
         };
         let Progress { read, last_read, .. } = &mut self.progress;
@@ -193,23 +193,27 @@ impl Writer {
             let count = |text| debezium::parse_header(text).or_else(|| str::from_utf8(text).ok()?.parse().ok());
             let partitions = header(record, PARTITIONS_HEADER).and_then(count).unwrap_or(1);
             end.signal.truncate(end.signal.floor_char_boundary(MAX_SIGNAL_BYTES));
+
             let member = |wanted: &str| {
                 let found = end.source.iter().find(|(name, value)| name == wanted && value.len() <= MAX_SIGNAL_BYTES);
                 found.map(|(_, value)| value.clone())
             };
             read.connector = member("name");
             read.snapshot = member("snapshot");
+
             // If retention has deleted records, the table stops until it is resumed.
             let has_skipped = self.progress.was_resumed || !self.progress.lost_below.is_empty();
             let is_compacted = self.topic.tombstone_retention_ms.is_some();
             let is_exact = member("count").is_some_and(|count| count == "exact");
             read.may_lack_rows = is_compacted && is_exact && end.has_key && !has_skipped;
             read.end = Some((partitions, end.rows, end.signal));
+
             let key_types = &mut self.progress.key_types;
             key_types.awaits_key_after_read |= read.may_lack_rows && read.rows == 0 && read.ends.is_empty();
             if let Some(target) = self.target.as_mut().filter(|_| key_types.awaits_key_after_read) {
                 target.key_forms.clear();
             }
+
             // A restarted connector may write the end again.
             read.ends.entry(partition).or_insert(record.offset);
         }

@@ -316,6 +316,7 @@ impl LogKeys {
         let ids = columns.map(|column| kafka_field(&target.rows.schema, column).id);
         let schema = target.rows.schema.project(|leaf| ids.contains(&leaf.id));
         let mut reader = DataReader::open(&target.files, file, &schema).await?;
+
         let mut stale = Vec::new();
         let mut rows = Vec::new();
         let mut position = 0;
@@ -340,6 +341,7 @@ impl LogKeys {
                 self.take_stale(&mut rows, &mut stale, findings)?;
             }
         }
+
         self.take_stale(&mut rows, &mut stale, findings)?;
         findings.stale_rows += stale.len();
         Ok(stale)
@@ -348,6 +350,7 @@ impl LogKeys {
     /// Empties `rows`, and appends the positions of the stale ones.
     fn take_stale(&self, rows: &mut Vec<Row>, stale: &mut Vec<u32>, findings: &mut Findings) -> io::Result<()> {
         rows.sort_unstable_by_key(|row| row.entry);
+
         // For each row, whether its key's last record in its partition has a value.
         let mut has_value = vec![None; rows.len()];
         // Pairs of a row's index and another partition, in which its key's last record is a newer delete.
@@ -358,7 +361,7 @@ impl LogKeys {
             for record in found.drain(..) {
                 let first = rows.partition_point(|row| row.entry < hash_of(record));
                 for (index, row) in
-                    (first..).zip(rows[first..].iter().take_while(|it| hash_of(it.entry) == hash_of(record)))
+                    (first..).zip(rows[first..].iter().take_while(|row| hash_of(row.entry) == hash_of(record)))
                 {
                     if partition_of(record) == partition_of(row.entry) {
                         has_value[index] = Some(number_of(record) == VALUE);
@@ -370,6 +373,7 @@ impl LogKeys {
                 }
             }
         }
+
         for (index, row) in rows.drain(..).enumerate() {
             let is_stale = match has_value[index] {
                 _ if newer_deletes.range((index, 0)..(index + 1, 0)).next().is_some() => true,
@@ -386,7 +390,9 @@ impl LogKeys {
                     false
                 }
             };
-            stale.extend(is_stale.then_some(number_of(row.entry)));
+            if is_stale {
+                stale.push(number_of(row.entry));
+            }
         }
         Ok(())
     }

@@ -67,7 +67,7 @@ impl<'a> Tally<'a> {
         let read = self.read;
         let full = &self.target.rows.schema;
         let ids = [KafkaColumn::Partition, KafkaColumn::Offset, KafkaColumn::HeaderKey, KafkaColumn::HeaderValue]
-            .map(|it| kafka_field(full, it).id);
+            .map(|column| kafka_field(full, column).id);
         let schema = full.project(|leaf| ids.contains(&leaf.id));
         let id_text = read.id.to_string();
 
@@ -81,7 +81,8 @@ impl<'a> Tally<'a> {
             if is_later == Some(true) || deleted.binary_search(&position).is_ok() {
                 return;
             }
-            let texts = |column: usize| spans[column].values.clone().map(move |it| batch.columns[column].bytes_at(it));
+            let texts =
+                |column: usize| spans[column].values.clone().map(move |index| batch.columns[column].bytes_at(index));
             // Another connector may write the same topic, such as that of another shard.
             let writer = texts(2).zip(texts(3)).find(|(key, _)| *key == CONNECTOR_HEADER);
             let is_foreign =
@@ -177,7 +178,10 @@ async fn visit(
     visitor: Visitor<'_>,
 ) -> Result<()> {
     let has_any = |from: u32, to: u32| {
-        wanted.is_none_or(|it| it.get(it.partition_point(|it| *it < from)).is_some_and(|it| *it < to))
+        wanted.is_none_or(|positions| {
+            let first = positions.partition_point(|position| *position < from);
+            positions.get(first).is_some_and(|position| *position < to)
+        })
     };
     let mut reader = DataReader::open(&target.files, file, schema).await?;
     let mut spans = Vec::new();

@@ -84,7 +84,7 @@ struct Output<'a> {
 impl Output<'_> {
     fn complete(&mut self, patch: &Patch<'_>, stored: Option<(&Picked<'_>, usize)>) {
         let [value, error] =
-            [KafkaColumn::Value, KafkaColumn::Error].map(|it| kafka_field(self.schema, it).columns.start);
+            [KafkaColumn::Value, KafkaColumn::Error].map(|column| kafka_field(self.schema, column).columns.start);
         let columns = || self.schema.root().children.iter().zip(&self.field_ids);
         let source_of = |field_id: i32| match patch.origins.iter().find(|(id, _)| *id == field_id) {
             None => Some((&self.buffer, patch.row)),
@@ -96,11 +96,13 @@ impl Output<'_> {
                 };
                 // A placeholder never stands for a null. The value did not fit, or came under another name.
                 source.filter(|(picked, row)| {
-                    let mut own = columns().filter(|(_, id)| **id == field_id).flat_map(|(it, _)| it.columns.clone());
+                    let mut own =
+                        columns().filter(|(_, id)| **id == field_id).flat_map(|(column, _)| column.columns.clone());
                     own.any(|index| !picked.spans[row][index].values.is_empty())
                 })
             }
         };
+
         let mut unknown = None;
         for (field, field_id) in columns() {
             let source = source_of(*field_id);
@@ -114,6 +116,7 @@ impl Output<'_> {
             }
             unknown = unknown.or(source.is_none().then_some(&field.name));
         }
+
         if let Some(name) = unknown {
             let cause =
                 format!("{name}: the event leaves it unchanged, but the table does not have its previous value");
@@ -125,6 +128,7 @@ impl Output<'_> {
             }
             self.completed.errors.push(cause);
         }
+
         self.batch.rows += 1;
         self.rows.push(patch.row);
     }
@@ -150,13 +154,15 @@ impl Writer {
         is_kept: &[bool],
         file: &mut NewFiles<'_>,
     ) -> Result<Completed> {
-        let Some(target) = self.target.as_ref().filter(|it| !it.upserts.unchanged.is_empty()) else {
+        let Some(target) = self.target.as_ref().filter(|target| !target.upserts.unchanged.is_empty()) else {
             return Ok(Completed::default());
         };
+
         let mut patches = target.patches(events, truncates, is_kept);
         let origins = patches.values().flat_map(|patch| &patch.origins);
         let mut rows: BTreeSet<usize> = patches.values().map(|patch| patch.row).collect();
         rows.extend(origins.filter_map(|(_, origin)| if let Origin::Buffer(row) = origin { Some(*row) } else { None }));
+
         let schema = &target.rows.schema;
         let root = schema.root();
         let mut output = Output {
@@ -167,13 +173,16 @@ impl Writer {
             rows: Vec::new(),
             completed: Completed::default(),
         };
-        let stored = patches.iter().filter(|(_, patch)| patch.origins.iter().any(|(_, it)| *it == Origin::Stored));
+
+        let stored =
+            patches.iter().filter(|(_, patch)| patch.origins.iter().any(|(_, origin)| *origin == Origin::Stored));
         let keys: Vec<Entry> = stored.map(|(key, _)| *key).collect();
         // The other columns are not read, because a list in them can need much memory in the current schema.
         let ids: BTreeSet<i32> = patches.values().flat_map(|patch| &patch.origins).map(|(id, _)| *id).collect();
         let fields = root.children.iter().filter(|column| ids.contains(&first_of_field(root, column)));
         let leaves: BTreeSet<i32> = fields.flat_map(Field::leaves).map(|leaf| leaf.id).collect();
         let needed = schema.project(|leaf| leaves.contains(&leaf.id));
+
         for (source, wanted) in self.stored_rows(target, keys).await? {
             let mut reader = DataReader::open(&target.files, &source, &needed).await?;
             for (index, (group, _)) in reader.groups().into_iter().enumerate() {
@@ -185,21 +194,22 @@ impl Writer {
                     let batch = batch.convert(&needed, schema);
                     let here: Vec<(usize, Entry)> = wanted
                         .range(first..first + batch.rows as u32)
-                        .map(|(it, key)| ((it - first) as usize, *key))
+                        .map(|(position, key)| ((position - first) as usize, *key))
                         .collect();
                     let picked = Picked::new(&batch, &here.iter().map(|(row, _)| *row).collect());
                     for (row, key) in here {
-                        patches
-                            .remove(&key)
-                            .into_iter()
-                            .for_each(|patch| output.complete(&patch, Some((&picked, row))));
+                        if let Some(patch) = patches.remove(&key) {
+                            output.complete(&patch, Some((&picked, row)));
+                        }
                     }
                     first += batch.rows as u32;
                     output.write_if_full(file, MAX_BUFFER_BYTES / 2).await?;
                 }
             }
         }
-        patches.values().for_each(|patch| output.complete(patch, None));
+        for patch in patches.values() {
+            output.complete(patch, None);
+        }
         output.write_if_full(file, 0).await?;
         Ok(output.completed)
     }
@@ -219,6 +229,7 @@ impl Writer {
                 found[index].1.insert(position, key);
             }
         }
+
         if !committed.is_empty() {
             let mut index = self.state.index.lock().await;
             let table = self.lake.catalog.load(&self.table_name).await?.ok_or(Error::Superseded)?;
@@ -239,6 +250,7 @@ impl Writer {
                 }
             }
         }
+
         found.retain(|(_, rows)| !rows.is_empty());
         Ok(found)
     }
@@ -262,7 +274,7 @@ impl Target {
                     Some(row) if truncates.get(&event.partition()).is_some_and(|end| row < *end) => {
                         Some(Origin::Unknown)
                     }
-                    Some(row) if unchanged.get(&row).is_some_and(|it| it.fields.contains(id)) => None,
+                    Some(row) if unchanged.get(&row).is_some_and(|entry| entry.fields.contains(id)) => None,
                     Some(row) => Some(Origin::Buffer(row)),
                     None => Some(Origin::Unknown),
                 });

@@ -78,7 +78,8 @@ impl Writer {
         let Some(target) = self.target.as_mut().filter(|target| target.mode.has_change_events()) else { return Ok(()) };
         let header = debezium::ids_header(record);
         if target.doubt.0.as_ref() != header {
-            target.doubt = (header.map(|it| Bytes::copy_from_slice(it)), header.and_then(|header| doubt_of(header)));
+            target.doubt =
+                (header.map(|header| Bytes::copy_from_slice(header)), header.and_then(|header| doubt_of(header)));
         }
         let doubt = target.doubt.1.as_ref();
         let own_us = doubt.map(|doubt| doubt.time_us);

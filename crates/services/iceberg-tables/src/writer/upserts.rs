@@ -142,6 +142,7 @@ impl Upserts {
         let row = rows.batch.rows;
         let time_ms = time_of(record);
         let key = record.key.as_deref().map(|key| self.hasher.hash(mode, partition, key));
+
         match (event, key) {
             (Event::Truncate, _) => {
                 self.buffered_truncates.insert(partition, row);
@@ -195,7 +196,9 @@ impl Writer {
         let is_truncated = |row: usize| truncates.get(&(partitions[row] as i32)).is_some_and(|end| row < *end);
         let mut is_kept: Vec<bool> = (0..batch.rows).map(|row| !is_truncated(row)).collect();
         for events in by_key(&events) {
-            events[..events.len() - 1].iter().filter_map(|it| row_of(it.entry)).for_each(|row| is_kept[row] = false);
+            for row in events[..events.len() - 1].iter().filter_map(|event| row_of(event.entry)) {
+                is_kept[row] = false;
+            }
         }
         target.upserts.flushed_truncates.extend(truncates.keys().map(|partition| (*partition, target.pending.len())));
 
@@ -204,7 +207,9 @@ impl Writer {
         // The buffer's rows in the order of the files. Those with placeholders come first.
         let completed = self.write_unchanged(&batch, &events, &truncates, &is_kept, &mut new_files).await?;
         let mut order = completed.order;
-        order.iter().for_each(|row| is_kept[*row] = false);
+        for row in order.iter() {
+            is_kept[*row] = false;
+        }
         let others: Vec<usize> = (0..batch.rows).filter(|row| is_kept[*row]).collect();
         if is_kept.contains(&false) {
             let mut kept = Batch::of(&target.rows.schema);
@@ -214,7 +219,9 @@ impl Writer {
         order.extend(new_files.write(batch).await?.into_iter().map(|index| others[index]));
         let files = new_files.finish().await?;
         let mut positions = vec![None; is_kept.len()];
-        order.iter().enumerate().for_each(|(position, row)| positions[*row] = Some(position));
+        for (position, row) in order.iter().enumerate() {
+            positions[*row] = Some(position);
+        }
 
         let target = self.target.as_mut().expect("it was there before");
         let first = target.pending.iter().map(|file| file.rows as usize).sum();
@@ -274,6 +281,7 @@ impl Target {
         // The keys whose committed row is newer than all their pending events.
         let mut outdated = BTreeSet::new();
         let mut tally = read.map(|read| Tally::new(read, self));
+
         for data in &live.data {
             let mut found = index.find(&data.file, flushed)?;
             let mut positions = self.truncated_rows(&data.file, None).await?;
@@ -285,6 +293,7 @@ impl Target {
             {
                 continue;
             }
+
             let deleted = live.deleted_positions(&self.files, data).await?;
             if let Some(log) = log {
                 positions.extend(log.stale_rows(self, &data.file, &deleted, &mut findings).await?);
@@ -293,6 +302,7 @@ impl Target {
                 positions.extend(&deleted);
             }
             positions.sort_unstable();
+
             found.retain(|row| positions.binary_search(&number_of(*row)).is_err());
             outdated.extend(self.newer_rows(data, &found, &mut findings).await?);
             positions.extend(found.iter().filter(|row| !outdated.contains(&hash_of(**row))).map(|row| number_of(*row)));
@@ -302,16 +312,19 @@ impl Target {
                 positions.extend(tally.sweep(&data.file, &positions).await?);
                 positions.sort_unstable();
             }
+
             positions.dedup();
             if positions.len() == deleted.len() {
                 continue;
             }
+
             change.removed.extend(live.deletes_of(data));
             match positions.len() as i64 == data.file.rows {
                 true => change.removed.push(data),
                 false => change.added.push(write_deleted_positions(&self.files, &data.file, &positions).await?),
             }
         }
+
         let mut replaced = vec![Vec::new(); self.pending.len()];
         for events in by_key(&self.upserts.flushed) {
             let kept = usize::from(!outdated.contains(&events[0].hash()));
@@ -320,6 +333,7 @@ impl Target {
                 replaced[index].push(position);
             }
         }
+
         for (index, (file, mut positions)) in self.pending.iter().zip(replaced).enumerate() {
             positions.extend(self.truncated_rows(file, Some(index)).await?);
             positions.sort_unstable();
@@ -335,6 +349,7 @@ impl Target {
                 }
             }
         }
+
         if let Some(tally) = tally {
             findings.read = tally.finish().await?;
         }
@@ -350,10 +365,12 @@ impl Target {
         };
         let contested = rows.iter().filter(|row| older_event(**row, newest_ms).is_some());
         let mut contested: BTreeMap<u32, Entry> = contested.map(|row| (number_of(*row), *row)).collect();
+
         let mut keys = Vec::new();
         if contested.is_empty() {
             return Ok(keys);
         }
+
         let id = kafka_field(&self.rows.schema, KafkaColumn::Timestamp).id;
         let schema = self.rows.schema.project(|leaf| leaf.id == id);
         let mut reader = DataReader::open(&self.files, &data.file, &schema).await?;
@@ -367,7 +384,9 @@ impl Target {
                     let time_ms = column.words()[span.values].first().map_or(NO_TIME_MS, |micros| micros / 1000);
                     findings.late_ms = earliest(findings.late_ms, older_event(row, time_ms));
                     let is_older = |event: &KeyEvent| event.partition() != partition_of(row) && event.time_ms < time_ms;
-                    keys.extend(events_of(&self.upserts.flushed, row).iter().all(is_older).then_some(hash_of(row)));
+                    if events_of(&self.upserts.flushed, row).iter().all(is_older) {
+                        keys.push(hash_of(row));
+                    }
                 }
                 position += 1;
             }
@@ -390,8 +409,9 @@ impl Target {
         while let Some(batch) = reader.next().await? {
             let column = &batch.columns[0];
             for span in column.spans() {
-                positions
-                    .extend(column.words()[span.values].iter().any(|it| partitions.contains(it)).then_some(position));
+                if column.words()[span.values].iter().any(|partition| partitions.contains(partition)) {
+                    positions.push(position);
+                }
                 position += 1;
             }
         }

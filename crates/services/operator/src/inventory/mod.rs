@@ -176,7 +176,7 @@ impl Inventory {
 
     /// Once their doubt is recorded, a sweep resumes the watched deletions, which then need better evidence.
     fn cancel_removals(&mut self, kind: Kind, now: Instant) {
-        let cancelled = self.removals.extract_if(.., |key, it| key.0 == kind && !it.is_release);
+        let cancelled = self.removals.extract_if(.., |key, removal| key.0 == kind && !removal.is_release);
         for (key, removal) in cancelled.filter(|(_, removal)| removal.version.is_some()) {
             self.doubted.insert(key.clone());
             self.unrecorded.insert(key, Removal { is_doubted: true, since: now, ..removal });
@@ -272,7 +272,7 @@ impl Inventory {
     /// The watched deletions to record. Each is due again after a delay, until [`Inventory::end_recording`].
     pub(crate) fn take_deletions(&mut self, now: Instant) -> Vec<Removal> {
         let mut due = Vec::new();
-        for removal in self.unrecorded.values_mut().filter(|it| it.since <= now) {
+        for removal in self.unrecorded.values_mut().filter(|removal| removal.since <= now) {
             removal.since = now + RECORDING_RETRY;
             due.push(removal.clone());
         }
@@ -283,7 +283,7 @@ impl Inventory {
         for removal in recorded {
             let key = removal.key();
             // The watch may have replaced it meanwhile.
-            let is_same = |it: &Removal| (it.version, it.is_doubted) == (removal.version, removal.is_doubted);
+            let is_same = |other: &Removal| (other.version, other.is_doubted) == (removal.version, removal.is_doubted);
             if self.unrecorded.get(&key).is_some_and(is_same) {
                 self.unrecorded.remove(&key);
             }
@@ -475,7 +475,7 @@ impl Inventory {
     }
 
     fn removals_in(&self, lane: Lane) -> impl Iterator<Item = (&Removal, Instant)> {
-        self.removals.values().filter(move |it| self.is_served(it.kind, lane)).map(|removal| {
+        self.removals.values().filter(move |removal| self.is_served(removal.kind, lane)).map(|removal| {
             if removal.is_release {
                 return (removal, removal.since);
             }
@@ -504,7 +504,7 @@ impl Inventory {
     pub(crate) fn deadline(&self, lane: Lane) -> Option<Instant> {
         let tasks = self.entries_in(lane).map(|entry| entry.due);
         let removals = self.removals_in(lane).map(|(_, due)| due);
-        let unrecorded = self.unrecorded.values().filter(|_| lane == Lane::Deletions).map(|it| it.since);
+        let unrecorded = self.unrecorded.values().filter(|_| lane == Lane::Deletions).map(|removal| removal.since);
         tasks.chain(removals).chain(unrecorded).chain(self.sweeps_in(lane).map(|(_, due)| due)).min()
     }
 }

@@ -181,9 +181,9 @@ fn read(file: &Path) -> Result<Vec<u8>, String> {
 
 /// Whether a text can be the name of a Kubernetes object, and so is safe as a segment of a URL.
 pub fn is_object_name(name: &str) -> bool {
-    let is_plain = |it: char| it.is_ascii_lowercase() || it.is_ascii_digit();
+    let is_plain = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
     let has_plain_ends = name.starts_with(is_plain) && name.ends_with(is_plain);
-    name.len() <= 253 && has_plain_ends && name.chars().all(|it| is_plain(it) || it == '-' || it == '.')
+    name.len() <= 253 && has_plain_ends && name.chars().all(|letter| is_plain(letter) || letter == '-' || letter == '.')
 }
 
 /// A field's text, or the empty text.

@@ -94,7 +94,7 @@ impl<'a> Collection<'a> {
         let list = self.api.get(&self.query(&[("limit", PAGE_SIZE)])).await?;
         let mut items = list["items"].as_array().ok_or_else(not_a_list)?.iter();
         let has_uid = |item: &Value| uid.is_some_and(|uid| item["metadata"]["uid"] == uid);
-        Ok(items.any(|item| has_uid(item) || version_of(item).is_some_and(|it| it < version)))
+        Ok(items.any(|item| has_uid(item) || version_of(item).is_some_and(|found| found < version)))
     }
 
     /// Whether the API server can still watch from this resource version. Its cache of a definition's resources

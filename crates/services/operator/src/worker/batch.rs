@@ -85,7 +85,9 @@ impl Worker<'_> {
             let [item] = items else { unreachable!("the lane takes one task at a time") };
             return self.move_replicas(item, &plan).await;
         }
-        items.iter_mut().for_each(|item| defer_move(item, &mut plan));
+        for item in items.iter_mut() {
+            defer_move(item, &mut plan);
+        }
         self.cluster.accept(&mut plan, &Log).await;
         for item in items {
             write_secret(item, &mut plan, secrets, self.cluster).await;
@@ -124,7 +126,7 @@ impl Worker<'_> {
 
         let step = step_of(&document.id);
         let outcome = &mut item.outcome;
-        let notes = step.map_or(&document.notes, |it| &it.notes);
+        let notes = step.map_or(&document.notes, |step| &step.notes);
         // Some notes describe only this change. The next task shows which notes still apply.
         if step.is_some_and(|step| step.differs() && step.notes != document.notes) {
             item.next = Next::Retry;
@@ -165,7 +167,9 @@ impl Worker<'_> {
             warn!("{title} is not ready: {}", failure.message);
             self.term.api.report(&item.json, true, failure.reason, &failure.message).await;
         }
-        item.outcome.warnings.iter().for_each(|warning| warn!("{title}: {warning}"));
+        for warning in item.outcome.warnings.iter() {
+            warn!("{title}: {warning}");
+        }
 
         // The test fails if the resource has been deleted and created again.
         let patch = json!([

@@ -36,7 +36,7 @@ impl Worker<'_> {
             .and_then(|entry| entry.value.as_ref()?.parse::<i16>().ok());
         let overrides =
             entries.into_iter().filter(|entry| entry.source == ConfigSource::DynamicTopic && !entry.is_read_only);
-        let current = overrides.filter_map(|it| Some((it.name, it.value?))).collect();
+        let current = overrides.filter_map(|entry| Some((entry.name, entry.value?))).collect();
         let mut desired = std::mem::replace(&mut topic.config, current);
         topic.partitions = None;
 

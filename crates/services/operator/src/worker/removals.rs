@@ -96,7 +96,8 @@ impl Worker<'_> {
     /// Schedules the recorded deletions, and returns the other objects that have no resource.
     async fn resume_deletions(&mut self, owned: BTreeMap<ObjectId, Claim>) -> Vec<ObjectId> {
         let now = crate::now().as_second();
-        let is_valid = |it: &Evidence| it.is_valid(&self.term.lease_uid, self.term.settings.removal_delay, now);
+        let is_valid =
+            |evidence: &Evidence| evidence.is_valid(&self.term.lease_uid, self.term.settings.removal_delay, now);
         let mut declared = Vec::new();
         let mut orphans = Vec::new();
         for (id, claim) in &owned {
@@ -104,9 +105,12 @@ impl Worker<'_> {
             let evidence = if let Presence::Deleted(text) = &claim.presence { Evidence::parse(text) } else { None };
             if inventory.has_resource(id.kind, name_of(id)) {
                 // A user's resource names only one of its two principals, and a task keeps a transferred other one.
-                let has_both = objects_of(id.kind, name_of(id)).iter().any(|it| it != id && owned.contains_key(it));
+                let has_both =
+                    objects_of(id.kind, name_of(id)).iter().any(|other| other != id && owned.contains_key(other));
                 let is_kept = has_both && claim.transfer.is_some() && claim.presence == Presence::Orphaned;
-                declared.extend((claim.is_orphaned() && !is_kept).then(|| (id.clone(), Presence::Declared)));
+                if claim.is_orphaned() && !is_kept {
+                    declared.insert(id.clone(), Presence::Declared);
+                }
             } else if let Some(Evidence { resource, version, is_doubted, witness, .. }) = evidence.filter(is_valid) {
                 let removal = Removal::new(id.kind, name_of(id).to_owned(), Instant::now());
                 inventory.resume_deletion(Removal { resource, version: Some(version), is_doubted, witness, ..removal });
@@ -129,7 +133,7 @@ impl Worker<'_> {
             Ok(plan) => plan,
             Err(problem) => return warn!("cannot record which topics have no resource: {}", problem.message),
         };
-        for (id, _) in plan.steps.iter().filter(|(_, it)| matches!(it.ownership, Ownership::Claim(_))) {
+        for (id, _) in plan.steps.iter().filter(|(_, step)| matches!(step.ownership, Ownership::Claim(_))) {
             warn!("{id} is kept without a resource; `vltava owners list --orphaned` lists such topics");
         }
         self.term.metrics.set_orphaned(plan.steps.values().filter(|step| step.ownership != Ownership::Release).count());
@@ -179,7 +183,7 @@ impl Worker<'_> {
 
     /// Returns the removals that may be executed now, and ends those whose objects stay.
     async fn confirmed(&mut self, due: Vec<Removal>) -> Vec<Removal> {
-        let deletes_topics = self.term.settings.delete_topics && due.iter().any(|it| it.kind == Kind::Topic);
+        let deletes_topics = self.term.settings.delete_topics && due.iter().any(|removal| removal.kind == Kind::Topic);
         let waiting = if deletes_topics { self.term.collection(Kind::Topic).waiting().await } else { Ok(Vec::new()) };
 
         // Each check is a few requests, and one of them can wait for a second.
@@ -213,7 +217,7 @@ impl Worker<'_> {
         // Without the record, the next sweep would remove a user or a connector.
         let ids = kept.iter().flat_map(|removal| objects_of(removal.kind, &removal.object));
         if self.set_presence(ids.map(|id| (id, Presence::Orphaned)).collect()).await {
-            for removal in kept.iter().filter(|it| it.kind != Kind::Topic) {
+            for removal in kept.iter().filter(|removal| removal.kind != Kind::Topic) {
                 self.term.inventory.borrow_mut().end_removal(removal, Instant::now());
             }
         }

@@ -48,7 +48,9 @@ pub(super) async fn locate(call: &Call, key: &Key) -> Result<Option<Peer>> {
     for peer in call.shared.other_peers().await? {
         let request =
             call.shared.request_to(&peer, &call.who, Method::GET, &internal_path(key))?.timeout(PROBE_TIMEOUT);
-        probes.push(async move { request.send().await.is_ok_and(|it| it.status().is_success()).then_some(peer) });
+        probes.push(async move {
+            request.send().await.is_ok_and(|response| response.status().is_success()).then_some(peer)
+        });
     }
     while let Some(probed) = probes.next().await {
         if probed.is_some() {
@@ -83,7 +85,7 @@ pub(super) async fn forward(call: &Call, key: &Key) -> Result<Response> {
 
 /// `None` if the peer is gone or does not have the instance.
 async fn send(call: &Call, key: &Key, peer: Peer) -> Result<Option<Response>> {
-    let path = call.parts.uri.path_and_query().map_or("/", |it| it.as_str());
+    let path = call.parts.uri.path_and_query().map_or("/", |path| path.as_str());
     let mut request = call.shared.request_to(&peer, &call.who, call.parts.method.clone(), path)?;
     for name in [header::ACCEPT, header::CONTENT_TYPE] {
         if let Some(value) = call.parts.headers.get(&name) {
@@ -94,17 +96,21 @@ async fn send(call: &Call, key: &Key, peer: Peer) -> Result<Option<Response>> {
         call.shared.budget.check()?;
         request = request.header(PAGE_BYTES, call.shared.budget.page_bytes());
     }
+
     let Ok(mut received) = request.body(call.body.clone()).timeout(FORWARD_TIMEOUT).send().await else {
         return Ok(None);
     };
+
     let mut charge = call.shared.budget.reader_charge();
     charge.set(received.content_length().unwrap_or(0).min(call.shared.config.memory_bytes as u64) as usize);
     let body = http_client::read_body(&mut received, call.shared.config.memory_bytes).await;
     let body = body.map_err(|error| Code::Retriable.with(format_args!("the instance's proxy has failed: {error}")))?;
+
     let code = || serde_json::from_slice::<serde_json::Value>(&body).ok()?["error_code"].as_u64();
     if received.status() == StatusCode::NOT_FOUND && code() == Some(Code::NoInstance as u64) {
         return Ok(None);
     }
+
     call.shared.monitor.counters.forwarded.add(1);
     let mut response = Response::new(charge.hold(body).into());
     *response.status_mut() = received.status();
@@ -113,6 +119,7 @@ async fn send(call: &Call, key: &Key, peer: Peer) -> Result<Option<Response>> {
             response.headers_mut().insert(name, value.clone());
         }
     }
+
     if let Some(cursor) =
         received.headers().get(NEEDS_REPORT).and_then(|header| header.to_str().ok()?.parse::<u64>().ok())
     {

@@ -58,7 +58,8 @@ impl Ledger {
             // Only the last record of a run in one partition matters, so the others need no lookup.
             let first = (record.offset, record.timestamp_ms);
             let mut next = record.offset + 1;
-            while let Some(later) = records.next_if(|it| it.partition == record.partition && it.offset >= next) {
+            while let Some(later) = records.next_if(|later| later.partition == record.partition && later.offset >= next)
+            {
                 next = later.offset + 1;
             }
             let start = Progress { first, next, committed: None, is_lost: false };
@@ -170,7 +171,9 @@ impl RebalanceListener for Listener {
     fn lost(&mut self, partitions: &[TopicPartition]) {
         let mut ledger = self.ledger.lock();
         ledger.buffer.clear();
-        ledger.progress.values_mut().for_each(|progress| progress.is_lost = true);
+        for progress in ledger.progress.values_mut() {
+            progress.is_lost = true;
+        }
         ledger.revoked.extend(partitions.iter().cloned());
         ledger.is_rejoining = true;
     }

@@ -121,7 +121,7 @@ impl Creation {
         let given = [
             ("bootstrap.servers", Some("unused:1")),
             ("auto.offset.reset", self.offset_reset.as_deref()),
-            ("enable.auto.commit", self.auto_commit.as_ref().map(|it| it.0.as_str())),
+            ("enable.auto.commit", self.auto_commit.as_ref().map(|flag| flag.0.as_str())),
         ];
         let parsed = ConsumerConfig::from_properties(given.into_iter().filter_map(|(key, value)| Some((key, value?))));
         let (parsed, _) = parsed.map_err(|error| Code::InvalidConsumerConfig.with(error))?;
@@ -135,6 +135,7 @@ pub(crate) async fn create(call: Call) -> Result<Response> {
     let shared = &call.shared;
     let group = call.parameter(0);
     call.who.require(Operation::Read, Resource::group(group))?;
+
     let creation: Creation = call.optional_json()?.unwrap_or_default();
     let given_name = creation.id.as_ref().or(creation.name.as_ref()).map(|name| name.0.clone());
     let random = || format!("rest-consumer-{:032x}", u128::from_be_bytes(Random::system().next_16()));
@@ -142,21 +143,26 @@ pub(crate) async fn create(call: Call) -> Result<Response> {
     check_name("group", group)?;
     check_name("instance", &key.name)?;
     let format = creation.format.as_deref().map_or(Ok(Format::Binary), Format::parse)?;
+
     let clients = call.clients()?;
     // A caller without access must not use up the instances. The brokers decide, because they may know more super users.
     if !call.who.caller.may(Operation::Read, Resource::group(group)) {
         clients.admin.list_group_offsets(group, Some(&[TopicPartition::new("-", 0)])).await?;
     }
+
     let mut config = clients.consumer(&call.who).in_group(group);
     creation.apply(&mut config)?;
     let printer =
         Printer { has_headers: creation.headers == Some(true), has_timestamp: false, ..clients.printer(format)? };
-    let positive = |number: Option<Loose<i32>>| number.and_then(|it| u32::try_from(it.0).ok()).filter(|it| *it > 0);
+
+    let positive = |number: Option<Loose<i32>>| {
+        number.and_then(|number| u32::try_from(number.0).ok()).filter(|number| *number > 0)
+    };
     let (commands, received) = mpsc::channel(MAX_WAITING);
     let instance = Arc::new(Instance {
         format,
         read_timeout: positive(creation.timeout)
-            .map_or(shared.config.read_timeout, |it| Duration::from_millis(it.into())),
+            .map_or(shared.config.read_timeout, |millis| Duration::from_millis(millis.into())),
         min_bytes: positive(creation.min_bytes).unwrap_or(0) as usize,
         login: Login::new(&mut config.client, &call.who),
         commands,
@@ -166,6 +172,7 @@ pub(crate) async fn create(call: Call) -> Result<Response> {
         closing: shared.stopping.child_token(),
         closed: CancellationToken::new(),
     });
+
     let name_taken = || Code::NameTaken.with("the group already has an instance with this name");
     let membership = shared.join_peers().await;
     {
@@ -192,12 +199,14 @@ pub(crate) async fn create(call: Call) -> Result<Response> {
             drop(held);
         });
     }
+
     // Each proxy registers before it asks the others, so two requests for one name cannot both succeed.
     let abandoned = instance.closing.clone().drop_guard();
     if given_name.is_some() && forward::locate(&call, &key).await?.is_some() {
         return Err(name_taken());
     }
     abandoned.disarm();
+
     let url =
         format!("{}/consumers/{}/instances/{}", call.base_url(), encode_segment(group), encode_segment(&key.name));
     call.ok(&json!({"instance_id": key.name, "base_uri": url}))
@@ -253,14 +262,18 @@ pub(crate) async fn records(call: Call) -> Result<Response> {
     let instance = own_instance!(call);
     call.require_endpoint(instance.format)?;
     let media_type = accepted_type(&call, instance.format)?;
-    let positive = |name| Ok::<_, Error>(call.query.number::<i64>(name)?.filter(|it| *it > 0).map(|it| it as u64));
+
+    let positive =
+        |name| Ok::<_, Error>(call.query.number::<i64>(name)?.filter(|number| *number > 0).map(|number| number as u64));
     let arrival = arrival(&call)?;
     let read = Read {
         who: call.who.clone(),
         timeout: positive("timeout")?.map_or(instance.read_timeout, Duration::from_millis).min(MAX_WAIT),
         min_bytes: instance.min_bytes,
-        max_bytes: positive("max_bytes")?.map_or(usize::MAX, |it| it as usize).min(call.shared.config.max_read_bytes),
-        max_page_bytes: call.header(forward::PAGE_BYTES).and_then(|it| it.parse().ok()).unwrap_or(usize::MAX),
+        max_bytes: positive("max_bytes")?
+            .map_or(usize::MAX, |bytes| bytes as usize)
+            .min(call.shared.config.max_read_bytes),
+        max_page_bytes: call.header(forward::PAGE_BYTES).and_then(|text| text.parse().ok()).unwrap_or(usize::MAX),
         // The registry must get the caller's newest credentials too.
         schemas: match (instance.format, call.who.authorization()) {
             (Format::Schema(_), Some(_)) => Some(call.clients()?.schemas()?.clone()),
@@ -270,6 +283,7 @@ pub(crate) async fn records(call: Call) -> Result<Response> {
         arrival,
         superseded: CancellationToken::new(),
     };
+
     let deadline = Instant::now() + read.timeout;
     std::mem::replace(&mut *instance.newest_read.lock(), read.superseded.clone()).cancel();
     let page = match instance.request(|reply| Command::Read(read, reply)).await? {
@@ -280,9 +294,11 @@ pub(crate) async fn records(call: Call) -> Result<Response> {
             Page { body: "[]".into(), cursor: None, tracker: None }
         }
     };
+
     if let Some(error) = instance.login.rejection().filter(|_| page.cursor.is_none()) {
         return Err(error);
     }
+
     let mut response = response(StatusCode::OK, media_type, page.body);
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response.headers_mut().insert(CURSOR, page.cursor.or(arrival.cursor).unwrap_or(0).into());
@@ -306,7 +322,7 @@ fn accepted_type(call: &Call, format: Format) -> Result<&'static str> {
         "*/*" | "application/*" => Some(format.media_type()),
         JSON => Some(JSON),
         V2 => (format == Format::Binary).then_some(V2),
-        _ => Format::of_media_type(name).filter(|it| kind(*it) == kind(format)).map(Format::media_type),
+        _ => Format::of_media_type(name).filter(|other| kind(*other) == kind(format)).map(Format::media_type),
     };
     let mut accepted = call.media_types(header::ACCEPT).peekable();
     let found = if accepted.peek().is_none() { Some(format.media_type()) } else { accepted.find_map(fitting) };
@@ -413,7 +429,7 @@ pub(crate) async fn assignment(call: Call) -> Result<Response> {
 
 pub(crate) async fn commit(call: Call) -> Result<Response> {
     act(call, |call| {
-        let Some(entries) = call.optional_json::<Positions>()?.and_then(|it| it.offsets) else {
+        let Some(entries) = call.optional_json::<Positions>()?.and_then(|positions| positions.offsets) else {
             return arrival(call).map(Action::CommitReceived);
         };
         let offsets = entries.into_iter().map(|entry| {
@@ -442,7 +458,7 @@ pub(crate) async fn seek(call: Call) -> Result<Response> {
             targets.insert(entry.partition(call)?, Target::Offset(entry.offset(0)?));
         }
         for entry in positions.timestamps.unwrap_or_default() {
-            let time = parse_time(entry.timestamp.as_ref().map_or("", |it| &it.0))?;
+            let time = parse_time(entry.timestamp.as_ref().map_or("", |time| &time.0))?;
             targets.insert(entry.partition(call)?, Target::Lookup(OffsetSpec::Timestamp(time)));
         }
         Ok(Action::Seek(targets))

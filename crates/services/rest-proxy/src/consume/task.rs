@@ -174,6 +174,7 @@ impl Task {
         let closing = self.closing.clone();
         let mut expiry = Instant::now() + self.shared.config.instance_timeout;
         let mut next_commit = Instant::now();
+
         loop {
             self.prefetch.charge_or_drop(&mut self.consumer, &mut self.ledger.lock().buffer);
             let prefetch_expired = self.prefetch.expired();
@@ -194,12 +195,14 @@ impl Task {
                 () = self.follow_group() => {}
             }
         }
+
         drop(commands);
         let delete_arrival = self.deletion.lock().arrival.take();
         if let Some(arrival) = delete_arrival {
             let failure = Box::pin(self.confirm_before_leaving(arrival)).await.err();
             self.deletion.lock().failure = failure;
         }
+
         self.until_member_id().await;
         if let Err(error) = self.consumer.close().await {
             tracing::debug!(%error, "a consumer instance has not closed cleanly");
@@ -215,7 +218,9 @@ impl Task {
                 self.was_superseded = matches!(page, Ok(None));
                 self.prefetch.renew();
                 if let Err(Ok(Some(Page { cursor: Some(_), .. }))) = reply.send(page) {
-                    self.last_response.lock().iter().for_each(|sent| sent.delivery.report(Outcome::Lost));
+                    if let Some(sent) = self.last_response.lock().as_ref() {
+                        sent.delivery.report(Outcome::Lost);
+                    }
                 }
             }
             Command::Change(action, reply) => drop(reply.send(Box::pin(self.change(action)).await)),
@@ -328,15 +333,18 @@ impl Task {
         if read.superseded.is_cancelled() {
             return Ok(None);
         }
+
         self.confirm(read.arrival).await?;
         if let Mode::Nothing = self.mode {
             return Err(Code::IllegalState.with("the instance has no subscription and no assignment"));
         }
+
         if !self.ledger.lock().buffer.is_empty() {
             // A caller that is served from the buffer alone must not hold up a rebalance.
             self.pause();
             self.poll(Duration::ZERO).now_or_never();
         }
+
         self.printer.schemas = read.schemas.clone().or(self.printer.schemas.take());
         let closing = self.closing.clone();
         let start = Instant::now();
@@ -355,6 +363,7 @@ impl Task {
                 break;
             }
         }
+
         if self.ledger.lock().buffer.is_empty()
             && let Some(error) = self.failure.take()
         {
@@ -364,15 +373,18 @@ impl Task {
             }
             return Err(error.into());
         }
+
         let mut buffer = std::mem::take(&mut self.ledger.lock().buffer);
         let printed = self.print(read, buffer.make_contiguous()).await;
         self.ledger.lock().buffer = buffer;
         if read.superseded.is_cancelled() {
             return Ok(None);
         }
+
         let count = printed.as_ref().map_or(0, |(_, count)| *count);
         self.ledger.lock().hand_out(count);
         self.trim_buffer();
+
         let mut page = Page { body: printed?.0, cursor: None, tracker: None };
         if count > 0 {
             self.cursor += 1;
@@ -416,11 +428,13 @@ impl Task {
         let mut out = vec![b'['];
         let mut payload_bytes = 0;
         let mut count = 0;
+
         for record in records {
             payload_bytes += payload(record);
             if count > 0 && (payload_bytes > read.max_bytes || out.len() >= page_bytes) {
                 break;
             }
+
             let start = out.len();
             let mut printed = read.who.require(Operation::Read, Resource::topic(&record.partition.topic));
             if printed.is_ok() {
@@ -437,6 +451,7 @@ impl Task {
             }
             count += 1;
         }
+
         out.pop_if(|last| *last == b',');
         out.push(b']');
         Ok((charge.hold(out), count))
@@ -452,7 +467,7 @@ impl Task {
     }
 
     async fn change(&mut self, action: Action) -> Result<Option<Value>> {
-        let name = |it: &TopicPartition| json!({"topic": &*it.topic, "partition": it.partition});
+        let name = |partition: &TopicPartition| json!({"topic": &*partition.topic, "partition": partition.partition});
         Ok(match action {
             Action::Nothing => None,
             // Subscribing again would start a rebalance, which returns to the committed offsets.
@@ -489,7 +504,7 @@ impl Task {
             }
             Action::Committed(partitions) => {
                 let admin = self.consumer.admin().clone();
-                let group = self.consumer.group_metadata().map(|it| it.group_id).unwrap_or_default();
+                let group = self.consumer.group_metadata().map(|metadata| metadata.group_id).unwrap_or_default();
                 let committed = admin.list_group_offsets(&group, Some(&partitions)).await?;
                 let committed = committed.into_iter().map(|(partition, offset)| Ok((partition, offset?)));
                 let committed = committed.collect::<Result<BTreeMap<_, _>>>()?;

@@ -148,12 +148,14 @@ impl Reader {
     async fn read(&mut self, mut piece: &[u8]) -> Result<()> {
         self.who.verify_again(&self.call.shared).await?;
         self.clients.require_write(&self.who, self.call.parameter(1)).await?;
+
         let max_bytes = self.call.shared.config.http.server.limits.max_body_bytes;
         let mut buffer = Vec::new();
         loop {
             if self.splitter.is_between_objects() {
                 piece = piece.trim_ascii_start();
             }
+
             let end = self.splitter.find_end(piece)?;
             let (head, rest) = piece.split_at(end.unwrap_or(piece.len()));
             if self.partial.len() + head.len() > max_bytes {
@@ -161,6 +163,7 @@ impl Reader {
                     Code::TooLarge.with(format_args!("a record exceeds {max_bytes} bytes (http.max.request.bytes)"))
                 );
             }
+
             if end.is_none() || !self.partial.is_empty() {
                 self.charge(head.len(), |reader| &mut reader.partial_charge).await?;
                 self.partial.extend_from_slice(head);
@@ -168,6 +171,7 @@ impl Reader {
             if end.is_none() {
                 return Ok(());
             }
+
             let whole = std::mem::take(&mut self.partial);
             self.send(if whole.is_empty() { head } else { &whole }, &mut buffer).await?;
             if self.group.in_flight.charge.bytes() >= GROUP_BYTES.min(self.share_bytes) {
@@ -196,7 +200,8 @@ impl Reader {
         };
         // The result repeats the path's parameters.
         let result_bytes = RECORD_BYTES + self.call.parameters.iter().map(String::len).sum::<usize>();
-        self.charge(buffer.len() + draft.header_bytes() + result_bytes, |it| &mut it.group.in_flight.charge).await?;
+        self.charge(buffer.len() + draft.header_bytes() + result_bytes, |reader| &mut reader.group.in_flight.charge)
+            .await?;
         let in_flight = &mut self.group.in_flight;
         let result = loop {
             match in_flight.send(self.call.parameter(1), &draft, summary.timestamp_ms, buffer).await {

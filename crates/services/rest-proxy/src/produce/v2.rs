@@ -208,7 +208,7 @@ fn encode(
         let located = |error: Error| Error { message: format!("record {index}: {}", error.message).into(), ..error };
         let own_partition = record.partition.map(json::parse::<Loose<i32>>).transpose().map_err(located)?;
         let mut draft = Draft {
-            partition: own_partition.map(|it| it.0).or(partition),
+            partition: own_partition.map(|own| own.0).or(partition),
             key: data(record.key, key_schema).map_err(located)?,
             value: data(record.value, value_schema).map_err(located)?,
             headers: Vec::new(),
@@ -238,6 +238,7 @@ async fn write_results(
     let mut status = StatusCode::OK;
     out.reserve(80 * in_flight.results.len() + 64);
     out.extend_from_slice(b"{\"offsets\":[");
+
     while let Some(result) = in_flight.next().await {
         match result {
             Ok(written) => {
@@ -260,6 +261,7 @@ async fn write_results(
                 } else {
                     Code::Failed as u32
                 };
+
                 out.extend_from_slice(b"{\"partition\":null,\"offset\":null,\"error_code\":");
                 push_number(out, code);
                 out.extend_from_slice(b",\"error\":");
@@ -268,6 +270,7 @@ async fn write_results(
             }
         }
     }
+
     out.pop();
     for (name, schema) in ["],\"key_schema_id\":", ",\"value_schema_id\":"].into_iter().zip(schemas) {
         out.extend_from_slice(name.as_bytes());

@@ -70,11 +70,11 @@ struct Part {
 
 impl Record<'_> {
     pub(super) async fn encode(self, call: &Call, clients: &Clients, buffer: &mut Vec<u8>) -> Result<(Draft, Summary)> {
-        let mut draft = Draft { partition: self.partition_id.map(|it| it.0), ..Draft::default() };
+        let mut draft = Draft { partition: self.partition_id.map(|id| id.0), ..Draft::default() };
         if draft.partition.is_some_and(|partition| partition < 0) {
             return Err(Code::NoPartition.with("a partition cannot be negative"));
         }
-        let timestamp_ms = self.timestamp.map_or_else(|| Ok(Clock::system().now_ms()), |it| parse_time(&it.0))?;
+        let timestamp_ms = self.timestamp.map_or_else(|| Ok(Clock::system().now_ms()), |time| parse_time(&time.0))?;
         let mut summary = Summary { timestamp_ms, parts: [None, None] };
         for (index, (data, range)) in
             [(self.key, &mut draft.key), (self.value, &mut draft.value)].into_iter().enumerate()
@@ -96,7 +96,7 @@ impl Record<'_> {
 pub(crate) fn parse_time(text: &str) -> Result<i64> {
     let seconds = text.parse::<f64>().ok().filter(|seconds| seconds.is_finite());
     let millis = seconds.and_then(|seconds| jiff::Timestamp::from_millisecond((seconds * 1e3).round() as i64).ok());
-    let time = millis.or_else(|| text.parse().ok()).map(jiff::Timestamp::as_millisecond).filter(|it| *it >= 0);
+    let time = millis.or_else(|| text.parse().ok()).map(jiff::Timestamp::as_millisecond).filter(|millis| *millis >= 0);
     time.ok_or_else(|| Code::BadRequest.with("a timestamp is ISO 8601 text or a number of seconds, from 1970 on"))
 }
 
@@ -136,7 +136,8 @@ impl Data<'_> {
             }
             None => None,
         };
-        let format = schema.as_ref().map(|it| Format::Schema(it.schema_type)).or(format).unwrap_or(Format::Binary);
+        let format =
+            schema.as_ref().map(|schema| Format::Schema(schema.schema_type)).or(format).unwrap_or(Format::Binary);
         let write = |text: &str, out: &mut Vec<u8>| match &schema {
             Some(schema) => schema.encode(text, out),
             None => format.encode(text, out),
@@ -157,11 +158,13 @@ pub(super) fn write_success(call: &Call, written: &RecordMetadata, summary: &Sum
     push_number(out, written.partition.partition);
     out.extend_from_slice(b",\"offset\":");
     push_number(out, written.offset.unwrap_or(-1));
+
     let millis = written.log_append_time_ms.unwrap_or(summary.timestamp_ms);
     if let Ok(time) = jiff::Timestamp::from_millisecond(millis) {
         // Writing to a vector cannot fail.
         let _ = write!(out, ",\"timestamp\":\"{time:.*}\"", if millis % 1000 == 0 { 0 } else { 3 });
     }
+
     for (name, part) in [",\"key\":{\"type\":", ",\"value\":{\"type\":"].into_iter().zip(&summary.parts) {
         let Some(part) = part else { continue };
         out.extend_from_slice(name.as_bytes());
@@ -205,11 +208,13 @@ pub(crate) async fn batch(mut call: Call) -> Result<Response> {
     if !(1..=max_entries).contains(&entries.len()) {
         return Err(Code::InvalidBatch.with(format_args!("a batch has 1 to {max_entries} entries")));
     }
+
     let records: Vec<Record> = entries.iter().map(|entry| json::parse(entry.get())).collect::<Result<_>>()?;
     let ids: Vec<String> = records.iter().map(entry_id).collect::<Result<_>>()?;
     if BTreeSet::from_iter(&ids).len() < ids.len() {
         return Err(Code::InvalidBatch.with("the ids of a batch must be distinct"));
     }
+
     let clients = call.clients()?;
     clients.require_write(&call.who, topic).await?;
     let mut buffer = Vec::new();
@@ -219,6 +224,7 @@ pub(crate) async fn batch(mut call: Call) -> Result<Response> {
         encoded.push(record.encode(&call, &clients, &mut buffer).await);
         charge.grow(buffer.len() - start + RECORD_BYTES)?;
     }
+
     let mut in_flight = InFlight::new(clients, call.shared.monitor.clone(), charge, ids.len());
     for entry in &encoded {
         let result = match entry {
@@ -227,6 +233,7 @@ pub(crate) async fn batch(mut call: Call) -> Result<Response> {
         };
         in_flight.results.push_back(result);
     }
+
     let mut successes = b"{\"successes\":[".to_vec();
     let mut failures = b"],\"failures\":[".to_vec();
     for (id, entry) in ids.iter().zip(encoded) {
@@ -243,6 +250,7 @@ pub(crate) async fn batch(mut call: Call) -> Result<Response> {
         }
         out.extend_from_slice(b"},");
     }
+
     successes.pop_if(|last| *last == b',');
     failures.pop_if(|last| *last == b',');
     let body = in_flight.charge.take().hold([&successes[..], &failures, b"]}"].concat());

@@ -90,30 +90,30 @@ impl Member {
         loop {
             let wanted = self.wanted();
             tokio::select! {
-                biased;
-                () = stopping.cancelled() => return,
-                () = sleep_until(next_sweep) => {
-                    if !self.sweep().await && commands.is_empty() {
-                        return;
-                    }
-                    next_sweep = Instant::now() + SWEEP_INTERVAL;
-                }
-                polled = self.consumer.poll_one_leader(wanted), if wanted > 0 => match polled {
-                    Ok(records) => self.hand_out(records),
-                    Err(error) => {
-                        let error = Error::from(error);
-                        self.waiters.drain(..).for_each(|waiter| drop(waiter.reply.send(Err(error.clone()))));
-                        if self.held.is_empty() || error.is(Code::Unauthenticated) {
-                            return;
+                            biased;
+                            () = stopping.cancelled() => return,
+                            () = sleep_until(next_sweep) => {
+                                if !self.sweep().await && commands.is_empty() {
+                                    return;
+                                }
+                                next_sweep = Instant::now() + SWEEP_INTERVAL;
+                            }
+                            polled = self.consumer.poll_one_leader(wanted), if wanted > 0 => match polled {
+                                Ok(records) => self.hand_out(records),
+                                Err(error) => {
+                                    let error = Error::from(error);
+            for waiter in self.waiters.drain(..) {drop(waiter.reply.send(Err(error.clone())));}
+                                    if self.held.is_empty() || error.is(Code::Unauthenticated) {
+                                        return;
+                                    }
+                                }
+                            },
+                            Some(command) = commands.recv() => {
+                                let mut batch = vec![command];
+                                batch.extend(std::iter::from_fn(|| commands.try_recv().ok()).take(super::MAX_WAITING));
+                                self.run(batch).await;
+                            }
                         }
-                    }
-                },
-                Some(command) = commands.recv() => {
-                    let mut batch = vec![command];
-                    batch.extend(std::iter::from_fn(|| commands.try_recv().ok()).take(super::MAX_WAITING));
-                    self.run(batch).await;
-                }
-            }
         }
     }
 
@@ -132,6 +132,7 @@ impl Member {
     fn hand_out(&mut self, records: Vec<ShareRecord>) {
         let now = Instant::now();
         self.last_receive = now;
+
         // Brokers before Kafka 4.2 return whole batches, and then the last request takes what is left.
         let is_oversized = records.len() > self.waiters.iter().map(|waiter| waiter.max_jobs).sum();
         self.waiters.retain(|waiter| !waiter.reply.is_closed());
@@ -143,18 +144,25 @@ impl Member {
             let count = if takes_all { records.len() } else { waiter.max_jobs.min(records.len()) };
             let jobs = records.drain(..count).map(|record| self.hold(record, now)).collect();
             if let Err(Ok(jobs)) = waiter.reply.send(Ok(jobs)) {
-                jobs.iter().for_each(|job| drop(self.held.remove(&job.number)));
+                for job in jobs.iter() {
+                    drop(self.held.remove(&job.number));
+                }
             }
         }
+
         if self.joined_at.is_some_and(|at| now < at + JOIN_TIMEOUT) && self.consumer.assignment().is_empty() {
             self.ready_at = now + FIRST_FETCH_TIMEOUT;
         }
+
         // Acquired jobs must be handed out, so a full budget ends the wait before the next fetch.
         if !self.waiters.is_empty()
             && let Err(error) = self.shared.budget.check()
         {
-            self.waiters.drain(..).for_each(|waiter| drop(waiter.reply.send(Err(error.clone()))));
+            for waiter in self.waiters.drain(..) {
+                drop(waiter.reply.send(Err(error.clone())));
+            }
         }
+
         let is_full = self.held.len() >= self.shared.config.max_jobs;
         for waiter in std::mem::take(&mut self.waiters) {
             match is_full || now >= waiter.deadline.max(self.ready_at) {

@@ -84,12 +84,14 @@ pub(crate) async fn receive(call: Call) -> Result<Response> {
     check_topic(&request.topic)?;
     call.who.require(Operation::Read, Resource::group(group))?;
     call.who.require(Operation::Read, Resource::topic(&request.topic))?;
-    let max_jobs = request.max_records.map_or(1, |it| it.0);
-    let wait = request.timeout.map_or(call.shared.config.read_timeout, |it| Duration::from_millis(it.0));
+
+    let max_jobs = request.max_records.map_or(1, |count| count.0);
+    let wait = request.timeout.map_or(call.shared.config.read_timeout, |timeout| Duration::from_millis(timeout.0));
     if !(1..=MAX_JOBS).contains(&max_jobs) || wait > MAX_WAIT {
         let text = format_args!("max_records is 1 to {MAX_JOBS}, and timeout is at most {}", MAX_WAIT.as_millis());
         return Err(Code::Invalid.with(text));
     }
+
     let clients = call.clients()?;
     let printer = clients.printer(request.format.as_deref().map_or(Ok(Format::Json), Format::parse)?)?;
     let key =
@@ -99,6 +101,7 @@ pub(crate) async fn receive(call: Call) -> Result<Response> {
     if !has_member && !clients.consumer(&call.who).allow_auto_create_topics {
         Box::pin(describe_topic(&call, &clients.admin, &key.topic)).await?;
     }
+
     let deadline = Instant::now() + wait;
     // Jobs that are acquired must be handed out, so the budget decides before.
     call.shared.budget.check()?;
@@ -125,18 +128,22 @@ fn member(call: &Call, clients: &Clients, key: &Key) -> Result<Handle> {
     if let Some((_, handle)) = registry.ids.get(key).and_then(|id| registry.members.get(id)) {
         return Ok(handle.clone());
     }
+
     if registry.members.len() >= shared.config.max_queues {
         return Err(shared.monitor.at_limit("queues.max"));
     }
+
     let mut config = clients.consumer(&call.who);
     let login = Arc::new(Login::new(&mut config.client, &call.who));
     let consumer = ShareConsumer::new(ProxyConfig::share_consumer(config, &key.group))?;
     let (commands, mut received) = mpsc::channel(MAX_WAITING);
+
     registry.last_id += 1;
     let id = registry.last_id;
     registry.ids.insert(key.clone(), id);
     let handle = Handle { id, commands, login };
     registry.members.insert(id, (key.clone(), handle.clone()));
+
     let key = key.clone();
     call.shared.spawn(async move {
         // Other proxies must be able to find this one before it issues a receipt.
@@ -167,6 +174,7 @@ async fn respond(call: &Call, printer: &Printer, member: u64, jobs: Vec<Job>) ->
         if let Err(error) = printed {
             printer.print_undecoded(&job.record, &error, &mut out).await;
         }
+
         let receipt = format!(",\"receipt\":\"{:016x}-{member}-{}\"", call.shared.peers.id, job.number);
         out.extend_from_slice(receipt.as_bytes());
         out.extend_from_slice(b",\"delivery_count\":");
@@ -176,6 +184,7 @@ async fn respond(call: &Call, printer: &Printer, member: u64, jobs: Vec<Job>) ->
         out.extend_from_slice(b"},");
         charge.set(out.len());
     }
+
     out.pop_if(|last| *last == b',');
     out.extend_from_slice(b"]}");
     call.shared.monitor.counters.received.add(jobs.len());
@@ -228,6 +237,7 @@ async fn settle(call: Call, verdict: Verdict) -> Result<Response> {
     if receipts.len() > MAX_RECEIPTS {
         return Err(Code::Invalid.with(format_args!("a request has at most {MAX_RECEIPTS} receipts")));
     }
+
     // The positions in the request, and the job numbers, by proxy and member.
     let mut by_member: BTreeMap<(u64, u64), (Vec<usize>, Vec<u64>)> = BTreeMap::new();
     for (position, receipt) in receipts.iter().enumerate() {
@@ -237,6 +247,7 @@ async fn settle(call: Call, verdict: Verdict) -> Result<Response> {
             jobs.push(job);
         }
     }
+
     let mut results: Vec<Result<()>> = vec![Err(lock_ended()); receipts.len()];
     let mut has_listed_peers = false;
     for ((proxy, member), (positions, jobs)) in by_member {
@@ -249,11 +260,14 @@ async fn settle(call: Call, verdict: Verdict) -> Result<Response> {
             let forwarded = Box::pin(forward(&call, proxy, receipts.collect(), &mut has_listed_peers)).await;
             forwarded.unwrap_or_else(|error| vec![Err(error); positions.len()])
         };
-        positions.into_iter().zip(settled).for_each(|(position, result)| results[position] = result);
+        for (position, result) in positions.into_iter().zip(settled) {
+            results[position] = result;
+        }
     }
+
     let entry = |(receipt, result): (&String, &Result<()>)| {
         let error = result.as_ref().err();
-        json!({"receipt": receipt, "error_code": error.map(|it| it.code), "error": error.map(|it| &*it.message)})
+        json!({"receipt": receipt, "error_code": error.map(|error| error.code), "error": error.map(|error| &*error.message)})
     };
     let body = json!({"results": receipts.iter().zip(&results).map(entry).collect::<Value>()});
     Ok(response(StatusCode::OK, JSON, call.shared.budget.reader_charge().hold(body.to_string().into_bytes())))
@@ -299,6 +313,7 @@ async fn forward(call: &Call, proxy: u64, receipts: Vec<&String>, has_listed: &m
         Err(_) if received.status() == StatusCode::NOT_FOUND => Vec::new(),
         Err(_) => return Err(Code::Retriable.with(format_args!("the job's proxy returned {}", received.status()))),
     };
-    let failure = |it: PeerResult| Some(Error { code: it.error_code?, message: it.error.unwrap_or_default().into() });
+    let failure =
+        |result: PeerResult| Some(Error { code: result.error_code?, message: result.error.unwrap_or_default().into() });
     Ok(results.into_iter().map(|result| failure(result).map_or(Ok(()), Err)).collect())
 }

@@ -34,7 +34,10 @@ const PATTERNS: [(&str, PatternFilter); 3] = [
 const PERMISSIONS: [(&str, AclPermission); 2] = [("ALLOW", AclPermission::Allow), ("DENY", AclPermission::Deny)];
 
 fn operations() -> impl Iterator<Item = (&'static str, Granted)> {
-    Operation::ALL.into_iter().map(|it| (it.name(), Granted::One(it))).chain([("ALL", Granted::All)])
+    Operation::ALL
+        .into_iter()
+        .map(|operation| (operation.name(), Granted::One(operation)))
+        .chain([("ALL", Granted::All)])
 }
 
 /// `ANY` gives `None`.
@@ -48,13 +51,13 @@ fn parse<T>(field: &str, text: &str, names: impl IntoIterator<Item = (&'static s
 }
 
 fn name<T: PartialEq>(value: Option<T>, names: impl IntoIterator<Item = (&'static str, T)>) -> &'static str {
-    names.into_iter().find(|(_, it)| Some(it) == value.as_ref()).map_or("ANY", |(name, _)| name)
+    names.into_iter().find(|(_, named)| Some(named) == value.as_ref()).map_or("ANY", |(name, _)| name)
 }
 
 /// Takes the values of [`FIELDS`]. `default` stands for an absent type, operation or permission.
 fn filter(values: [Option<&str>; 7], default: &str) -> Result<AclFilter> {
     let word = |index: usize| values[index].unwrap_or(default);
-    let text = |index: usize| values[index].filter(|it| !it.is_empty()).map(str::to_owned);
+    let text = |index: usize| values[index].filter(|value| !value.is_empty()).map(str::to_owned);
     Ok(AclFilter {
         kind: parse(FIELDS[0], word(0), KINDS)?,
         name: text(1),

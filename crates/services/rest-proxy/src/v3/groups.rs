@@ -48,7 +48,9 @@ fn missing(what: &str) -> Error {
 fn constant_name(name: &str) -> String {
     let mut constant = String::new();
     for letter in name.chars() {
-        constant.extend((letter.is_uppercase() && !constant.is_empty()).then_some('_'));
+        if letter.is_uppercase() && !constant.is_empty() {
+            constant.push('_');
+        }
         constant.push(letter.to_ascii_uppercase());
     }
     constant
@@ -61,7 +63,7 @@ impl Cluster {
         self.call.who.require(Operation::Describe, Resource::group(id))?;
         let group = only(self.admin.describe_groups([id]).await)?;
         Some(group)
-            .filter(|it| it.state != "Dead" && is_consumer_group(it.kind, &it.protocol_type))
+            .filter(|group| group.state != "Dead" && is_consumer_group(group.kind, &group.protocol_type))
             .ok_or_else(|| missing("group"))
     }
 
@@ -143,9 +145,9 @@ impl Cluster {
             "consumer_group_id": group.group_id,
             "topic_name": &*lag.partition.topic,
             "partition_id": lag.partition.partition,
-            "consumer_id": lag.member.map_or("", |it| &it.member_id),
+            "consumer_id": lag.member.map_or("", |member| &member.member_id),
             "instance_id": lag.member.and_then(|member| member.instance_id.as_ref()),
-            "client_id": lag.member.map_or("", |it| &it.client_id),
+            "client_id": lag.member.map_or("", |member| &member.client_id),
             "current_offset": lag.committed,
             "log_end_offset": lag.end,
             "lag": lag.records(),
@@ -205,7 +207,7 @@ pub(crate) async fn assignments(cluster: Cluster) -> Result<Response> {
 pub(crate) async fn assignment(cluster: Cluster) -> Result<Response> {
     let group = cluster.group().await?;
     let member = cluster.member(&group)?;
-    let partition = Some(cluster.named_partition()?).filter(|it| member.assignment.contains(it));
+    let partition = Some(cluster.named_partition()?).filter(|partition| member.assignment.contains(partition));
     cluster.call.ok(&cluster.assignment_json(&group, member, &partition.ok_or_else(|| missing("assignment"))?))
 }
 
@@ -231,7 +233,7 @@ pub(crate) async fn lag_summary(cluster: Cluster) -> Result<Response> {
     let group = cluster.group().await?;
     let lags = cluster.lags(&group).await?;
     let largest = &lags[0];
-    let consumer_id = largest.member.map_or("", |it| &it.member_id);
+    let consumer_id = largest.member.map_or("", |member| &member.member_id);
     let partition = &largest.partition;
     let members = json!({
         "consumer_group_id": group.group_id,
@@ -239,7 +241,7 @@ pub(crate) async fn lag_summary(cluster: Cluster) -> Result<Response> {
         "total_lag": lags.iter().map(Lag::records).sum::<i64>(),
         "max_lag_consumer_id": consumer_id,
         "max_lag_consumer": cluster.related(member_address(&group, consumer_id).path.trim_end_matches('/')),
-        "max_lag_client_id": largest.member.map_or("", |it| &it.client_id),
+        "max_lag_client_id": largest.member.map_or("", |member| &member.client_id),
         "max_lag_instance_id": largest.member.and_then(|member| member.instance_id.as_ref()),
         "max_lag_topic_name": &*partition.topic,
         "max_lag_partition_id": partition.partition,

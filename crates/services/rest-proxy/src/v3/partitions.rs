@@ -48,7 +48,9 @@ impl Cluster {
         let topic = self.call.parameters.get(1);
         let id = (self.call.parameters.len() > 2).then(|| self.call.id(2)).transpose()?;
         let mut all = self.admin.list_partition_reassignments(None).await?;
-        all.retain(|it, _| topic.is_none_or(|topic| **topic == *it.topic) && id.is_none_or(|id| id == it.partition));
+        all.retain(|partition, _| {
+            topic.is_none_or(|topic| **topic == *partition.topic) && id.is_none_or(|id| id == partition.partition)
+        });
         let found = all.iter().map(|(partition, reassignment)| {
             let parent = Address::topic(&partition.topic).partition(partition.partition);
             let address = Address { path: parent.below("reassignment"), name: format!("{}/reassignment", parent.name) };
@@ -109,7 +111,8 @@ pub(crate) async fn replicas_of_broker(cluster: Cluster) -> Result<Response> {
     let mut topics = cluster.admin.describe_all_topics().await?;
     topics.retain(|topic| cluster.call.who.may(Operation::Describe, Resource::topic(&topic.name)));
     topics.shared_sort_by(|a, b| a.name.cmp(&b.name));
-    let partitions = topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (&topic.name, it)));
+    let partitions =
+        topics.iter().flat_map(|topic| topic.partitions.iter().map(move |partition| (&topic.name, partition)));
     let replicas = partitions.filter(|(_, partition)| partition.replicas.contains(&broker));
     let replicas = replicas.map(|(topic, partition)| cluster.replica_json(topic, partition, broker));
     cluster.list("KafkaReplica", &Address::broker(broker).below("partition-replicas"), replicas)

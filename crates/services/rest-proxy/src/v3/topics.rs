@@ -44,7 +44,8 @@ impl Cluster {
     fn topic_json(&self, name: &str, is_internal: bool, replication_factor: usize, partitions: usize) -> Value {
         let query = &self.call.query;
         let lists_operations = query.flag("include_authorized_operations") || query.flag("includeAuthorizedOperations");
-        let is_allowed = |it: &&Operation| lists_operations && self.call.who.caller.may(**it, Resource::topic(name));
+        let is_allowed =
+            |operation: &&Operation| lists_operations && self.call.who.caller.may(**operation, Resource::topic(name));
         let operations = AclResourceType::Topic.operations().iter().filter(is_allowed);
         let address = Address::topic(name);
         let members = json!({
@@ -98,10 +99,12 @@ pub(crate) async fn create(cluster: Cluster) -> Result<Response> {
     }
     let mut topic = NewTopic::assigned(&name, creation.replicas_assignments.unwrap_or_default());
     if topic.assignments.is_empty() {
-        topic.partitions = creation.partitions_count.map(|it| it.0);
-        topic.replication_factor = creation.replication_factor.map(|it| it.0);
+        topic.partitions = creation.partitions_count.map(|count| count.0);
+        topic.replication_factor = creation.replication_factor.map(|factor| factor.0);
     }
-    topic.configs.extend(creation.configs.into_iter().flatten().filter_map(|it| Some((it.name, it.value?.0))));
+    topic
+        .configs
+        .extend(creation.configs.into_iter().flatten().filter_map(|config| Some((config.name, config.value?.0))));
     let (execution, status) = match creation.validate_only {
         Some(true) => (Execution::ValidateOnly, StatusCode::OK),
         _ => (Execution::Apply, StatusCode::CREATED),

@@ -56,7 +56,7 @@ async fn respond(store: Arc<Store>, request: Request) -> Response {
 fn media_type(headers: &HeaderMap) -> &'static str {
     let accept = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let mut accepted = accept.split(',').filter_map(|entry| entry.split(';').next()).map(str::trim);
-    accepted.find_map(|name| MEDIA_TYPES.into_iter().find(|it| *it == name)).unwrap_or(MEDIA_TYPES[0])
+    accepted.find_map(|name| MEDIA_TYPES.into_iter().find(|known| *known == name)).unwrap_or(MEDIA_TYPES[0])
 }
 
 async fn handle(store: &Store, request: Request) -> Result<Vec<u8>> {
@@ -92,7 +92,7 @@ async fn handle(store: &Store, request: Request) -> Result<Vec<u8>> {
 /// Reads see the latest state. While the cluster is unavailable they see the cached one, but never get an error from it.
 async fn read(store: &Store, route: &'static Route, handler: Read, call: Arc<Call>) -> Result<Vec<u8>> {
     let is_slow =
-        matches!(route.handler, Handler::Slow(_)) || call.query.get("format").is_some_and(|it| !it.is_empty());
+        matches!(route.handler, Handler::Slow(_)) || call.query.get("format").is_some_and(|format| !format.is_empty());
     let run = async |state: Arc<State>| {
         route.needs.check(&call, &state)?;
         if !is_slow && (!matches!(route.handler, Handler::ByGuid(_)) || state.has_guid_index()) {

@@ -57,7 +57,9 @@ pub(super) fn text_by_id(call: &Call, state: &State) -> Result<Vec<u8>> {
 fn uses<'a>(call: &'a Call, state: &'a State) -> Result<impl Iterator<Item = &'a Version>> {
     let found = find(call, state)?;
     let all = state.uses(context_of(&found.subject), found.id);
-    Ok(all.filter(|it| (call.wants_deleted() || !it.is_deleted) && may_describe(&call.caller, &it.subject)))
+    Ok(all.filter(|version| {
+        (call.wants_deleted() || !version.is_deleted) && may_describe(&call.caller, &version.subject)
+    }))
 }
 
 pub(super) fn subjects_of_id(call: &Call, state: &State) -> Result<Vec<u8>> {
@@ -76,8 +78,9 @@ fn find_guid<'a>(call: &Call, state: &'a State) -> Result<Vec<&'a Version>> {
     let ids = state.contexts().flat_map(|context| state.ids(context, guid).map(move |id| (context, id)));
     let mut ids = ids.peekable();
     ids.peek().ok_or_else(schema_not_found)?;
-    let readable =
-        |(context, id)| state.uses(context, id).find(|it| it.guid() == guid && may_read(&call.caller, state, it));
+    let readable = |(context, id)| {
+        state.uses(context, id).find(|version| version.guid() == guid && may_read(&call.caller, state, version))
+    };
     let versions: Vec<&Version> = ids.filter_map(readable).collect();
     if versions.is_empty() { Err(forbidden(call)) } else { Ok(versions) }
 }
@@ -89,7 +92,11 @@ pub(super) fn by_guid(call: &Call, state: &State) -> Result<Vec<u8>> {
 }
 
 pub(super) fn ids_of_guid(call: &Call, state: &State) -> Result<Vec<u8>> {
-    call.list(find_guid(call, state)?.iter().map(|it| json!({"context": context_of(&it.subject), "id": it.id})))
+    call.list(
+        find_guid(call, state)?
+            .iter()
+            .map(|version| json!({"context": context_of(&version.subject), "id": version.id})),
+    )
 }
 
 pub(super) fn list(call: &Call, state: &State) -> Result<Vec<u8>> {

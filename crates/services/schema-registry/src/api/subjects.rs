@@ -51,14 +51,16 @@ pub(super) fn version_text(call: &Call, state: &State) -> Result<Vec<u8>> {
 pub(super) fn referenced_by(call: &Call, state: &State) -> Result<Vec<u8>> {
     let selector = call.version()?;
     let version = state.select(&call.subject(state), selector, selector != Selector::Latest)?;
-    let ids: BTreeSet<i32> = state.referrers(version).filter(|it| !it.is_deleted).map(|it| it.id).collect();
+    let ids: BTreeSet<i32> =
+        state.referrers(version).filter(|referrer| !referrer.is_deleted).map(|referrer| referrer.id).collect();
     call.list(ids.into_iter())
 }
 
 pub(super) fn latest_with_metadata(call: &Call, state: &State) -> Result<Vec<u8>> {
     let subject = call.subject(state);
     let wanted: Vec<(&str, &str)> = call.query.all("key").zip(call.query.all("value")).collect();
-    let matches = |it: &&Version| wanted.iter().all(|(key, value)| it.definition.property(key) == Some(value));
+    let matches =
+        |version: &&Version| wanted.iter().all(|(key, value)| version.definition.property(key) == Some(value));
     state.select(&subject, Selector::Latest, call.wants_deleted())?;
     let version = state.versions(&subject, call.wants_deleted()).filter(matches).last().ok_or_else(schema_not_found)?;
     Ok(to_json(&call.entry(state, version)?))
@@ -78,8 +80,9 @@ pub(super) fn look_up(call: &Call, state: &State) -> Result<Vec<u8>> {
     let config = state.config(&subject);
     let normalize = call.query.flag("normalize") || config.normalize == Some(true);
     let find = |definition: &Definition| {
-        let equal = state.versions(&subject, call.wants_deleted()).filter(|it| parse::matches(definition, it));
-        equal.max_by_key(|it| (!it.is_deleted, it.number))
+        let equal =
+            state.versions(&subject, call.wants_deleted()).filter(|version| parse::matches(definition, version));
+        equal.max_by_key(|version| (!version.is_deleted, version.number))
     };
     let mut definition = parse::as_sent(state, &subject, &request)?;
     let mut found = find(&definition).filter(|_| !normalize);

@@ -49,7 +49,11 @@ pub(super) fn subject(state: &State, subject: &str, permanent: bool) -> Result<D
     }
     let versions: Vec<&Version> = state.versions(subject, permanent).collect();
     for version in &versions {
-        require_unreferenced(version, state.referrers(version).filter(|it| *it.subject != *subject), permanent)?;
+        require_unreferenced(
+            version,
+            state.referrers(version).filter(|referrer| *referrer.subject != *subject),
+            permanent,
+        )?;
     }
     let records = match permanent {
         true => {

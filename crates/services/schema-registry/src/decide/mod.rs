@@ -77,7 +77,9 @@ pub(crate) fn repairs(state: &State) -> Vec<Record> {
 /// Precedes the records with one for each context whose highest id no version would have after them.
 fn protecting_ids(state: &State, records: Vec<Record>) -> Vec<Record> {
     let mut after = state.clone();
-    records.iter().for_each(|record| after.apply(record.clone(), 0));
+    for record in records.iter() {
+        after.apply(record.clone(), 0);
+    }
     after.highest_id_records().chain(records).collect()
 }
 

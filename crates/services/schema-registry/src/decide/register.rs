@@ -30,8 +30,11 @@ pub(super) fn register(
         _ => number,
     };
     let existing = |definition: &Definition| {
-        let fits = |it: &&Version| id.is_none_or(|id| id == it.id) && wanted.is_none_or(|number| number == it.number);
-        let version = state.versions(subject, false).filter(fits).filter(|it| parse::matches(definition, it)).last()?;
+        let fits = |version: &&Version| {
+            id.is_none_or(|id| id == version.id) && wanted.is_none_or(|number| number == version.number)
+        };
+        let version =
+            state.versions(subject, false).filter(fits).filter(|version| parse::matches(definition, version)).last()?;
         Some(Decision { records: Vec::new(), response: response(version.id, version.number, &version.definition) })
     };
 
@@ -106,7 +109,8 @@ fn assigned_numbers(
     number: Option<i32>,
 ) -> Result<(i32, i32)> {
     let context = context_of(subject);
-    let has_definition = |id: &i32| state.uses(context, *id).next().is_some_and(|it| *it.definition == *definition);
+    let has_definition =
+        |id: &i32| state.uses(context, *id).next().is_some_and(|version| *version.definition == *definition);
     let known = state.ids(context, definition.guid()).filter(has_definition).last();
     if let Some(id) = id {
         return Err(
@@ -138,11 +142,11 @@ fn imported_numbers(
 ) -> Result<(i32, i32)> {
     let rejected = |message: String| Code::NotPermitted.with(message);
     let id = id.ok_or_else(|| rejected(format!("Subject {subject} is in import mode: the request needs an id")))?;
-    if state.uses(context_of(subject), id).next().is_some_and(|it| *it.definition != *definition) {
+    if state.uses(context_of(subject), id).next().is_some_and(|version| *version.definition != *definition) {
         return Err(rejected(format!("Overwrite new schema with id {id} is not permitted.")));
     }
     let number = number.map_or_else(|| next_version(state, subject), Ok)?;
-    if state.version(subject, number).is_some_and(|it| it.id != id) {
+    if state.version(subject, number).is_some_and(|version| version.id != id) {
         return Err(rejected(format!(
             "Version {number} of the subject '{subject}' has another id; delete it permanently first."
         )));
@@ -160,9 +164,14 @@ fn new_version(state: &State, subject: &str, id: i32, number: i32, definition: D
     let change = Change::Schema { id, definition: Arc::new(definition), is_deleted: false };
     records.push(Record::new(Key::Schema(subject.into(), number), change));
     // The new version replaces the soft-deleted ones with the same id.
-    let replaced = state.versions(subject, true).filter(|it| it.is_deleted && it.id == id && it.number < number);
-    records
-        .extend(replaced.filter(|it| state.referrers(it).next().is_none()).flat_map(|it| state.tombstones(it.key())));
+    let replaced = state
+        .versions(subject, true)
+        .filter(|version| version.is_deleted && version.id == id && version.number < number);
+    records.extend(
+        replaced
+            .filter(|version| state.referrers(version).next().is_none())
+            .flat_map(|version| state.tombstones(version.key())),
+    );
     Decision { records, response }
 }
 

@@ -55,7 +55,7 @@ pub(super) fn set_mode(state: &State, defaults: Defaults, scope: &str, mode: Mod
             );
         }
         for version in state.versions_in(scope) {
-            let outside = state.referrers(version).filter(|it| !subject::is_in_scope(&it.subject, scope));
+            let outside = state.referrers(version).filter(|referrer| !subject::is_in_scope(&referrer.subject, scope));
             require_unreferenced(version, outside, true)?;
         }
         // CLEAR_SUBJECT alone would leave the records of the soft-deleted versions in the topic.

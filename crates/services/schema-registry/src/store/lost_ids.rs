@@ -44,7 +44,7 @@ impl Store {
 }
 
 fn records(state: &State, loss: &str, now_ms: i64) -> Vec<Record> {
-    let marker = format!("{LOSS_CONTEXT_PREFIX}{}", loss.replace(|it: char| !it.is_ascii_alphanumeric(), ""));
+    let marker = format!("{LOSS_CONTEXT_PREFIX}{}", loss.replace(|letter: char| !letter.is_ascii_alphanumeric(), ""));
     if state.highest_id(&marker) > 0 {
         return Vec::new();
     }

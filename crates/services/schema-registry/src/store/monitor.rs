@@ -65,7 +65,8 @@ impl Monitor {
 
     /// Notes the outcome of a write. Errors of the request itself say nothing about the topic.
     pub(super) fn written<T>(&self, outcome: &Result<T>) {
-        let of_store = [Code::StoreFailed, Code::TimedOut, Code::ForwardingFailed, Code::NoWriter].map(|it| it as u32);
+        let of_store =
+            [Code::StoreFailed, Code::TimedOut, Code::ForwardingFailed, Code::NoWriter].map(|code| code as u32);
         match outcome {
             Ok(_) => _ = self.last_write.send_if_modified(|last| last.take().is_some()),
             Err(error) if of_store.contains(&error.code) => {

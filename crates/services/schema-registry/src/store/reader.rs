@@ -160,6 +160,7 @@ impl Task {
     async fn run(mut self, mut queue: mpsc::Receiver<CatchUp>) {
         let mut waiting = Vec::new();
         let mut check_at = Instant::now();
+
         loop {
             let follows = self.current.has_topic && self.current.is_loaded;
             let had_topic = self.published.borrow().has_topic;
@@ -177,15 +178,18 @@ impl Task {
                     continue;
                 }
             }
+
             if waiting.is_empty() {
                 return;
             }
+
             let outcome = Box::pin(self.catch_up(&waiting)).await;
             // The client has retried for `REQUEST_TIMEOUT`, or the error cannot pass.
             self.note(&outcome, Raiser::raise_now);
             if outcome.is_err() {
                 check_at = check_at.max(Instant::now() + CHECK_INTERVAL);
             }
+
             for request in waiting.drain(..) {
                 // The request may have timed out.
                 let _ = request.done.send(outcome.clone());
@@ -235,6 +239,7 @@ impl Task {
             self.published.send_replace(Snapshot { is_loaded: true, ..Snapshot::default() });
             return Ok(());
         }
+
         let mut end = requests.iter().filter_map(|request| request.end).max().unwrap_or(0);
         if !self.current.is_loaded || requests.iter().any(|request| request.end.is_none()) {
             let admin = self.consumer()?.admin().within(REQUEST_TIMEOUT);
@@ -243,6 +248,7 @@ impl Task {
                 end = end.max(listed.map_err(store_failed)?.offset.unwrap_or(0));
             }
         }
+
         let mut reached = -1;
         let mut deadline = Instant::now();
         loop {
@@ -258,6 +264,7 @@ impl Task {
             }
             if self.current.is_loaded { self.poll(CATCH_UP_POLL).await? } else { self.load_next().await? }
         }
+
         self.apply_decoded(0).await?;
         if !std::mem::replace(&mut self.current.is_loaded, true) {
             tracing::info!(topic = self.config.topic, end_offset = end, "loaded the Schema Registry's topic");
@@ -307,7 +314,9 @@ impl Task {
             ConsumerError::Truncated { .. } | ConsumerError::OffsetOutOfRange { .. } => self.discard(&error),
             _ => self.reset(&error),
         })?;
-        records.iter().for_each(|record| self.apply(record, decode(record)));
+        for record in records.iter() {
+            self.apply(record, decode(record));
+        }
         if self.current.is_loaded && !records.is_empty() {
             self.published.send_replace(self.current.clone());
         }
@@ -329,7 +338,7 @@ impl Task {
     async fn apply_decoded(&mut self, max_left: usize) -> Result<()> {
         loop {
             let must_wait = self.decoding.len() > max_left;
-            let Some(next) = self.decoding.pop_front_if(|it| must_wait || it.is_finished()) else { return Ok(()) };
+            let Some(next) = self.decoding.pop_front_if(|task| must_wait || task.is_finished()) else { return Ok(()) };
             for (record, decoded) in next.await.map_err(|error| self.reset(&error))? {
                 self.apply(&record, decoded);
             }

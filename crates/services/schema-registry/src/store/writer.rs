@@ -124,6 +124,7 @@ impl Store {
         if decision.records.is_empty() {
             return Ok(decision.response);
         }
+
         // Earlier versions announce no cluster. Taking over from them is safe wherever they run.
         let own_cluster = self.own_cluster().await?;
         let is_local = writer_cluster.map_or(!self.config.is_writer_eligible, |id| *id == *own_cluster);
@@ -138,11 +139,13 @@ impl Store {
             },
             None => None,
         };
+
         let mut producer = self.producer.lock().await;
         let latest = self.reader.latest().await?;
         if latest.writer != writer && latest.writer.as_ref() != Some(&self.instance) {
             return Err(Failure::Fenced);
         }
+
         if producer.is_none() || latest.writer.as_ref() != Some(&self.instance) {
             if !self.config.is_writer_eligible {
                 let unknown =
@@ -154,6 +157,7 @@ impl Store {
             let reason = forwarding_error.map_or_else(|| "no other writer is known".to_owned(), |error| error.message);
             tracing::info!(topic = self.config.topic, reason, "became the Schema Registry's writer");
         }
+
         self.write_here(&mut producer, origin, command, Some((state, decision))).await
     }
 
@@ -187,15 +191,18 @@ impl Store {
         if slot.is_none() {
             return Err(Failure::Fenced);
         }
+
         let Snapshot { state, has_topic, .. } = self.reader.latest().await?;
         // A broker with stale metadata can report that the topic is missing. The empty state would give out id 1 again.
         if !has_topic {
             return Err(Failure::Fenced);
         }
+
         let mut decision = match earlier {
             Some((earlier_state, decision)) if Arc::ptr_eq(&earlier_state, &state) => decision,
             _ => self.decide(&state, command).await?,
         };
+
         if matches!(**command, Command::Register { .. }) && !decision.records.is_empty() {
             let skip = self.skip_lost_ids(&state).await?;
             if !skip.is_empty() {
@@ -205,6 +212,7 @@ impl Store {
                 decision = self.decide(&snapshot.state, command).await?;
             }
         }
+
         if !decision.records.is_empty() {
             // If the commit fails or is cancelled, its outcome is unknown. The slot then stays empty, and the next
             // write takes over again, which completes or aborts the transaction.
@@ -226,17 +234,20 @@ impl Store {
             tokio::time::sleep(MIN_BACKOFF).await;
             has_topic = self.reader.latest().await?.has_topic;
         }
+
         let config = ProducerConfig::new(self.config.client.clone())
             .transactional_id(self.config.transactional_id.clone())
             .transaction_timeout(WRITE_TIMEOUT)
             .max_block(2 * REQUEST_TIMEOUT);
         let producer = Producer::new(config).map_err(store_failed)?;
         producer.init_transactions().await?;
+
         let announcement = [Record::new(Key::Noop, Change::Tombstone)];
         let instance = to_json(&self.instance);
         let cluster = self.own_cluster().await?.as_bytes();
         let headers = [(WRITER_HEADER, Some(&instance[..])), (CLUSTER_HEADER, Some(cluster))];
         let snapshot = self.commit(&producer, &announcement, &headers, None).await?;
+
         let repairs = self.compute(move || Ok(decide::repairs(&snapshot.state))).await?;
         if !repairs.is_empty() {
             self.commit(&producer, &repairs, &[], None).await?;

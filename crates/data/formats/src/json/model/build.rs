@@ -172,6 +172,7 @@ impl<'a> Builder<'a> {
             Value::Object(_) => {}
             _ => return Err(self.expected(at, "a schema", "an object or a boolean")),
         }
+
         self.model.has_dynamic_references |= at.get("$dynamicRef").or(at.get("$recursiveRef")).is_some();
         let mut parts = Vec::new();
         if let Some(reference) = at.get("$ref") {
@@ -182,6 +183,7 @@ impl<'a> Builder<'a> {
             }
             parts.push(target);
         }
+
         if self.follows_dynamic {
             let targets = self.documents.dynamic_targets(at);
             self.dynamic_edges += targets.len();
@@ -192,6 +194,7 @@ impl<'a> Builder<'a> {
             }
             parts.extend(targets.into_iter().map(|target| Shape::Ref(self.id(target))));
         }
+
         self.untyped_parts(at, &mut parts)?;
         self.typed_parts(at, &mut parts)?;
         if parts.len() > 1 {

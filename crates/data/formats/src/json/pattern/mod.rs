@@ -104,8 +104,8 @@ impl<'a> Parser<'a> {
     }
 
     fn enclosed(&mut self, open: &str, accepts: fn(char) -> bool, close: &str) -> Option<&'a str> {
-        self.attempt(|it| {
-            it.take(open).then(|| it.take_while(accepts)).filter(|text| !text.is_empty() && it.take(close))
+        self.attempt(|parser| {
+            parser.take(open).then(|| parser.take_while(accepts)).filter(|text| !text.is_empty() && parser.take(close))
         })
     }
 
@@ -170,7 +170,9 @@ impl<'a> Parser<'a> {
         if let Some(quoted) = self.attempt(Self::quoted) {
             let mut characters = quoted.chars().map(|c| Set::of(c.into()).translate());
             let last = characters.next_back().unwrap_or_default();
-            characters.for_each(|character| out.append(&character));
+            for character in characters {
+                out.append(&character);
+            }
             return Ok(last);
         }
         Ok(self.set()?.translate())
@@ -219,7 +221,8 @@ impl<'a> Parser<'a> {
 
     /// The minimum and the maximum number of repetitions.
     fn quantifier(&mut self) -> Option<(u32, Option<u32>)> {
-        let number = |it: &mut Self| Some(it.enclosed("", |c| c.is_ascii_digit(), "")?.parse().unwrap_or(u32::MAX));
+        let number =
+            |parser: &mut Self| Some(parser.enclosed("", |c| c.is_ascii_digit(), "")?.parse().unwrap_or(u32::MAX));
         match self.character()? {
             '*' => Some((0, None)),
             '+' => Some((1, None)),

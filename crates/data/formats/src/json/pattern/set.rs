@@ -96,7 +96,7 @@ impl Parser<'_> {
             return Ok(set);
         }
         let is_low = |set: &Set| !set.ranges.is_empty() && set.is_within(&LOW_SURROGATES);
-        match self.attempt(|it| it.unpaired_set().ok().filter(is_low)) {
+        match self.attempt(|parser| parser.unpaired_set().ok().filter(is_low)) {
             Some(lows) => set.followed_by(&lows).ok_or(r"two classes form too many surrogate pairs; use \u{…}"),
             None => Ok(set),
         }
@@ -134,10 +134,10 @@ impl Parser<'_> {
         if first != '\\' {
             return Ok(Set::of(first.into()));
         }
-        if let Some(code) = self.attempt(|it| it.character_escape(is_in_class)) {
-            let low = self.attempt(|it| {
-                (joins_surrogates && HIGH_SURROGATES.contains(&code) && it.take(r"\u")).then_some(())?;
-                it.hex(4).filter(|low| LOW_SURROGATES.contains(low))
+        if let Some(code) = self.attempt(|parser| parser.character_escape(is_in_class)) {
+            let low = self.attempt(|parser| {
+                (joins_surrogates && HIGH_SURROGATES.contains(&code) && parser.take(r"\u")).then_some(())?;
+                parser.hex(4).filter(|low| LOW_SURROGATES.contains(low))
             });
             return Ok(Set::of(low.map_or(code, |low| paired(code, low))));
         }
@@ -165,7 +165,8 @@ impl Parser<'_> {
                 None => self.hex(if kind == 'x' { 2 } else { 4 })?,
             },
             first => (0..2).fold(first.to_digit(8)?, |code, _| {
-                let longer = |it: &mut Self| Some(code * 8 + it.character()?.to_digit(8)?).filter(|code| *code <= 0xff);
+                let longer =
+                    |parser: &mut Self| Some(code * 8 + parser.character()?.to_digit(8)?).filter(|code| *code <= 0xff);
                 self.attempt(longer).unwrap_or(code)
             }),
         })

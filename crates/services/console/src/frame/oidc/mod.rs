@@ -80,7 +80,8 @@ async fn provider(visit: &Visit) -> Discovered {
 /// Sends the browser to the provider.
 pub(super) async fn start(visit: &Visit) -> Outcome {
     let provider = provider(visit).await?;
-    let next = visit.location(Some(visit.query("next")).filter(|it| it.len() <= MAX_NEXT_BYTES).unwrap_or_default());
+    let next =
+        visit.location(Some(visit.query("next")).filter(|next| next.len() <= MAX_NEXT_BYTES).unwrap_or_default());
     let next = next[visit.shared.config.prefix.len() + 1..].to_owned();
     let pending = Pending { state: new_secret(), nonce: new_secret(), verifier: new_secret(), next };
     let mut response = Redirect::to(provider.authorization_url(&pending).as_str()).into_response();
@@ -113,7 +114,7 @@ pub(super) async fn finish(visit: &Visit) -> Outcome {
 pub(super) fn destination(visit: &Visit) -> String {
     cookie(visit)
         .filter(|_| visit.query("next").is_empty())
-        .map_or_else(|| visit.query("next").to_owned(), |it| it.next)
+        .map_or_else(|| visit.query("next").to_owned(), |pending| pending.next)
 }
 
 fn cookie(visit: &Visit) -> Option<Pending> {
@@ -122,7 +123,7 @@ fn cookie(visit: &Visit) -> Option<Pending> {
 
 /// The sign-on that this browser has started, if the request is the provider's successful response to it.
 fn pending(visit: &Visit, settings: &Settings) -> Result<Pending, Error> {
-    let pending = cookie(visit).filter(|it| it.state == visit.query("state"));
+    let pending = cookie(visit).filter(|pending| pending.state == visit.query("state"));
     match (pending.filter(|_| ["", &settings.issuer].contains(&visit.query("iss"))), visit.query("error")) {
         (None, _) => Err(Error::forbidden("This browser did not start this sign-on at this address. Try again.")),
         (Some(pending), "") => Ok(pending),

@@ -421,7 +421,7 @@ fn names_other_brokers(client: &Properties, own: &str) -> bool {
 fn is_within(list: &str, known: &str) -> bool {
     let list = split_list(list);
     let known = split_list(known);
-    let is_known = |entry: &String| known.iter().any(|it| it.trim_end_matches('/') == entry.trim_end_matches('/'));
+    let is_known = |entry: &String| known.iter().any(|url| url.trim_end_matches('/') == entry.trim_end_matches('/'));
     !list.is_empty() && list.iter().all(is_known)
 }
 

@@ -114,7 +114,7 @@ impl Task {
         kept.retain(|partition, _| self.ledger.lock().progress.contains_key(partition));
 
         let others = given.iter().filter(|(partition, _)| !kept.contains_key(*partition));
-        let others = BTreeMap::from_iter(others.map(|(partition, it)| (partition.clone(), it.offset)));
+        let others = BTreeMap::from_iter(others.map(|(partition, committed)| (partition.clone(), committed.offset)));
         if self.has_group_reached(&others).await? { Ok(kept) } else { Err(reassigned()) }
     }
 
@@ -130,7 +130,7 @@ impl Task {
     /// It leaves out the partitions without a committed offset.
     async fn group_offsets(&mut self, partitions: Vec<TopicPartition>) -> Result<BTreeMap<TopicPartition, i64>> {
         let admin = self.consumer.admin().within(LOOKUP_TIMEOUT);
-        let group = self.consumer.group_metadata().map(|it| it.group_id).unwrap_or_default();
+        let group = self.consumer.group_metadata().map(|metadata| metadata.group_id).unwrap_or_default();
         let listed = admin.list_group_offsets(&group, Some(&partitions)).await?;
 
         let mut offsets = BTreeMap::new();
