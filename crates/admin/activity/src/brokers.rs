@@ -20,7 +20,7 @@ pub async fn principal(admin: &Admin) -> Option<String> {
     request.set_wants_principal(true);
 
     let responses = admin.describe_activity(&brokers, &request).await;
-    let principal = responses.values().flatten().find_map(|it| it.principal());
+    let principal = responses.values().flatten().find_map(|response| response.principal());
     principal.map(str::to_owned)
 }
 

@@ -37,7 +37,7 @@ pub struct Doomed {
 
 /// Whether a topic with this configuration cannot be deleted.
 pub fn is_protected(config: &[ConfigEntry]) -> bool {
-    let value = config.iter().find(|it| it.name == PROTECTION_KEY).and_then(|it| it.value.as_deref());
+    let value = config.iter().find(|entry| entry.name == PROTECTION_KEY).and_then(|entry| entry.value.as_deref());
     value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 

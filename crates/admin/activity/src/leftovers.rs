@@ -142,12 +142,12 @@ async fn quotas(admin: &Admin, name: &str) -> Result<BTreeSet<String>, AdminErro
 
 async fn clients(admin: &Admin, principal: &str) -> Result<BTreeSet<String>, AdminError> {
     let all = crate::clients::read(admin).await?.all;
-    let own = all.iter().filter(|it| it.principal == principal && it.connections > 0);
-    Ok(own.map(|it| format!("'{}' at {}", it.client_id, it.host)).collect())
+    let own = all.iter().filter(|client| client.principal == principal && client.connections > 0);
+    Ok(own.map(|client| format!("'{}' at {}", client.client_id, client.host)).collect())
 }
 
 async fn topics(admin: &Admin, principal: &str, acls: &[Acl]) -> Result<BTreeSet<String>, AdminError> {
-    let mut names: BTreeSet<String> = admin.list_topics().await?.into_iter().map(|it| it.name).collect();
+    let mut names: BTreeSet<String> = admin.list_topics().await?.into_iter().map(|topic| topic.name).collect();
     // A topic that the user only reads belongs to another team.
     let for_reading = [AclOperation::Read, AclOperation::Describe, AclOperation::DescribeConfigs].map(Granted::One);
     let acls = Vec::from_iter(acls.iter().filter(|acl| !for_reading.contains(&acl.operation)).cloned());
@@ -171,6 +171,6 @@ async fn groups(admin: &Admin, acls: &[Acl]) -> Result<BTreeSet<String>, AdminEr
     if let Some(error) = listed.failed.into_values().next() {
         return Err(error);
     }
-    let ids = listed.found.into_iter().map(|it| it.group_id);
+    let ids = listed.found.into_iter().map(|group| group.group_id);
     Ok(ids.filter(|id| is_named(acls, AclResourceType::Group, id)).collect())
 }

@@ -43,10 +43,10 @@ pub fn combine(reports: &mut Reports) -> Loads {
     let mut loads = Loads::default();
     for (&broker, report) in &mut reports.of_brokers {
         let Some(mut load) = report.load.take() else { continue };
-        for it in std::mem::take(&mut load.replicas) {
-            let topic = it.topic;
-            let partition = it.partition;
-            loads.partitions.push(Busy { topic, partition, broker, bytes: it.bytes, rates: it.rates });
+        for replica in std::mem::take(&mut load.replicas) {
+            let topic = replica.topic;
+            let partition = replica.partition;
+            loads.partitions.push(Busy { topic, partition, broker, bytes: replica.bytes, rates: replica.rates });
         }
         loads.brokers.insert(broker, load);
     }
@@ -57,7 +57,7 @@ pub fn combine(reports: &mut Reports) -> Loads {
 /// Reads the loads of these brokers, with the `limit` busiest partitions.
 pub async fn read(admin: &Admin, brokers: &[NodeId], limit: usize) -> Loads {
     let query = ActivityQuery { load: query(limit), ..ActivityQuery::default() };
-    let mut loads = combine(&mut crate::brokers::ask(admin, brokers, &query, |it| it.load.is_some()).await);
+    let mut loads = combine(&mut crate::brokers::ask(admin, brokers, &query, |response| response.load.is_some()).await);
     loads.partitions.truncate(limit);
     loads
 }

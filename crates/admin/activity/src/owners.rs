@@ -114,14 +114,15 @@ impl Claim {
             None => Presence::Declared,
         };
         let has_fingerprint = !value["secrets"].is_null();
-        let credential = CREDENTIALS.into_iter().find(|(_, name)| value["credential"] == *name).map(|it| it.0);
+        let credential =
+            CREDENTIALS.into_iter().find(|(_, name)| value["credential"] == *name).map(|(credential, _)| credential);
         Claim {
             owner: owner.to_owned(),
             identity: text("id").unwrap_or_default(),
             since: value["since"].as_i64().unwrap_or(offset),
             resource: text("resource"),
             credential: credential.or((has_fingerprint && kind == USER).then_some(Credential::Password)),
-            transfer: TRANSFERS.into_iter().find(|(_, name)| value["transfer"] == *name).map(|it| it.0),
+            transfer: TRANSFERS.into_iter().find(|(_, name)| value["transfer"] == *name).map(|(transfer, _)| transfer),
             presence,
             has_fingerprint,
         }
@@ -130,8 +131,8 @@ impl Claim {
     /// The record that stores it. `since` is `None` for a first claim.
     pub fn record(&self, kind: &str, name: &str, since: Option<i64>) -> Record {
         let mut value = json!({ "id": self.identity, "since": since });
-        let credential = CREDENTIALS.into_iter().find(|it| Some(it.0) == self.credential).map(|it| it.1);
-        let transfer = TRANSFERS.into_iter().find(|it| Some(it.0) == self.transfer).map(|it| it.1);
+        let credential = CREDENTIALS.into_iter().find(|(kind, _)| Some(*kind) == self.credential).map(|(_, name)| name);
+        let transfer = TRANSFERS.into_iter().find(|(kind, _)| Some(*kind) == self.transfer).map(|(_, name)| name);
         let resource = self.resource.as_deref();
         for (field, text) in [("resource", resource), ("credential", credential), ("transfer", transfer)] {
             if let Some(text) = text {
@@ -190,7 +191,7 @@ impl Claim {
             let summary = self.summary();
             return Some(format!("{kind} {name} belongs to the owner {summary}; a new document undoes the change"));
         }
-        let Some((namespace, _)) = owner.strip_prefix("operator:").and_then(|it| it.split_once('/')) else {
+        let Some((namespace, _)) = owner.strip_prefix("operator:").and_then(|rest| rest.split_once('/')) else {
             return Some(format!(
                 "{start}, whose next `vltava apply` makes it equal to its document again, unless that is paused; \
                  change the document too"
@@ -277,7 +278,7 @@ impl Owners {
         if kind == MOVING {
             _ = if value.is_some() { self.moving.insert(name.to_owned()) } else { self.moving.remove(name) };
         }
-        let Some(kind) = KINDS.into_iter().find(|it| *it == kind) else { return };
+        let Some(kind) = KINDS.into_iter().find(|known| *known == kind) else { return };
 
         let id = (kind, name.to_owned());
         let mut claims = self.claims.remove(&id).unwrap_or_default();

@@ -86,7 +86,8 @@ async fn search(admin: &Admin, topics: &[String]) -> Option<BTreeSet<String>> {
         let mut request = DescribeActivityRequest { include_groups: true, limit: i32::MAX, ..Default::default() };
         request.set_groups_of_topic(topic.clone());
         for response in admin.describe_activity(&brokers, &request).await.into_values() {
-            let response = response.ok().filter(|it| !it.is_loading_groups && it.is_filtered_by_topic())?;
+            let response =
+                response.ok().filter(|response| !response.is_loading_groups && response.is_filtered_by_topic())?;
             ids.extend(response.groups.iter().map(|group| group.group_id.to_string()));
         }
     }
@@ -96,7 +97,9 @@ async fn search(admin: &Admin, topics: &[String]) -> Option<BTreeSet<String>> {
 async fn list_all(admin: &Admin, readers: &mut Readers) -> BTreeSet<String> {
     match admin.list_groups(&GroupFilter::default()).await {
         Ok(listed) => {
-            listed.failed.values().for_each(|error| readers.miss(error));
+            for error in listed.failed.values() {
+                readers.miss(error);
+            }
             listed.found.into_iter().map(|group| group.group_id).collect()
         }
         Err(error) => {

@@ -105,6 +105,7 @@ async fn read_preview(admin: &Admin, resources: &[ConfigResource], changes: &[Co
     for name in lowered.keys().filter(|name| !logs.contains_key(&TopicPartition::new(name.as_str(), 0))) {
         preview.notes.push(format!("the change may delete records: the partitions of {name} are unknown"));
     }
+
     for (key, log) in logs {
         let name = key.topic.to_string();
         let limit_bytes = lowered.get(&name).and_then(|topic| topic.limits.bytes);
@@ -119,6 +120,7 @@ async fn read_preview(admin: &Admin, resources: &[ConfigResource], changes: &[Co
             None => loss.unknown_partitions += 1,
         }
     }
+
     preview.topics.retain(|_, loss| loss.records > 0 || loss.unknown_partitions > 0);
     if preview.topics.is_empty() {
         return preview;
@@ -128,6 +130,7 @@ async fn read_preview(admin: &Admin, resources: &[ConfigResource], changes: &[Co
     let readers = readers::of_topics(admin, &names).await;
     preview.notes.extend(readers.note);
     preview.notes.extend(hidden_groups(admin, &names).await);
+
     for (name, groups) in readers.of_topics {
         let Some((loss, deleted)) = preview.topics.get_mut(&name).zip(deleted.get(&name)) else { continue };
         let counts = groups.into_iter().map(|(id, group)| (id, unread(deleted, &group.offsets)));
@@ -139,7 +142,7 @@ async fn read_preview(admin: &Admin, resources: &[ConfigResource], changes: &[Co
 /// A note for each topic with a group that the caller cannot see. Apache Kafka does not report that.
 async fn hidden_groups(admin: &Admin, names: &[String]) -> Vec<String> {
     let mut usage = topics::reported(admin, names).await.unwrap_or_default();
-    let is_hidden_group = |it: &Dependent| it.kind == Dependent::GROUP && it.name.is_none();
+    let is_hidden_group = |dependent: &Dependent| dependent.kind == Dependent::GROUP && dependent.name.is_none();
     usage.topics.retain(|name, topic| names.contains(name) && topic.dependents.iter().any(is_hidden_group));
 
     let note = |name| format!("a group that you may not describe reads {name}, and may not have read these records");
@@ -174,7 +177,7 @@ async fn find_lowered(
 
     let topics: Vec<ConfigResource> = match level {
         ConfigSource::DynamicTopic => vec![resource.clone()],
-        _ => admin.list_topics().await?.into_iter().map(|it| ConfigResource::topic(it.name)).collect(),
+        _ => admin.list_topics().await?.into_iter().map(|topic| ConfigResource::topic(topic.name)).collect(),
     };
     let options = DescribeConfigs { synonyms: true, ..DescribeConfigs::default() };
     let mut result = Ok(());
@@ -188,7 +191,8 @@ async fn find_lowered(
             }
         };
         let Some(limits) = lower_limits(&entries, level, changes) else { continue };
-        let is_on = |it: &ConfigEntry| it.value.as_deref().is_some_and(|value| value.eq_ignore_ascii_case("true"));
+        let is_on =
+            |entry: &ConfigEntry| entry.value.as_deref().is_some_and(|value| value.eq_ignore_ascii_case("true"));
         let mut tiering =
             entries.iter().filter(|entry| ["remote.storage.enable", "diskless.enable"].contains(&&*entry.name));
         lowered.entry(topic.name).or_insert(Lowered { limits, is_tiered: tiering.any(is_on) });
@@ -234,7 +238,7 @@ fn value_after(entries: &[ConfigEntry], key: &Key, level: ConfigSource, change: 
         }
         ConfigOperation::Delete => {
             let mut inherited = entry.synonyms.iter().filter(|synonym| synonym.source != level);
-            let value = inherited.find_map(|it| Some(in_base_unit(&it.name, it.value.as_deref()?)));
+            let value = inherited.find_map(|entry| Some(in_base_unit(&entry.name, entry.value.as_deref()?)));
             value.unwrap_or_else(|| key[2].to_owned())
         }
     }
@@ -323,7 +327,9 @@ async fn read_logs(
         let size = sizes.get(key).filter(|size| **size > 0 && local_start < end);
         Some(Log { start, end, first_young, record_bytes: size.map(|size| *size as f64 / (end - local_start) as f64) })
     };
-    logs.iter_mut().for_each(|(key, log)| *log = read(key));
+    for (key, log) in logs.iter_mut() {
+        *log = read(key);
+    }
     logs
 }
 
@@ -342,17 +348,21 @@ async fn read_sizes(admin: &Admin, leaders: &BTreeMap<TopicPartition, NodeId>) -
     let mut sizes = BTreeMap::new();
     let mut others = Vec::new();
     for (broker, response) in admin.describe_activity(&brokers, &request).await {
-        others.extend(response.is_err().then_some(broker));
+        if response.is_err() {
+            others.push(broker);
+        }
         for topic in response.iter().flat_map(|response| &response.topics) {
             let led = topic.replicas.iter().filter(|replica| replica.is_leader);
-            sizes.extend(led.map(|it| (TopicPartition::new(topic.name.as_str(), it.partition), it.size_bytes)));
+            sizes.extend(led.map(|load| (TopicPartition::new(topic.name.as_str(), load.partition), load.size_bytes)));
         }
     }
 
     let keys: Vec<TopicPartition> = leaders.keys().cloned().collect();
     for (broker, directories) in admin.describe_log_dirs_of(others, Some(&keys)).await {
-        let replicas =
-            directories.into_iter().flat_map(|directory| directory.into_values().flatten()).flat_map(|it| it.replicas);
+        let replicas = directories
+            .into_iter()
+            .flat_map(|directory| directory.into_values().flatten())
+            .flat_map(|directory| directory.replicas);
         let led = replicas.filter(|(key, replica)| !replica.is_future && leaders.get(key) == Some(&broker));
         sizes.extend(led.map(|(key, replica)| (key, replica.size)));
     }

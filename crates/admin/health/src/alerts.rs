@@ -31,20 +31,25 @@ pub fn request(request: DescribeActivityRequest) -> DescribeActivityRequest {
 
 /// The findings in the brokers' responses to a [`request`].
 pub fn findings<'r>(responses: impl Iterator<Item = (NodeId, &'r DescribeActivityResponse)>) -> Vec<Finding> {
-    let listings = responses.map(|(id, it)| crate::conditions::listing(it).unwrap_or_else(|| converted(id, it)));
+    let listings =
+        responses.map(|(id, response)| crate::conditions::listing(response).unwrap_or_else(|| converted(id, response)));
     crate::conditions::findings(crate::conditions::union(listings))
 }
 
 fn converted(broker: NodeId, response: &DescribeActivityResponse) -> Listing {
     let alerts = response.status.log_alerts().unwrap_or_default();
     let mut listing = Listing::default();
-    alerts.alerts.iter().for_each(|alert| add(&mut listing, broker, alert));
+    for alert in alerts.alerts.iter() {
+        add(&mut listing, broker, alert);
+    }
     listing
 }
 
 fn add(listing: &mut Listing, broker: NodeId, alert: &Alert) {
     let count = usize::try_from(alert.count).unwrap_or(0).saturating_sub(alert.partitions.len());
-    listing.unlisted.extend((count > 0).then(|| Unlisted { name: alert.kind.to_string(), count }));
+    if count > 0 {
+        listing.unlisted.push(Unlisted { name: alert.kind.to_string(), count });
+    }
     let Some(kind) = table::kind(&alert.kind) else { return };
     let cause = alert.cause().unwrap_or(kind.usual_cause);
     let mut general = kind.because(cause);
@@ -54,7 +59,7 @@ fn add(listing: &mut Listing, broker: NodeId, alert: &Alert) {
         .iter()
         .map(|partition| general.clone().partition(&partition.topic, partition.partition_index).path(&partition.path));
     let all = named.chain((alert.count == 0).then(|| general.clone()));
-    listing.conditions.extend(all.map(|it| it.describe(&format!("broker {broker}"), Some(broker), 0)));
+    listing.conditions.extend(all.map(|condition| condition.describe(&format!("broker {broker}"), Some(broker), 0)));
 }
 
 #[cfg(test)]

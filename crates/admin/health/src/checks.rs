@@ -25,13 +25,15 @@ pub async fn examine(admin: &Admin, style: Style) -> Result<(Vec<Finding>, Snaps
     let voters = voters::read_or_finding(admin, style).await?;
     let parts = Parts { disks: true, reassignments: voters.is_ok(), ..Parts::default() };
     let mut snapshot = Snapshot::read(admin, parts, style).await?;
+
     let alive = snapshot.alive();
     let (mut alerts, cut_off) =
         tokio::join!(crate::alerts::read(admin, &alive, style), cut_off::read(admin, &snapshot));
     alerts.extend(crate::tiers::differing_stores(admin, &snapshot).await);
     alerts.extend(crate::mirrors::read(admin, &snapshot.alive(), &alerts).await);
     let unreached = alerts.iter().filter(|alert| alert.check == LEADER_UNREACHABLE.name);
-    snapshot.avoided = unreached.flat_map(|it| it.nodes.iter().copied()).collect();
+    snapshot.avoided = unreached.flat_map(|alert| alert.nodes.iter().copied()).collect();
+
     let quorum = match voters {
         Ok(voters) => {
             snapshot.voters = Some(voters);
@@ -39,17 +41,23 @@ pub async fn examine(admin: &Admin, style: Style) -> Result<(Vec<Finding>, Snaps
         }
         Err(finding) => vec![voters::with_stopped_voters(admin, &snapshot, finding).await],
     };
+
     let all = quorum.into_iter().chain(findings(&snapshot, style)).chain(alerts).collect();
     let mut all = crate::conditions::without_duplicates(all);
     // No election is possible without a quorum.
-    all.retain(|it| snapshot.voters.is_some() || it.check != "not-preferred-leader");
-    debug_assert!(all.iter().all(|it| conditions::table::kind(it.check).is_some()), "a check has no row: {all:?}");
+    all.retain(|finding| snapshot.voters.is_some() || finding.check != "not-preferred-leader");
+    debug_assert!(
+        all.iter().all(|finding| conditions::table::kind(finding.check).is_some()),
+        "a check has no row: {all:?}"
+    );
+
     for finding in &mut all {
         note_leaderships(&snapshot, finding);
         cut_off::explain(&cut_off, finding);
     }
+
     // An unfit node is the cause of the other findings, such as a voter that is behind.
-    all.shared_sort_by_key(|it| !Cause::ALL.iter().any(|cause| cause.name() == it.check));
+    all.shared_sort_by_key(|finding| !Cause::ALL.iter().any(|cause| cause.name() == finding.check));
     Ok((all, snapshot))
 }
 
@@ -57,7 +65,7 @@ pub async fn examine(admin: &Admin, style: Style) -> Result<(Vec<Finding>, Snaps
 fn note_leaderships(snapshot: &Snapshot, finding: &mut Finding) {
     let causes = [Cause::HungDisk, Cause::FullDisk, Cause::StaleMetadata];
     let [id] = finding.nodes[..] else { return };
-    let is_confirmed = |it: &Problem| it.cause.name() == finding.check && it.stage == Stage::Confirmed;
+    let is_confirmed = |problem: &Problem| problem.cause.name() == finding.check && problem.stage == Stage::Confirmed;
     let Some(problems) = snapshot.unfit.get(&id).filter(|_| causes.iter().any(|cause| cause.name() == finding.check))
     else {
         return;
@@ -207,7 +215,7 @@ fn disk(
     let free = directory.usable_bytes?;
     let total = directory.total_bytes?;
     let disk_use = snapshot.disk_use(id, path);
-    let evictable = disk_use.map_or(0, |it| it.evictable_bytes());
+    let evictable = disk_use.map_or(0, |disk| disk.evictable_bytes());
     let (severity, check, state) = match free.saturating_add(evictable).checked_div(total / 100)? {
         ..FULL_DISK_PERCENT if free < FULL_DISK_BYTES => (Severity::Error, "disk-full", "full"),
         ..LOW_DISK_PERCENT => (Severity::Warning, "disk-low", "nearly full"),
@@ -215,7 +223,7 @@ fn disk(
     };
     let cause = format!("{} of {} are free", (style.size)(free), (style.size)(total));
     let finding = Finding::new(severity, check, format!("log directory {path} of broker {id} is {state}"))
-        .cause(disk_use.map(|it| it.explain(&cause)).unwrap_or(cause))
+        .cause(disk_use.map(|disk| disk.explain(&cause)).unwrap_or(cause))
         .remedy(remedies::full_disk(snapshot, id, path));
     Some(finding.nodes([id]))
 }
@@ -252,14 +260,14 @@ fn replication(snapshot: &Snapshot) -> Vec<Finding> {
         (Damage::UnderReplicated, "under-replicated", "partitions are under-replicated"),
     ];
     let findings = kinds.into_iter().filter_map(|(kind, check, problem)| {
-        let affected = || snapshot.partitions.iter().filter(move |it| damage(it) == Some(kind));
+        let affected = || snapshot.partitions.iter().filter(move |partition| damage(partition) == Some(kind));
         let absent: BTreeSet<NodeId> = match kind {
             Damage::Offline => affected().flat_map(Partition::origin).collect(),
             _ => affected().flat_map(missing).collect(),
         };
         let (cause, remedy) = explain_absence(snapshot, kind, &absent);
         let finding = Finding::error(check, problem).cause(cause).remedy(remedy).nodes(absent);
-        finding.affecting(affected().map(|it| it.key.clone()))
+        finding.affecting(affected().map(|partition| partition.key.clone()))
     });
     findings.collect()
 }
@@ -267,14 +275,18 @@ fn replication(snapshot: &Snapshot) -> Vec<Finding> {
 fn explain_absence(snapshot: &Snapshot, damage: Damage, absent: &BTreeSet<NodeId>) -> (String, String) {
     let (running, down): (Vec<NodeId>, Vec<NodeId>) = absent.iter().partition(|id| snapshot.is_alive(**id));
     if damage == Damage::Offline && !running.is_empty() {
-        let can_elect = |it: &Partition| it.leader.is_none() && it.replicas.iter().any(|id| snapshot.is_alive(*id));
+        let can_elect = |partition: &Partition| {
+            partition.leader.is_none() && partition.replicas.iter().any(|id| snapshot.is_alive(*id))
+        };
         let (cause, mut remedy) = explain_waiting_election(&running, &down, &snapshot.select(can_elect));
-        if let Some(commands) = remedies::empty_start(snapshot, |it| can_elect(it) && remedies::lacks_log(snapshot, it))
-        {
+        if let Some(commands) = remedies::empty_start(snapshot, |partition| {
+            can_elect(partition) && remedies::lacks_log(snapshot, partition)
+        }) {
             remedy += &format!("; if it finds no replica, as on a new disk, {commands}");
         }
         return (cause, remedy);
     }
+
     let mut causes = Vec::new();
     let mut remedies = Vec::new();
     let unfit: Vec<NodeId> = absent.iter().copied().filter(|id| snapshot.cannot_replicate(*id)).collect();
@@ -294,6 +306,7 @@ fn explain_absence(snapshot: &Snapshot, damage: Damage, absent: &BTreeSet<NodeId
             "wait if they have just started; otherwise check their disks, their logs and the replication throttles",
         );
     }
+
     (causes.join("; "), remedies.join("; "))
 }
 
@@ -322,9 +335,9 @@ fn explain_waiting_election(running: &[NodeId], down: &[NodeId], partitions: &[T
 
 /// Partitions that are interrupted by every restart of one of their brokers.
 pub fn no_redundancy(snapshot: &Snapshot) -> Option<Finding> {
-    let is_affected = |it: &Partition| snapshot.brokers.len() > 1 && it.needs_every_replica();
+    let is_affected = |partition: &Partition| snapshot.brokers.len() > 1 && partition.needs_every_replica();
     let mut affected: Vec<&Partition> = snapshot.partitions.iter().filter(|partition| is_affected(partition)).collect();
-    affected.shared_sort_by_key(|it| it.key.topic.starts_with('_'));
+    affected.shared_sort_by_key(|partition| partition.key.topic.starts_with('_'));
     Finding::warning("no-redundancy", "partitions do not tolerate the stop of one broker")
         .cause("their replication factor is not greater than min.insync.replicas")
         .remedy(remedies::redundancy(snapshot, &affected))
@@ -341,20 +354,24 @@ fn shared_racks(snapshot: &Snapshot) -> Option<Finding> {
     Finding::warning("shared-rack", "partitions use fewer racks than they could")
         .cause("several of their replicas are in one rack, and another rack has none")
         .remedy(remedies::rebalance(snapshot))
-        .affecting(snapshot.select(|it| is_crowded(it.target())))
+        .affecting(snapshot.select(|partition| is_crowded(partition.target())))
 }
 
 fn displaced_leaders(snapshot: &Snapshot) -> Option<Finding> {
     let may_lead = |id: &NodeId| !snapshot.unfit.contains_key(id) && !snapshot.avoided.contains(id);
-    let is_displaced = |it: &Partition| {
-        let preferred = it.replicas.first().copied().filter(|id| it.isr.contains(id) && may_lead(id));
-        it.reassignment.is_none() && it.leader.is_some() && preferred.is_some() && preferred != it.leader
+    let is_displaced = |partition: &Partition| {
+        let preferred = partition.replicas.first().copied().filter(|id| partition.isr.contains(id) && may_lead(id));
+        partition.reassignment.is_none()
+            && partition.leader.is_some()
+            && preferred.is_some()
+            && preferred != partition.leader
     };
     let finding = Finding::warning("not-preferred-leader", "partitions are not led by their preferred leader")
         .cause("a restart or a reassignment has left them with another leader")
         .affecting(snapshot.select(is_displaced))?;
 
-    let would_fail = |it: &Partition| it.leader != it.replicas.first().copied() && !is_displaced(it);
+    let would_fail =
+        |partition: &Partition| partition.leader != partition.replicas.first().copied() && !is_displaced(partition);
     let only = snapshot.partitions.iter().any(would_fail).then_some(&finding.partitions[..]);
     let remedy = remedies::preferred_election(only);
     Some(finding.remedy(remedy))
@@ -364,7 +381,7 @@ fn reassignments(snapshot: &Snapshot) -> Option<Finding> {
     let moving = Finding::warning("reassigning", "reassignments are in progress")
         .cause("a rebalance, a drain or another tool has started them")
         .remedy("wait, or cancel them with `vltava cluster rebalance --cancel`")
-        .affecting(snapshot.select(|it| it.reassignment.is_some()));
+        .affecting(snapshot.select(|partition| partition.reassignment.is_some()));
     let topics: Vec<String> = throttled_topics(snapshot).into_iter().collect();
     let throttled =
         Finding::warning("throttle-left", format!("topics have replication throttles: {}", some_of(&topics)))

@@ -49,11 +49,13 @@ pub fn union(listings: impl IntoIterator<Item = Listing>) -> Listing {
     let mut unlisted = BTreeMap::<String, usize>::new();
     for listing in listings {
         conditions.extend(listing.conditions);
-        listing.unlisted.into_iter().for_each(|it| *unlisted.entry(it.name).or_default() += it.count);
+        for entry in listing.unlisted {
+            *unlisted.entry(entry.name).or_default() += entry.count;
+        }
     }
     let mut seen = BTreeSet::new();
-    conditions.retain(|it: &Active| {
-        seen.insert((it.name.clone(), it.reporter.clone(), it.owner.clone(), it.subject.clone()))
+    conditions.retain(|active: &Active| {
+        seen.insert((active.name.clone(), active.reporter.clone(), active.owner.clone(), active.subject.clone()))
     });
     conditions.shared_sort_by_key(|condition| (condition.severity, condition.since_ms));
     Listing {
@@ -94,7 +96,7 @@ pub fn without_duplicates(findings: Vec<Finding>) -> Vec<Finding> {
     let count = checks.len();
     let has_no_quorum = checks.iter().any(|check| check.check == table::cluster::NO_QUORUM.name);
     for finding in raised {
-        match checks[..count].iter_mut().find(|it| it.check == finding.check && it.nodes == finding.nodes) {
+        match checks[..count].iter_mut().find(|check| check.check == finding.check && check.nodes == finding.nodes) {
             Some(check) => {
                 // Only the node knows the path of its configuration file.
                 if check.check == table::nodes::DENIED_STORE.name {
@@ -147,7 +149,7 @@ async fn send(admin: &Admin, report: Report, last: Option<NodeId>) -> Result<Nod
     request.set_conditions_report(encode(report));
     let mut error = AdminError::Unanswered("report_conditions");
     if let Some(id) = last
-        && admin.describe_activity(&[id], &request).await.remove(&id).is_some_and(|it| it.is_ok())
+        && admin.describe_activity(&[id], &request).await.remove(&id).is_some_and(|response| response.is_ok())
     {
         return Ok(id);
     }

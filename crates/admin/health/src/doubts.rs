@@ -36,7 +36,7 @@ const SIZES: [(&str, i64); 8] = [
 pub fn setting(key: &str, typed: &str) -> Option<String> {
     let typed = typed.trim();
     if key == "request_percentage" {
-        let fraction = typed.parse::<f64>().ok().filter(|it| *it > 0.0 && *it < 1.0)?;
+        let fraction = typed.parse::<f64>().ok().filter(|number| *number > 0.0 && *number < 1.0)?;
         return Some(format!("{key}={fraction} is less than one percent of a CPU core; a whole core is 100"));
     }
 

@@ -93,7 +93,9 @@ pub async fn measure(
     }
 
     for (partition, lag) in groups.into_iter().flatten().filter(|(_, lag)| lag.records > 0) {
-        known.get(partition).into_iter().for_each(|known| complete(lag, known, now_ms));
+        if let Some(known) = known.get(partition) {
+            complete(lag, known, now_ms);
+        }
     }
     outcome
 }
@@ -173,12 +175,15 @@ async fn search(
 ) -> Vec<(TopicPartition, Offset, Result<Unread, Denied>)> {
     let begin =
         |offsets: Range<Offset>| Search { position: offsets.start, offsets, isolation: IsolationLevel::ReadCommitted };
-    let mut pending: BTreeMap<TopicPartition, Search> = wanted.into_iter().map(|(key, it)| (key, begin(it))).collect();
+    let mut pending: BTreeMap<TopicPartition, Search> =
+        wanted.into_iter().map(|(key, start)| (key, begin(start))).collect();
     let mut results = Vec::new();
     for bytes in ROUND_BYTES {
         for isolation in [IsolationLevel::ReadCommitted, IsolationLevel::ReadUncommitted] {
-            let due = pending.iter().filter(|(_, it)| it.isolation == isolation).take(MAX_RESPONSE_BYTES / bytes);
-            let offsets: Vec<(TopicPartition, Offset)> = due.map(|(key, it)| (key.clone(), it.position)).collect();
+            let due =
+                pending.iter().filter(|(_, search)| search.isolation == isolation).take(MAX_RESPONSE_BYTES / bytes);
+            let offsets: Vec<(TopicPartition, Offset)> =
+                due.map(|(key, search)| (key.clone(), search.position)).collect();
             if offsets.is_empty() {
                 continue;
             }
@@ -208,8 +213,8 @@ impl Search {
             Some(Ok(record)) => {
                 // The broker reads only headers, so it counts the offsets that compaction has removed within a batch.
                 let batch = batches.iter().find(|batch| batch.offsets.contains(&record.offset));
-                let offset = batch.map_or(record.offset, |it| it.offsets.start).max(self.position);
-                Some(Unread { offset, timestamp_ms: Some(record.timestamp_ms).filter(|it| *it >= 0) })
+                let offset = batch.map_or(record.offset, |batch| batch.offsets.start).max(self.position);
+                Some(Unread { offset, timestamp_ms: Some(record.timestamp_ms).filter(|time_ms| *time_ms >= 0) })
             }
             Some(Err(_)) => Some(Unread { offset: self.position, timestamp_ms: None }),
             None => {

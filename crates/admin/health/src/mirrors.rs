@@ -81,8 +81,10 @@ fn not_raised(mirror: &Mirror, raised: &[Finding]) -> Vec<Finding> {
     if mirror.raises_conditions() {
         return Vec::new();
     }
-    let raised: Vec<&Active> = raised.iter().flat_map(|it| &it.conditions).filter(|it| is_about(it, mirror)).collect();
-    let is_raised = |found: &Finding| raised.iter().any(|it| it.name == found.check || found.cause.contains(&it.cause));
+    let raised: Vec<&Active> =
+        raised.iter().flat_map(|listing| &listing.conditions).filter(|active| is_about(active, mirror)).collect();
+    let is_raised =
+        |found: &Finding| raised.iter().any(|active| active.name == found.check || found.cause.contains(&active.cause));
     findings(mirror).into_iter().filter(|found| !is_raised(found)).collect()
 }
 
@@ -95,17 +97,17 @@ pub fn findings(mirror: &Mirror) -> Vec<Finding> {
         Some((some_of(&names), topics.first()?.error.to_string()))
     };
     let retry = format!("correct the cause, then run `vltava mirrors resume {name}`");
-    let failed = select(|it| it.state == "failed").map(|(topics, error)| {
+    let failed = select(|topic| topic.state == "failed").map(|(topics, error)| {
         Finding::error("mirror-failed", format!("mirror {name} has stopped copying {topics}"))
             .cause(error)
             .remedy(&retry)
     });
-    let stalled = select(|it| it.state == "stalled").map(|(topics, error)| {
+    let stalled = select(|topic| topic.state == "stalled").map(|(topics, error)| {
         Finding::warning("mirror-stalled", format!("mirror {name} cannot copy {topics}"))
             .cause(error)
             .remedy(format!("the mirror keeps trying; if the source is gone, run `vltava mirrors failover {name}`"))
     });
-    let behind = select(|it| it.state == "mirroring" && it.lag_ms > MAX_LAG_MS).map(|(topics, _)| {
+    let behind = select(|topic| topic.state == "mirroring" && topic.lag_ms > MAX_LAG_MS).map(|(topics, _)| {
         Finding::warning("mirror-lag", format!("mirror {name} is more than a minute behind in {topics}"))
             .cause("it is catching up, or copies more slowly than the source grows")
             .remedy("check the mirror's bytes.per.second, its quota at the source, and the network")
@@ -115,7 +117,7 @@ pub fn findings(mirror: &Mirror) -> Vec<Finding> {
             .cause("an operator has paused it, and the source's retention continues")
             .remedy(format!("run `vltava mirrors resume {name}`"))
     });
-    let left = select(|it| it.state == "stopped" && it.lag_records > 0).map(|(topics, _)| {
+    let left = select(|topic| topic.state == "stopped" && topic.lag_records > 0).map(|(topics, _)| {
         Finding::warning(
             "mirror-left-behind",
             format!("the source of mirror {name} has records of {topics} that are not here"),

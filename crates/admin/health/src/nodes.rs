@@ -52,7 +52,8 @@ impl Nodes {
 pub fn defer_to_quorum(no_quorum: &Finding, conditions: &mut [Active]) {
     let mut findings = vec![no_quorum.clone()];
     findings.extend(crate::conditions::findings(Listing { conditions: conditions.to_vec(), ..Listing::default() }));
-    let effects = problems::group(&findings).into_iter().filter(|it| it.cause == 0).flat_map(|it| it.effects);
+    let effects =
+        problems::group(&findings).into_iter().filter(|problem| problem.cause == 0).flat_map(|problem| problem.effects);
     let effects: Vec<&Active> = effects.flat_map(|index| &findings[index].conditions).collect();
 
     for active in conditions.iter_mut().filter(|active| effects.contains(&&**active)) {

@@ -14,7 +14,7 @@ const MAX_NAMED_PARTITIONS: usize = 20;
 /// How a new machine takes the place of a lost node.
 pub fn replacement(snapshot: &Snapshot, id: NodeId) -> String {
     // The new voter of a dynamic quorum starts as an observer. Health then names the commands that make it a voter.
-    let is_dynamic_voter = snapshot.voters.as_ref().is_some_and(|it| it.contains(id) && it.is_dynamic());
+    let is_dynamic_voter = snapshot.voters.as_ref().is_some_and(|voters| voters.contains(id) && voters.is_dynamic());
     let flag = if is_dynamic_voter { " --no-initial-controllers" } else { "" };
     let command = format_command(snapshot, id, flag);
     format!(
@@ -44,8 +44,8 @@ fn the_only<T: PartialEq>(mut values: impl Iterator<Item = T>) -> Option<T> {
 
 /// The path with `new` in place of its last number, if that is `old`.
 fn with_number(path: &str, old: NodeId, new: NodeId) -> Option<String> {
-    let end = path.rfind(|it: char| it.is_ascii_digit())? + 1;
-    let before = path[..end].trim_end_matches(|it: char| it.is_ascii_digit());
+    let end = path.rfind(|letter: char| letter.is_ascii_digit())? + 1;
+    let before = path[..end].trim_end_matches(|letter: char| letter.is_ascii_digit());
     (path[before.len()..end] == old.to_string()).then(|| format!("{before}{new}{}", &path[end..]))
 }
 
@@ -88,7 +88,7 @@ pub(crate) fn failed_disk(snapshot: &Snapshot, id: NodeId) -> String {
 }
 
 pub(crate) fn full_disk(snapshot: &Snapshot, id: NodeId, path: &str) -> String {
-    let remedy = snapshot.disk_use(id, path).map_or(FREE_SPACE, |it| it.remedy()).to_owned();
+    let remedy = snapshot.disk_use(id, path).map_or(FREE_SPACE, |disk| disk.remedy()).to_owned();
     let brokers = snapshot.alive().len();
     let can_move = snapshot
         .partitions
@@ -108,7 +108,7 @@ pub(crate) fn rebalance(snapshot: &Snapshot) -> &'static str {
 }
 
 fn can_rebalance(snapshot: &Snapshot) -> bool {
-    let is_available = |it: &Partition| it.replicas.iter().all(|id| snapshot.is_alive(*id));
+    let is_available = |partition: &Partition| partition.replicas.iter().all(|id| snapshot.is_alive(*id));
     snapshot.voters.is_some() && snapshot.partitions.iter().all(is_available)
 }
 
@@ -131,7 +131,8 @@ pub(crate) fn unclean_election(partitions: &[TopicPartition]) -> String {
 pub(crate) fn lacks_log(snapshot: &Snapshot, partition: &Partition) -> bool {
     let is_missing = |id: &NodeId| {
         let directories = &snapshot.brokers[id].directories;
-        !directories.is_empty() && !directories.values().flatten().any(|it| it.replicas.contains_key(&partition.key))
+        !directories.is_empty()
+            && !directories.values().flatten().any(|directory| directory.replicas.contains_key(&partition.key))
     };
     let uses_store = [REMOTE_STORAGE, DISKLESS].iter().any(|key| snapshot.has_enabled(partition, key));
     !uses_store && partition.replicas.iter().filter(|id| snapshot.is_alive(**id)).all(is_missing)
@@ -141,7 +142,7 @@ pub(crate) fn lacks_log(snapshot: &Snapshot, partition: &Partition) -> bool {
 /// that has no replica of it.
 pub fn empty_start(snapshot: &Snapshot, is_selected: impl Fn(&Partition) -> bool) -> Option<String> {
     let mut running = snapshot.alive();
-    running.retain(|id| !snapshot.brokers[id].directories.values().flatten().any(|it| it.is_cordoned));
+    running.retain(|id| !snapshot.brokers[id].directories.values().flatten().any(|directory| directory.is_cordoned));
     running.retain(|id| !snapshot.draining.contains(id));
 
     let selected = snapshot.partitions.iter().filter(|partition| partition.leader.is_none() && is_selected(partition));
@@ -199,7 +200,7 @@ fn redundant_assignment(snapshot: &Snapshot, partition: &Partition) -> Result<St
     let TopicPartition { topic, partition: number } = &partition.key;
     let needed = snapshot.configured_min_isr(topic).max(partition.replicas.len()) + 1;
     let spare = snapshot.alive().into_iter().filter(|id| {
-        let is_cordoned = snapshot.brokers[id].directories.values().flatten().any(|it| it.is_cordoned);
+        let is_cordoned = snapshot.brokers[id].directories.values().flatten().any(|directory| directory.is_cordoned);
         !partition.replicas.contains(id) && !is_cordoned
     });
     let replicas: Vec<NodeId> = partition.replicas.iter().copied().chain(spare).take(needed).collect();

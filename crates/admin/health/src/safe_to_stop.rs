@@ -46,39 +46,45 @@ pub fn findings(snapshot: &Snapshot, voters: &Voters, id: NodeId, unavoidable: S
     let is_unfit = |other: NodeId| snapshot.cannot_replicate(other) && !snapshot.cannot_replicate(id);
     let mut voters = voters.clone();
     for voter in voters.members.iter_mut().filter(|member| is_unfit(member.id)) {
-        voter.is_caught_up &= !snapshot.unfit.get(&voter.id).into_iter().flatten().any(|it| it.cause.stops_node());
+        voter.is_caught_up &=
+            !snapshot.unfit.get(&voter.id).into_iter().flatten().any(|problem| problem.cause.stops_node());
     }
     let stays = |other: NodeId| other != id && snapshot.is_alive(other) && !is_unfit(other);
     // The size of the ISR after the stop, for the partitions whose ISR it shrinks.
-    let remaining = |it: &Partition| {
-        let others = it.isr.iter().filter(|&&other| stays(other));
-        (it.leader.is_some() && it.isr.contains(&id)).then(|| others.count())
+    let remaining = |partition: &Partition| {
+        let others = partition.isr.iter().filter(|&&other| stays(other));
+        (partition.leader.is_some() && partition.isr.contains(&id)).then(|| others.count())
     };
-    let suffers = |it: &Partition| remaining(it).is_some_and(|count| count < it.min_isr);
-    let is_unavoidable = |it: &Partition| it.needs_every_replica() && remaining(it) == Some(it.replicas.len() - 1);
-    let is_last_writer = |it: &Partition| {
-        remaining(it).is_some_and(|count| count > 0)
+    let suffers = |partition: &Partition| remaining(partition).is_some_and(|count| count < partition.min_isr);
+    let is_unavoidable = |partition: &Partition| {
+        partition.needs_every_replica() && remaining(partition) == Some(partition.replicas.len() - 1)
+    };
+    let is_last_writer = |partition: &Partition| {
+        remaining(partition).is_some_and(|count| count > 0)
             && !snapshot.is_denied_store(id)
-            && it.isr.iter().all(|&other| !stays(other) || snapshot.is_denied_store(other))
+            && partition.isr.iter().all(|&other| !stays(other) || snapshot.is_denied_store(other))
     };
     let no_writer = |severity, effect: &str, is_affected: &dyn Fn(&Partition) -> bool| {
         Finding::new(severity, "last-store-writer", effect.to_owned())
             .cause(format!("broker {id} has their only in-sync replica that can write to the object store"))
             .remedy("first restore the other brokers' access to the store; `vltava store check` tests it")
-            .affecting(snapshot.select(|it| is_last_writer(it) && is_affected(it)))
+            .affecting(snapshot.select(|partition| is_last_writer(partition) && is_affected(partition)))
     };
-    let is_diskless = |it: &Partition| snapshot.has_enabled(it, DISKLESS);
-    let is_only_tiered = |it: &Partition| snapshot.has_enabled(it, REMOTE_STORAGE) && !is_diskless(it);
+    let is_diskless = |partition: &Partition| snapshot.has_enabled(partition, DISKLESS);
+    let is_only_tiered =
+        |partition: &Partition| snapshot.has_enabled(partition, REMOTE_STORAGE) && !is_diskless(partition);
     let wait = "start the other brokers and wait until they are in sync; `vltava cluster health` names them";
     let partitions = [
         Finding::error("offline", "partitions would have no leader")
             .cause(format!("broker {id} has their only running in-sync replica"))
             .remedy(wait)
-            .affecting(snapshot.select(|it| remaining(it) == Some(0) && !is_unavoidable(it))),
+            .affecting(snapshot.select(|partition| remaining(partition) == Some(0) && !is_unavoidable(partition))),
         Finding::error("under-min-isr", "partitions would reject acks=all writes")
             .cause(format!("without broker {id} their ISR is smaller than min.insync.replicas"))
             .remedy(wait)
-            .affecting(snapshot.select(|it| suffers(it) && remaining(it) != Some(0) && !is_unavoidable(it))),
+            .affecting(snapshot.select(|partition| {
+                suffers(partition) && remaining(partition) != Some(0) && !is_unavoidable(partition)
+            })),
         Finding::new(unavoidable, "no-redundancy", "partitions would be offline or reject acks=all writes")
             .cause("their replication factor is not greater than min.insync.replicas, so waiting does not help")
             .remedy("add replicas, move them to other brokers, or pass --accept-unavoidable")

@@ -98,12 +98,16 @@ pub struct Partition {
 impl Partition {
     /// The replicas without those that a reassignment is adding.
     pub fn origin(&self) -> Vec<NodeId> {
-        self.reassignment.as_ref().map_or_else(|| self.replicas.clone(), |it| without(&it.replicas, &it.adding))
+        self.reassignment
+            .as_ref()
+            .map_or_else(|| self.replicas.clone(), |moving| without(&moving.replicas, &moving.adding))
     }
 
     /// The replicas when the reassignment, if any, is complete.
     pub fn target(&self) -> Vec<NodeId> {
-        self.reassignment.as_ref().map_or_else(|| self.replicas.clone(), |it| without(&it.replicas, &it.removing))
+        self.reassignment
+            .as_ref()
+            .map_or_else(|| self.replicas.clone(), |moving| without(&moving.replicas, &moving.removing))
     }
 
     /// Whether the stop of any one replica rejects `acks=all` writes, even with a full ISR.
@@ -167,18 +171,22 @@ impl Snapshot {
         let step = |number, what: &str| (style.progress)(number, 5, &format!("reading {what}"));
         step(0, "the brokers");
         let mut snapshot = read_brokers(admin, style).await?;
+
         step(1, "the topic settings");
         let count_before = snapshot.count_partitions(admin).await;
         let topics: Vec<String> = admin.list_topics().await?.into_iter().map(|topic| topic.name).collect();
         snapshot.read_topic_configs(admin, &topics).await?;
+
         if parts.broker_configs {
             step(2, "the broker settings");
             snapshot.read_broker_configs(admin, style).await?;
         }
+
         if parts.disks {
             step(3, "the log directories");
             snapshot.read_directories(admin, None, style).await?;
         }
+
         step(4, "the partitions");
         snapshot.read_partitions(admin, topics, parts.reassignments).await?;
         if count_before > snapshot.partitions.len() {
@@ -215,7 +223,9 @@ impl Snapshot {
         };
         let ((count, mut reassignments, topics), ()) =
             tokio::try_join!(replicas, snapshot.read_directories(second, None, style))?;
-        topics.into_iter().for_each(|topic| snapshot.add_topic(topic, &mut reassignments));
+        for topic in topics {
+            snapshot.add_topic(topic, &mut reassignments);
+        }
         snapshot.reread_possible_moves(admin).await?;
         snapshot.hidden_partitions = count.saturating_sub(snapshot.partitions.len());
         Ok(snapshot)
@@ -229,7 +239,7 @@ impl Snapshot {
         responses
             .values()
             .flatten()
-            .map(|it| usize::try_from(it.status.partition_count).unwrap_or(0))
+            .map(|response| usize::try_from(response.status.partition_count).unwrap_or(0))
             .min()
             .unwrap_or(0)
     }
@@ -272,7 +282,7 @@ impl Snapshot {
             return Ok(());
         }
 
-        let topics: BTreeSet<String> = doubtful.iter().map(|it| it.topic.to_string()).collect();
+        let topics: BTreeSet<String> = doubtful.iter().map(|key| key.topic.to_string()).collect();
         let count = self.partitions.len();
         self.append_partitions(admin, topics.into_iter().collect(), true).await?;
         self.apply_second_reading(count, &doubtful);
@@ -281,15 +291,18 @@ impl Snapshot {
 
     /// The partitions without a known reassignment that have a replica outside the ISR on a running broker.
     fn possible_moves(&self) -> BTreeSet<TopicPartition> {
-        let has_lagging = |it: &Partition| it.replicas.iter().any(|id| !it.isr.contains(id) && self.is_alive(*id));
-        self.select(|it| it.reassignment.is_none() && has_lagging(it)).into_iter().collect()
+        let has_lagging = |partition: &Partition| {
+            partition.replicas.iter().any(|id| !partition.isr.contains(id) && self.is_alive(*id))
+        };
+        self.select(|partition| partition.reassignment.is_none() && has_lagging(partition)).into_iter().collect()
     }
 
     /// The partitions from `count` on are the second reading. Only the doubtful ones are taken from it, because
     /// another move may have started during that reading too.
     fn apply_second_reading(&mut self, count: usize, doubtful: &BTreeSet<TopicPartition>) {
-        let newer = self.partitions.split_off(count).into_iter().filter(|it| doubtful.contains(&it.key));
-        let mut newer: BTreeMap<TopicPartition, Partition> = newer.map(|it| (it.key.clone(), it)).collect();
+        let newer = self.partitions.split_off(count).into_iter().filter(|partition| doubtful.contains(&partition.key));
+        let mut newer: BTreeMap<TopicPartition, Partition> =
+            newer.map(|partition| (partition.key.clone(), partition)).collect();
         for partition in &mut self.partitions {
             if let Some(it) = newer.remove(&partition.key) {
                 *partition = it;
@@ -325,7 +338,7 @@ impl Snapshot {
 
     /// Whether a hung or full disk or stale metadata keeps the node from replicating.
     pub fn cannot_replicate(&self, id: NodeId) -> bool {
-        self.unfit.get(&id).into_iter().flatten().any(|it| it.cause != Cause::DeniedStore)
+        self.unfit.get(&id).into_iter().flatten().any(|problem| problem.cause != Cause::DeniedStore)
     }
 
     /// Whether the node's writes to the object store are failing now.
@@ -334,7 +347,7 @@ impl Snapshot {
             .get(&id)
             .into_iter()
             .flatten()
-            .any(|it| it.cause == Cause::DeniedStore && it.stage == Stage::Confirmed)
+            .any(|problem| problem.cause == Cause::DeniedStore && problem.stage == Stage::Confirmed)
     }
 
     /// Whether one of the settings that a snapshot keeps is true for the partition's topic.
@@ -400,7 +413,9 @@ impl Snapshot {
             self.store(id, directories, style, |broker| &mut broker.directories)?;
         }
 
-        let is_filled = |it: &LogDir| it.usable_bytes < it.total_bytes.map(|total| total / FILLED_DISK_DIVISOR);
+        let is_filled = |directory: &LogDir| {
+            directory.usable_bytes < directory.total_bytes.map(|total| total / FILLED_DISK_DIVISOR)
+        };
         // Only the broker knows whether its directories share a file system.
         let needs_report =
             |broker: &Broker| broker.directories.len() > 1 || broker.directories.values().flatten().any(is_filled);
@@ -408,7 +423,8 @@ impl Snapshot {
         if self.brokers.values().any(needs_report) {
             let request = request_listing(DescribeActivityRequest::default());
             let reports = admin.within(PROBE_TIMEOUT).describe_activity(&self.alive(), &request).await;
-            self.disks = crate::conditions::disks(reports.iter().filter_map(|(id, it)| Some((*id, it.as_ref().ok()?))));
+            self.disks =
+                crate::conditions::disks(reports.iter().filter_map(|(id, report)| Some((*id, report.as_ref().ok()?))));
         }
         Ok(())
     }
@@ -438,16 +454,16 @@ impl Snapshot {
     fn add_topic(&mut self, topic: TopicDescription, reassignments: &mut BTreeMap<TopicPartition, Reassignment>) {
         let min_isr = self.configured_min_isr(&topic.name);
         let first = TopicPartition::new(topic.name, 0);
-        for it in topic.partitions {
-            let key = TopicPartition { partition: it.partition, ..first.clone() };
-            for id in &it.replicas {
+        for described in topic.partitions {
+            let key = TopicPartition { partition: described.partition, ..first.clone() };
+            for id in &described.replicas {
                 self.brokers.entry(*id).or_insert_with(|| Broker { liveness: Liveness::Unlisted, ..Broker::default() });
             }
             let reassignment = reassignments.remove(&key);
-            let min_isr = min_isr.min(it.replicas.len());
-            let leader = it.leader;
-            let replicas = it.replicas;
-            let isr = it.isr;
+            let min_isr = min_isr.min(described.replicas.len());
+            let leader = described.leader;
+            let replicas = described.replicas;
+            let isr = described.isr;
             self.partitions.push(Partition { key, leader, replicas, isr, min_isr, reassignment });
         }
     }
@@ -471,7 +487,8 @@ fn request_listing(request: DescribeActivityRequest) -> DescribeActivityRequest 
 pub(crate) async fn read_brokers(admin: &Admin, style: Style) -> Result<Snapshot, AdminError> {
     let Snapshot { cluster_id, mut brokers, .. } = list_brokers(admin).await?;
     let admin = admin.within(PROBE_TIMEOUT);
-    let listed: Vec<NodeId> = brokers.iter().filter(|(_, it)| it.liveness == Liveness::Alive).map(|it| *it.0).collect();
+    let listed: Vec<NodeId> =
+        brokers.iter().filter(|(_, broker)| broker.liveness == Liveness::Alive).map(|(id, _)| *id).collect();
     let request = request_listing(fitness::request(DescribeActivityRequest::default()));
     let (probes, reports) = tokio::join!(admin.api_versions(), admin.describe_activity(&listed, &request));
     let probes = probes?;
@@ -479,8 +496,13 @@ pub(crate) async fn read_brokers(admin: &Admin, style: Style) -> Result<Snapshot
     let unfit = fitness::unfit(responses());
     let files = crate::conditions::files(responses());
 
-    let hangs =
-        |id| unfit.get(id).into_iter().flatten().any(|it| it.cause == Cause::HungDisk && it.stage == Stage::Confirmed);
+    let hangs = |id| {
+        unfit
+            .get(id)
+            .into_iter()
+            .flatten()
+            .any(|problem| problem.cause == Cause::HungDisk && problem.stage == Stage::Confirmed)
+    };
     for (id, broker) in brokers.iter_mut().filter(|(_, it)| it.liveness == Liveness::Alive) {
         broker.liveness = match probes.get(id) {
             // Further requests could hang too.

@@ -49,7 +49,8 @@ impl Voters {
         let mut epoch = quorum.leader_epoch;
         let mut began = leader_time(&quorum);
         for _ in 0..MAX_POLLS {
-            let is_undecided = |it: &QuorumReplica| is_recent(&quorum, it) && !has_fetched(&quorum, it, began);
+            let is_undecided =
+                |replica: &QuorumReplica| is_recent(&quorum, replica) && !has_fetched(&quorum, replica, began);
             if !quorum.voters.iter().any(is_undecided) {
                 break;
             }
@@ -106,7 +107,7 @@ impl Voters {
     /// The number of voters on other nodes, and how many of them are caught up.
     pub fn others(&self, id: NodeId) -> (usize, usize) {
         let others = || self.members.iter().filter(|member| member.id != id);
-        (others().count(), others().filter(|it| it.is_caught_up).count())
+        (others().count(), others().filter(|voter| voter.is_caught_up).count())
     }
 }
 
@@ -157,7 +158,8 @@ pub async fn with_stopped_voters(admin: &Admin, snapshot: &Snapshot, finding: Fi
 
 /// A dynamic quorum has no list. The brokers then count as voters if the running one is also a controller.
 fn voters_among(mut brokers: Vec<NodeId>, list: &str, roles: &str) -> Vec<NodeId> {
-    let listed: Vec<NodeId> = list.split(',').filter_map(|it| it.split_once('@')?.0.trim().parse().ok()).collect();
+    let listed: Vec<NodeId> =
+        list.split(',').filter_map(|entry| entry.split_once('@')?.0.trim().parse().ok()).collect();
     brokers.retain(|id| if listed.is_empty() { roles.contains("controller") } else { listed.contains(id) });
     brokers
 }
@@ -178,7 +180,7 @@ fn is_recent(quorum: &QuorumDescription, voter: &QuorumReplica) -> bool {
 
 fn is_replaced(quorum: &QuorumDescription, voter: &QuorumReplica) -> bool {
     let mut same_node = quorum.observers.iter().filter(|observer| observer.id == voter.id);
-    same_node.any(|it| it.directory_id != voter.directory_id && it.last_fetch_ms > voter.last_fetch_ms)
+    same_node.any(|other| other.directory_id != voter.directory_id && other.last_fetch_ms > voter.last_fetch_ms)
 }
 
 fn has_fetched(quorum: &QuorumDescription, voter: &QuorumReplica, since: TimestampMs) -> bool {

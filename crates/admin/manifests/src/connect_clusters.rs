@@ -20,7 +20,7 @@ fn first_url(cluster: &str) -> &str {
 }
 
 fn has_url(cluster: &str, url: &str) -> bool {
-    cluster.split(' ').any(|it| it == url)
+    cluster.split(' ').any(|other| other == url)
 }
 
 /// The first URL of each cluster in a claim.
@@ -68,7 +68,7 @@ impl Snapshot {
             }
         }
 
-        overlaps.retain(|_, it| it.found > it.missing && it.is_declared && !it.is_distinct);
+        overlaps.retain(|_, overlap| overlap.found > overlap.missing && overlap.is_declared && !overlap.is_distinct);
         // Two clusters with the same connectors cannot be told apart.
         let candidates: Vec<&str> = overlaps.into_keys().filter(|first| !same.contains(*first)).collect();
         if let [first] = candidates[..] {

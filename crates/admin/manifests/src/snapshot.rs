@@ -143,7 +143,7 @@ impl TopicState {
     }
 
     pub(crate) fn value(&self, key: &str) -> Option<&str> {
-        self.setting(key).map(|it| it.value.as_str())
+        self.setting(key).map(|setting| setting.value.as_str())
     }
 }
 

@@ -49,27 +49,27 @@ pub async fn drained_brokers(admin: &Admin) -> Vec<NodeId> {
 
 /// A warning for a client that is about to cancel all reassignments, if some of them are the balancer's.
 pub async fn warning_for_cancel(admin: &Admin) -> Option<String> {
-    let status = status(admin).await.ok()?.filter(|it| it.is_enabled)?;
+    let status = status(admin).await.ok()?.filter(|status| status.is_enabled)?;
     // The moves of a drain that has ended are listed until the next round.
-    let will_restart = status.moves.iter().any(|it| it.reason != "drain" || !status.draining.is_empty());
+    let will_restart = status.moves.iter().any(|running| running.reason != "drain" || !status.draining.is_empty());
     will_restart.then(|| format!("the balancer will start its moves again; to stop it, run `{TURN_OFF}`"))
 }
 
 /// The first broker's error, unless one has responded that it has no balancer.
 fn unresponsive(silent: &BTreeMap<NodeId, String>) -> Option<String> {
     let (id, reason) = silent.first_key_value()?;
-    silent.values().all(|it| it.starts_with("did not respond")).then(|| format!("broker {id} {reason}"))
+    silent.values().all(|text| text.starts_with("did not respond")).then(|| format!("broker {id} {reason}"))
 }
 
 /// Also returns why the other brokers have no status.
 async fn read_status(admin: &Admin) -> Result<(Option<Status>, BTreeMap<NodeId, String>), AdminError> {
     let query = ActivityQuery { balancer: true, ..ActivityQuery::default() };
-    let reports = activity::ask_all(admin, &query, |it| it.balancer.is_some()).await?;
+    let reports = activity::ask_all(admin, &query, |report| report.balancer.is_some()).await?;
     // A broker that is cut off from the controller knows less than the others.
     let all: Vec<Status> = reports.of_brokers.into_values().filter_map(|broker| broker.balancer).collect();
-    let directory_moves = all.iter().flat_map(|it| it.directory_moves.clone()).collect();
-    let best = all.into_iter().max_by_key(|it| (it.is_enabled, it.is_known));
-    Ok((best.map(|it| Status { directory_moves, ..it }), reports.silent))
+    let directory_moves = all.iter().flat_map(|status| status.directory_moves.clone()).collect();
+    let best = all.into_iter().max_by_key(|status| (status.is_enabled, status.is_known));
+    Ok((best.map(|status| Status { directory_moves, ..status }), reports.silent))
 }
 
 /// Turns the balancer on or off.
@@ -93,6 +93,7 @@ pub async fn drain(
     warn: &dyn Fn(&str),
 ) -> Result<bool, AdminError> {
     set_draining(admin, ids, true).await?;
+
     let mut most = 0;
     let mut was_listed = false;
     let mut offline_polls = 0;
@@ -102,16 +103,22 @@ pub async fn drain(
         let mut left = 0;
         let mut offline = Vec::new();
         for topic in &topics {
-            for it in topic.partitions.iter().filter(|partition| partition.replicas.iter().any(|id| ids.contains(id))) {
+            for described in
+                topic.partitions.iter().filter(|partition| partition.replicas.iter().any(|id| ids.contains(id)))
+            {
                 left += 1;
-                offline.extend(it.leader.is_none().then(|| TopicPartition::new(topic.name.as_str(), it.partition)));
+                if described.leader.is_none() {
+                    offline.push(TopicPartition::new(topic.name.as_str(), described.partition));
+                }
             }
         }
+
         most = left.max(most);
         progress(most - left, most);
         if left == 0 {
             return Ok(true);
         }
+
         offline_polls = if offline.len() == left { offline_polls + 1 } else { 0 };
         if offline_polls >= MAX_OFFLINE_POLLS {
             return Err(AdminError::Invalid(crate::placement::offline_text(&offline)));
@@ -142,14 +149,15 @@ async fn alter(admin: &Admin, change: ConfigChange) -> Result<(), AdminError> {
 /// What holds up the moves with one of these reasons, off one of these brokers. Without `ids`, off any broker.
 fn waits_of<'a>(status: &'a Status, reasons: &'a [&str], ids: &'a [NodeId]) -> impl Iterator<Item = &'a Wait> {
     let concerned =
-        status.waits.iter().filter(move |it| it.reason.as_deref().is_none_or(|reason| reasons.contains(&reason)));
-    concerned.filter(move |it| ids.is_empty() || it.brokers.is_empty() || it.brokers.iter().any(|id| ids.contains(id)))
+        status.waits.iter().filter(move |wait| wait.reason.as_deref().is_none_or(|reason| reasons.contains(&reason)));
+    concerned
+        .filter(move |wait| ids.is_empty() || wait.brokers.is_empty() || wait.brokers.iter().any(|id| ids.contains(id)))
 }
 
 /// The replicas of a drained broker move as lost ones after the timeout. What pauses all healing stops no drain.
 fn waits_of_drain<'a>(status: &'a Status, ids: &'a [NodeId]) -> impl Iterator<Item = &'a Wait> {
     waits_of(status, &["drain", "lost"], ids)
-        .filter(|it| it.reason.as_deref() != Some("lost") || !it.brokers.is_empty())
+        .filter(|wait| wait.reason.as_deref() != Some("lost") || !wait.brokers.is_empty())
 }
 
 /// How drained brokers get replicas again.
@@ -197,7 +205,7 @@ fn forget_ended_moves(findings: &mut Vec<Finding>, status: &Status) {
 }
 
 fn own_moves(status: &Status) -> BTreeSet<(&str, i32)> {
-    status.moves.iter().map(|it| (it.topic.as_str(), it.partition)).collect()
+    status.moves.iter().map(|running| (running.topic.as_str(), running.partition)).collect()
 }
 
 /// The text of a wait, with the first of the partitions that it holds up.
@@ -241,9 +249,9 @@ fn add_status(findings: &mut [Finding], status: &Status) {
     }
 
     let down = findings.iter().filter(|finding| finding.check == "broker-down");
-    let down: Vec<NodeId> = down.flat_map(|it| it.nodes.iter().copied()).collect();
+    let down: Vec<NodeId> = down.flat_map(|finding| finding.nodes.iter().copied()).collect();
     let offline = findings.iter().filter(|finding| finding.check == "offline");
-    let offline: BTreeSet<TopicPartition> = offline.flat_map(|it| it.partitions.iter().cloned()).collect();
+    let offline: BTreeSet<TopicPartition> = offline.flat_map(|finding| finding.partitions.iter().cloned()).collect();
     for finding in findings.iter_mut().filter(|finding| !reasons_of(finding.check).is_empty()) {
         note_drains(finding, status, &down);
         note_progress(finding, status, &offline);
@@ -272,16 +280,18 @@ fn note_progress(finding: &mut Finding, status: &Status, offline: &BTreeSet<Topi
     }
     let reasons = reasons_of(finding.check);
     let ids = finding.nodes.clone();
-    let moves = status.moves.iter().filter(|it| reasons.contains(&it.reason.as_str()));
-    let mut moves = moves.filter(|it| !offline.contains(&TopicPartition::new(it.topic.as_str(), it.partition)));
-    let is_moving = moves.any(|it| ids.is_empty() || ids.iter().any(|id| it.from.contains(id) && !it.to.contains(id)))
-        || (finding.check == "disk-low" && status.directory_moves.iter().any(|it| ids.contains(&it.broker)));
+    let moves = status.moves.iter().filter(|running| reasons.contains(&running.reason.as_str()));
+    let mut moves =
+        moves.filter(|running| !offline.contains(&TopicPartition::new(running.topic.as_str(), running.partition)));
+    let is_moving = moves
+        .any(|running| ids.is_empty() || ids.iter().any(|id| running.from.contains(id) && !running.to.contains(id)))
+        || (finding.check == "disk-low" && status.directory_moves.iter().any(|running| ids.contains(&running.broker)));
     if is_moving {
         finding.cause += "; the balancer is moving replicas for that";
     }
 
     let (general, own): (Vec<&Wait>, Vec<&Wait>) =
-        waits_of(status, reasons, &ids).partition(|it| it.brokers.is_empty());
+        waits_of(status, reasons, &ids).partition(|wait| wait.brokers.is_empty());
     let fallback = general.first().filter(|_| own.is_empty() && !is_moving);
     for wait in own.iter().chain(fallback) {
         finding.cause += &format!("; the balancer waits: {}", wait.text);

@@ -36,8 +36,8 @@ pub fn planner_input(snapshot: &Snapshot, placement: &Placement) -> (Vec<plan::B
 
 fn brokers(snapshot: &Snapshot, placement: &Placement) -> Vec<plan::Broker> {
     let described = snapshot.brokers.iter().map(|(&id, broker)| {
-        let is_cordoned =
-            !broker.directories.is_empty() && broker.directories.values().flatten().all(|it| it.is_cordoned);
+        let is_cordoned = !broker.directories.is_empty()
+            && broker.directories.values().flatten().all(|directory| directory.is_cordoned);
         let state = match snapshot.is_alive(id) {
             false => State::Down,
             true if is_cordoned => State::Cordoned,
@@ -86,20 +86,20 @@ fn incoming_bytes(snapshot: &Snapshot) -> BTreeMap<NodeId, u64> {
 }
 
 fn adding(partition: &Partition) -> impl Iterator<Item = &NodeId> {
-    partition.reassignment.iter().flat_map(|it| &it.adding)
+    partition.reassignment.iter().flat_map(|moving| &moving.adding)
 }
 
 /// The disks that take new replicas; `None` if the broker does not report them.
 fn disks_of(snapshot: &Snapshot, id: NodeId, broker: &Broker) -> Option<Disks> {
     let mut disks = Vec::new();
     for (path, directory) in &broker.directories {
-        let Some(directory) = directory.as_ref().ok().filter(|it| !it.is_cordoned) else { continue };
+        let Some(directory) = directory.as_ref().ok().filter(|directory| !directory.is_cordoned) else { continue };
         let reported = snapshot.disk_use(id, path);
         disks.push(Disk {
             total_bytes: directory.total_bytes?,
             file_system_id: reported.and_then(|reported| reported.file_system_id),
             free_bytes: directory.usable_bytes?,
-            evictable_bytes: reported.map_or(0, |it| it.evictable_bytes()),
+            evictable_bytes: reported.map_or(0, |disk| disk.evictable_bytes()),
             is_cordoned: false,
         });
     }
@@ -117,18 +117,20 @@ pub fn stuck(snapshot: &Snapshot) -> Option<Finding> {
     Finding::error("stuck-reassignment", "reassignments in progress cannot finish")
         .cause("they add a replica on a broker that is down")
         .remedy("start that broker, or cancel them with `vltava cluster rebalance --cancel`")
-        .affecting(snapshot.select(|it| adding(it).any(|id| !snapshot.is_alive(*id))))
+        .affecting(snapshot.select(|partition| adding(partition).any(|id| !snapshot.is_alive(*id))))
 }
 
 /// Takes the partitions without a leader out of the planner's input, so that they do not hold up the others. The
 /// finding names them. It is an error if a drain has nothing else to move.
 pub fn skip_offline(snapshot: &Snapshot, goal: Goal<'_>, partitions: &mut Vec<plan::Partition>) -> Option<Finding> {
-    let is_concerned = |it: &Partition| match goal {
-        Goal::Rebalance => it.replicas.iter().all(|id| snapshot.is_alive(*id)),
-        Goal::Drain(ids) => it.replicas.iter().any(|id| ids.contains(id)),
+    let is_concerned = |partition: &Partition| match goal {
+        Goal::Rebalance => partition.replicas.iter().all(|id| snapshot.is_alive(*id)),
+        Goal::Drain(ids) => partition.replicas.iter().any(|id| ids.contains(id)),
     };
     // A run would wait for a reassignment in progress.
-    let is_skipped = |it: &Partition| it.leader.is_none() && it.reassignment.is_none() && is_concerned(it);
+    let is_skipped = |partition: &Partition| {
+        partition.leader.is_none() && partition.reassignment.is_none() && is_concerned(partition)
+    };
     let skipped: BTreeSet<TopicPartition> = snapshot.select(is_skipped).into_iter().collect();
     partitions.retain(|partition| !skipped.contains(&partition.key));
 
@@ -138,7 +140,8 @@ pub fn skip_offline(snapshot: &Snapshot, goal: Goal<'_>, partitions: &mut Vec<pl
         false => Finding::error("offline", "partitions have no leader"),
     };
     let mut remedy = BRING_ONLINE.to_owned();
-    let has_no_broker = |it: &Partition| is_skipped(it) && !it.replicas.iter().any(|id| snapshot.is_alive(*id));
+    let has_no_broker =
+        |partition: &Partition| is_skipped(partition) && !partition.replicas.iter().any(|id| snapshot.is_alive(*id));
     if let Some(commands) = empty_start(snapshot, has_no_broker) {
         remedy += &format!("; only if their brokers are lost for good, {commands}");
     }
@@ -175,7 +178,9 @@ pub fn too_full_for_balancer(snapshot: &Snapshot, ids: &[NodeId]) -> Option<Find
     }
 
     let obstacles = plan::plan(&brokers, &partitions, Goal::Drain(ids)).err()?;
-    let id = obstacles.into_iter().find_map(|(it, _)| if let Obstacle::NoSpace(id) = it { Some(id) } else { None })?;
+    let id = obstacles
+        .into_iter()
+        .find_map(|(obstacle, _)| if let Obstacle::NoSpace(id) = obstacle { Some(id) } else { None })?;
     let limit = 100 - RESERVE_PERCENT;
     let finding = Finding::error("no-space", format!("broker {id} has too little disk space for the balancer"))
         .cause(format!("the balancer fills a disk to at most {REPLACING_PERCENT}%"))
@@ -250,8 +255,10 @@ fn describe(obstacle: Obstacle, brokers: &[plan::Broker], size: fn(u64) -> Strin
             .cause("only brokers in racks that have a replica already could take these partitions")
             .remedy("add a broker in this node's rack or in a new one, or pass --ignore-racks"),
         Obstacle::NoSpace(id) => {
-            let (free, disk) =
-                brokers.iter().find(|broker| broker.id == id).map_or((0, 0), |it| (it.free_bytes, it.disk_bytes));
+            let (free, disk) = brokers
+                .iter()
+                .find(|broker| broker.id == id)
+                .map_or((0, 0), |broker| (broker.free_bytes, broker.disk_bytes));
             let one_disk =
                 if disk < free { format!(", or more than {} on one disk", size(disk)) } else { String::new() };
             Finding::error("no-space", format!("broker {id} has too little disk space"))

@@ -21,7 +21,7 @@ pub async fn read(admin: &Admin, snapshot: &mut Snapshot, now_ms: TimestampMs) {
         balancer: true,
         ..ActivityQuery::default()
     };
-    let reports = activity::ask_all(admin, &query, |it| it.load.is_some()).await.unwrap_or_default();
+    let reports = activity::ask_all(admin, &query, |report| report.load.is_some()).await.unwrap_or_default();
     let reporting: BTreeSet<NodeId> = reports.of_brokers.keys().copied().collect();
     let statuses = reports.of_brokers.values().filter_map(|broker| broker.balancer.as_ref());
     snapshot.draining =
@@ -32,14 +32,15 @@ pub async fn read(admin: &Admin, snapshot: &mut Snapshot, now_ms: TimestampMs) {
     }
 
     let mut means: BTreeMap<TopicPartition, [Mean; 2]> = BTreeMap::new();
-    for replica in reports.of_brokers.into_values().flat_map(|broker| broker.load).flat_map(|it| it.replicas) {
+    for replica in reports.of_brokers.into_values().flat_map(|broker| broker.load).flat_map(|load| load.replicas) {
         let [written, served] = means.entry(TopicPartition::new(replica.topic, replica.partition)).or_default();
         written.add(replica.written);
         served.add(replica.served);
     }
     snapshot.rates = means.into_iter().map(|(key, means)| (key, means.map(Mean::rate))).collect();
 
-    let is_unreported = |it: &&Partition| it.leader.is_some_and(|id| snapshot.is_alive(id) && !reporting.contains(&id));
+    let is_unreported =
+        |partition: &&Partition| partition.leader.is_some_and(|id| snapshot.is_alive(id) && !reporting.contains(&id));
     let sizes = snapshot
         .partitions
         .iter()

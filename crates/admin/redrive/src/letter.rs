@@ -24,7 +24,8 @@ impl<'r> Letter<'r> {
     /// The partition and the offset of the original record.
     pub fn source(self) -> Option<(TopicPartition, Offset)> {
         let partition = self.header("__dlq.errors.partition")?.parse().ok()?;
-        let offset = self.header("__dlq.errors.offset")?.parse().ok().filter(|it| (0..Offset::MAX).contains(it))?;
+        let offset =
+            self.header("__dlq.errors.offset")?.parse().ok().filter(|offset| (0..Offset::MAX).contains(offset))?;
         Some((TopicPartition::new(self.header("__dlq.errors.topic")?, partition), offset))
     }
 
@@ -47,9 +48,12 @@ impl<'r> Letter<'r> {
     pub fn copy(self) -> Option<(Option<Bytes>, Option<Bytes>)> {
         let placeholders = self.header("vltava.dlq.placeholder").unwrap_or_default();
         let key = match placeholders.contains("key") {
-            true => {
-                self.0.headers.iter().rfind(|header| header.key == "vltava.dlq.key").and_then(|it| it.value.clone())
-            }
+            true => self
+                .0
+                .headers
+                .iter()
+                .rfind(|header| header.key == "vltava.dlq.key")
+                .and_then(|header| header.value.clone()),
             false => self.0.key.clone(),
         };
         let value = self.0.value.clone().filter(|_| !placeholders.contains("value"));
@@ -59,7 +63,7 @@ impl<'r> Letter<'r> {
     /// Checks that the record at the letter's offset, in the topic with this id, is its original.
     pub fn verify(self, found: &ConsumerRecord, topic_id: Uuid, allow_unverified: bool) -> Result<(), Mismatch> {
         let expected_id = self.header("vltava.dlq.topic.id");
-        let expected_epoch = self.header("vltava.dlq.leader.epoch").and_then(|it| it.parse::<i32>().ok());
+        let expected_epoch = self.header("vltava.dlq.leader.epoch").and_then(|text| text.parse::<i32>().ok());
         let copy = self.copy();
         if copy.as_ref().is_some_and(|(key, value)| (key, value) != (&found.key, &found.value)) {
             Err(Mismatch::Differs)

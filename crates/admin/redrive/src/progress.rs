@@ -37,14 +37,16 @@ pub fn progress_group(group: &str) -> String {
 pub async fn pending(admin: &Admin, group: &str, topic: &str) -> Result<Vec<Pending>, Error> {
     let described = admin.describe_topics([topic]).await.remove(topic).transpose();
     let described = described.map_err(|error| Error::of_topic(format!("topic {topic}"), error, Read, topic))?;
-    let numbers = described.iter().flat_map(|it| &it.partitions).map(|it| it.partition);
+    let numbers = described.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.partition);
     let mut partitions: Vec<_> = numbers.map(|number| TopicPartition::new(topic, number)).collect();
     partitions.sort();
+
     let group = progress_group(group);
     let resources = [(Group, group.as_str()), (Topic, topic)];
     let failed =
         |error| Error::of_call(format!("cannot read the progress in the group {group}"), error, Describe, &resources);
     let mut committed = admin.list_group_offsets(&group, Some(&partitions)).await.map_err(failed)?;
+
     let reader = Reader::new(admin);
     let mut pending = Vec::new();
     for partition in partitions {
@@ -64,8 +66,10 @@ impl Pending {
         let start = self.offsets.start;
         let mut committed = CommittedOffset::new(start);
         if let Some(&last) = self.handled.range(start..start + MAX_SPAN).next_back() {
-            let digit = |first: Offset| self.handled.range(first..first + 4).map(|it| 1 << (it - first)).sum::<u32>();
-            let bits: String = (start..=last).step_by(4).filter_map(|it| char::from_digit(digit(it), 16)).collect();
+            let digit =
+                |first: Offset| self.handled.range(first..first + 4).map(|offset| 1 << (offset - first)).sum::<u32>();
+            let bits: String =
+                (start..=last).step_by(4).filter_map(|first| char::from_digit(digit(first), 16)).collect();
             committed.metadata = format!("sent:{start}:{bits}");
         }
         committed
@@ -75,7 +79,7 @@ impl Pending {
 /// The list is ignored if an operator has moved the offset since.
 fn decode(committed: &CommittedOffset) -> BTreeSet<Offset> {
     let bits = committed.metadata.strip_prefix(&format!("sent:{}:", committed.offset)).unwrap_or_default();
-    let digits = bits.chars().map_while(|it| it.to_digit(16));
+    let digits = bits.chars().map_while(|digit| digit.to_digit(16));
     let flags = digits.flat_map(|digit| (0..4).map(move |bit| digit >> bit & 1 == 1));
     (committed.offset..).zip(flags).filter_map(|(offset, is_set)| is_set.then_some(offset)).collect()
 }

@@ -45,7 +45,11 @@ impl Reader {
 
     async fn list(&self, partition: &TopicPartition, spec: OffsetSpec) -> Result<i64, AdminError> {
         let mut listed = self.admin.list_offsets([(partition.clone(), spec)], IsolationLevel::ReadUncommitted).await;
-        listed.remove(partition).transpose()?.and_then(|it| it.offset).ok_or(AdminError::Unanswered("list_offsets"))
+        listed
+            .remove(partition)
+            .transpose()?
+            .and_then(|listed| listed.offset)
+            .ok_or(AdminError::Unanswered("list_offsets"))
     }
 
     /// The first committed record in the range. `None` only if the log shows that there is none.
@@ -56,7 +60,9 @@ impl Reader {
     ) -> Result<Option<ConsumerRecord>, Error> {
         let deadline = Instant::now() + self.admin.timeout();
         while !range.is_empty() {
-            if let Some(records) = self.fetched.get_mut(partition).filter(|it| it.next_offset() <= range.start) {
+            if let Some(records) =
+                self.fetched.get_mut(partition).filter(|records| records.next_offset() <= range.start)
+            {
                 for record in records.by_ref() {
                     let record = record?;
                     if record.offset >= range.start {

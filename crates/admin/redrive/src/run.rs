@@ -98,7 +98,7 @@ struct Run<'a> {
 /// The value of the group's `errors.deadletterqueue.topic.name`.
 pub async fn dead_letter_topic(admin: &Admin, group: &str) -> Result<Option<String>, Error> {
     let topic = config_value(admin, Group, group, "errors.deadletterqueue.topic.name").await?;
-    Ok(Some(topic).filter(|it| !it.is_empty()))
+    Ok(Some(topic).filter(|topic| !topic.is_empty()))
 }
 
 /// Runs a redrive. `on_skip` gets the cause for each letter that [`Options::skip_missing`] passes.
@@ -212,6 +212,7 @@ impl Run<'_> {
                     return Err(Error::NoOriginal { partition: target, offset, reason, has_copy: copy.is_some() });
                 }
             };
+
         self.check_target(&target.topic).await?;
         if self.seen.len() >= MAX_REMEMBERED {
             self.seen.clear();
@@ -219,6 +220,7 @@ impl Run<'_> {
         if is_original && !self.seen.insert((target.clone(), offset)) {
             return Ok(0);
         }
+
         let begun = match self.options.execute {
             true => Some(self.sender.begin(&target, &record).await),
             false => None,
@@ -230,6 +232,7 @@ impl Run<'_> {
             self.seen.remove(&(target, offset));
             return Err(error.clone().into());
         }
+
         let size = sender::size_of(&record);
         self.in_flight.push(InFlight { position, target, record, begun });
         self.left -= 1;
@@ -289,7 +292,7 @@ impl Run<'_> {
         if self.checked.contains(topic) {
             return Ok(());
         }
-        if !self.options.allow_topics.iter().any(|it| it == topic) {
+        if !self.options.allow_topics.iter().any(|allowed| allowed == topic) {
             let offsets = self.admin.list_share_group_offsets(&self.options.group).await;
             let offsets = offsets.map_err(|error| {
                 Error::of_call("cannot read the group's offsets", error, Describe, &[(Group, &self.options.group)])
@@ -343,5 +346,5 @@ async fn config_value(admin: &Admin, kind: AclResourceType, name: &str, key: &st
     let described = admin.describe_configs([resource], DescribeConfigs::default()).await.into_values().next();
     let failed = |error| Error::of_call(format!("cannot read `{key}`"), error, ReadConfigs, &[(kind, name)]);
     let entries = described.transpose().map_err(failed)?;
-    Ok(entries.into_iter().flatten().find(|it| it.name == key).and_then(|it| it.value).unwrap_or_default())
+    Ok(entries.into_iter().flatten().find(|entry| entry.name == key).and_then(|entry| entry.value).unwrap_or_default())
 }

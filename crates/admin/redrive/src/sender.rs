@@ -39,7 +39,7 @@ fn is_too_large(error: &SendError) -> bool {
 
 pub(crate) fn size_of(record: &ConsumerRecord) -> usize {
     let headers = record.headers.iter().flat_map(|header| [Some(&header.key), header.value.as_ref()]);
-    headers.chain([record.key.as_ref(), record.value.as_ref()]).flatten().map(|it| it.len()).sum()
+    headers.chain([record.key.as_ref(), record.value.as_ref()]).flatten().map(|bytes| bytes.len()).sum()
 }
 
 impl Sender {

@@ -157,7 +157,10 @@ fn url(text: &str) -> Result<String, &'static str> {
 }
 
 fn listener(text: &str) -> Result<Listener, &'static str> {
-    Listener::parse(text).ok().filter(|it| !it.is_https).ok_or("expected HOST:PORT, or :PORT for all interfaces")
+    Listener::parse(text)
+        .ok()
+        .filter(|listener| !listener.is_https)
+        .ok_or("expected HOST:PORT, or :PORT for all interfaces")
 }
 
 fn interval(text: &str) -> Result<Duration, String> {

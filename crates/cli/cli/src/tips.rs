@@ -74,7 +74,10 @@ pub(crate) fn improve(mut error: clap::Error, root: &Command, words: &[OsString]
         }
         clap::error::ErrorKind::UnknownArgument => text(ContextKind::InvalidArg).and_then(|flag| {
             let is_meant = |starts: &[&str]| starts.iter().any(|start| flag.starts_with(start));
-            flag_tips().into_iter().find(|(name, starts, _)| *name == path.join(" ") && is_meant(starts)).map(|it| it.2)
+            flag_tips()
+                .into_iter()
+                .find(|(name, starts, _)| *name == path.join(" ") && is_meant(starts))
+                .map(|(.., tip)| tip)
         }),
         _ => None,
     };

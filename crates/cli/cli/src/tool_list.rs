@@ -21,7 +21,9 @@ impl ToolList {
         names.sort_unstable();
         let mut report = Report::new();
         report.line("Run one as `vltava NAME`, or through a link to vltava with its name:");
-        names.iter().for_each(|name| report.line(format!("  {name}")));
+        for name in names.iter() {
+            report.line(format!("  {name}"));
+        }
         report.set("tools", names);
         Ok(report.print(self.json)?)
     }

@@ -131,7 +131,7 @@ pub fn operation(text: &str) -> Result<Granted, String> {
     let known = AclOperation::ALL.into_iter().find(|known| plain(known.name()) == wanted);
     known.map(Granted::One).ok_or_else(|| {
         let mut names = vec!["all".to_owned()];
-        names.extend(AclOperation::ALL.iter().map(|it| it.name().to_lowercase().replace('_', "-")));
+        names.extend(AclOperation::ALL.iter().map(|operation| operation.name().to_lowercase().replace('_', "-")));
         let nearest = config::nearest_of(names.iter().map(String::as_str), &text.to_lowercase());
         let nearest = nearest.map(|nearest| format!(": did you mean '{nearest}'?")).unwrap_or_default();
         format!("expected one of {}{nearest}", names.join(", "))
@@ -160,7 +160,9 @@ impl Resources {
         }
         let mut all = named(AclResourceType::Topic, &self.topic);
         all.extend(named(AclResourceType::Group, &self.group));
-        all.extend(self.cluster.then_some((AclResourceType::Cluster, CLUSTER)));
+        if self.cluster {
+            all.push((AclResourceType::Cluster, CLUSTER));
+        }
         all.extend(named(AclResourceType::TransactionalId, &self.transactional_id));
         all.extend(named(AclResourceType::DelegationToken, &self.delegation_token));
         all.extend(named(AclResourceType::User, &self.user));
@@ -203,7 +205,7 @@ impl List {
             ..AclFilter::default()
         };
         let filters: Vec<AclFilter> =
-            if about.is_empty() { vec![of(None)] } else { about.iter().map(|it| of(Some(it))).collect() };
+            if about.is_empty() { vec![of(None)] } else { about.iter().map(|resource| of(Some(resource))).collect() };
         let mut found = Vec::new();
         for filter in &filters {
             found.extend(admin.describe_acls(filter).await?);
@@ -262,10 +264,12 @@ impl Add {
         if !self.entry.role.is_empty() {
             reconcile_roles(admin, &mut for_any_host).await?;
         }
+
         let mut acls = Vec::new();
         for acl in for_any_host {
             acls.extend(self.entry.host.iter().map(|host| Acl { host: host.into(), ..acl.clone() }));
         }
+
         let mut report = Report::new();
         let mut added = Vec::new();
         for (acl, outcome) in create_denials_first(admin, acls).await {
@@ -274,15 +278,19 @@ impl Add {
                 Err(error) => report.fail("entry", words(&acl), &error),
             }
         }
+
         warn_of_owners(admin, &added).await;
         add_to_report(&mut report, &added, "nothing was added");
+
         let mut notes: Vec<String> = added.iter().filter_map(|acl| principal_warning(&acl.principal)).collect();
         notes.sort();
         notes.dedup();
         if added.iter().any(|acl| acl.denied_group().is_some()) {
             notes.extend(explain::missing_claim_note(admin).await);
         }
-        notes.iter().for_each(|note| report.line(format!("Warning: {note}")));
+        for note in notes.iter() {
+            report.line(format!("Warning: {note}"));
+        }
         if !notes.is_empty() {
             report.set("notes", notes);
         }

@@ -31,6 +31,7 @@ impl ApiVersions {
             let mut nodes = Vec::new();
             let spoken = admin.api_versions().await?;
             let known: Vec<i32> = spoken.keys().copied().collect();
+
             for (id, outcome) in spoken {
                 if !wanted.is_empty() && !wanted.contains(&id) {
                     continue;
@@ -47,12 +48,14 @@ impl ApiVersions {
                     Err(error) => report.fail("node", id, &error),
                 }
             }
+
             for id in wanted.iter().filter(|id| !known.contains(id)) {
                 report.refuse("node", id, "the node does not exist: `vltava cluster describe` lists the nodes");
             }
             if wanted.is_empty() {
                 activity::stopped::note(&admin, "its APIs are unknown").await;
             }
+
             report.set("nodes", Value::Array(nodes));
             Ok(report)
         })

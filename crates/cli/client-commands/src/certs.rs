@@ -76,10 +76,12 @@ impl Dev {
                 "a client cannot be named `{name}`: the name must be a valid file name"
             )));
         }
+
         // The certificates are valid from yesterday, to allow for clock skew.
         let now = Clock::system().now_ms() / 1000;
         let validity = now - SECONDS_PER_DAY..now + i64::from(self.days) * SECONDS_PER_DAY;
         let (authority, own) = Authority::generate("Vltava development authority", validity.clone())?;
+
         // A key store in PEM has the private key and the chain in one file.
         let key_store = |common_name: &str, hosts: Vec<String>| -> Result<String, Failure> {
             let purpose = Purpose::ClientAndServer;
@@ -96,12 +98,14 @@ impl Dev {
             let file = if name == "client" { DEFAULT_CLIENT_FILE.to_owned() } else { format!("client-{name}.pem") };
             files.push((file, key_store(name, Vec::new())?));
         }
+
         make_directory(&self.directory)?;
         let directory = std::path::absolute(&self.directory)?;
         if let Some((name, _)) = files.iter().find(|(name, _)| directory.join(name).exists()) {
             let path = directory.join(name);
             return Err(Failure::new(format!("{} already exists; choose another --directory", path.display())));
         }
+
         let mut report = Report::new();
         for (name, content) in &files {
             let path = directory.join(name);
@@ -113,6 +117,7 @@ impl Dev {
             // Scripts that use the regular form of the name keep working. Not every file system has links.
             let _ = std::os::unix::fs::symlink(DEFAULT_CLIENT_FILE, directory.join("client-client.pem"));
         }
+
         let paths: Vec<String> = files.iter().map(|(name, _)| directory.join(name).display().to_string()).collect();
         report.lines("\nServer properties, for SSL or SASL_SSL listeners:");
         report.lines(format!("  ssl.keystore.type=PEM\n  ssl.keystore.location={}", paths[1]));
@@ -120,6 +125,7 @@ impl Dev {
         report.lines("\nClient properties; the key store is needed only if the server requests client certificates:");
         report.lines(format!("  ssl.truststore.type=PEM\n  ssl.truststore.location={}", paths[0]));
         report.lines(format!("  ssl.keystore.type=PEM\n  ssl.keystore.location={}", paths[2]));
+
         report.set("authority", paths[0].as_str());
         report.set("server", paths[1].as_str());
         let clients = self.client.iter().zip(&paths[2..]).map(|(name, path)| json!({ "name": name, "file": path }));

@@ -233,8 +233,8 @@ pub(crate) fn topics_cell(client: &Client) -> String {
 
 pub(crate) fn document(client: &Client) -> Value {
     let mut versions = Map::new();
-    for it in oldest_versions(client) {
-        versions.insert(it.api.to_owned(), it.version.into());
+    for oldest in oldest_versions(client) {
+        versions.insert(oldest.api.to_owned(), oldest.version.into());
     }
     let known = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
     let others = client.other_software.iter();

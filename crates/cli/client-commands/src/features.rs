@@ -173,7 +173,9 @@ async fn update(
     validate_only: bool,
 ) -> Result<Report, Failure> {
     let known: Vec<_> = FEATURES.iter().map(|feature| feature.name).chain([METADATA_VERSION]).collect();
-    levels.iter().for_each(|(name, _)| parse::warn_of_unknown("feature", &known, name));
+    for (name, _) in levels.iter() {
+        parse::warn_of_unknown("feature", &known, name);
+    }
     let execution = if validate_only { Execution::ValidateOnly } else { Execution::Apply };
     let updates: BTreeMap<String, FeatureUpdate> =
         levels.into_iter().map(|(name, level)| (name, FeatureUpdate { level, upgrade_type })).collect();

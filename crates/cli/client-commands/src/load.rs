@@ -35,14 +35,14 @@ pub(crate) fn broker_document((id, load): &(NodeId, Load)) -> Value {
 
 pub(crate) fn partition_table(partitions: &[Busy]) -> Table {
     let mut table = Table::new(&["PARTITION", "BROKER", "IN/S", "OUT/S", "SIZE"]);
-    for it in partitions {
-        let name = format!("{}-{}", it.topic, it.partition);
+    for load in partitions {
+        let name = format!("{}-{}", load.topic, load.partition);
         table.row([
             name,
-            it.broker.to_string(),
-            rate_cell(it.rates[0]),
-            rate_cell(it.rates[1]),
-            size::format(it.bytes),
+            load.broker.to_string(),
+            rate_cell(load.rates[0]),
+            rate_cell(load.rates[1]),
+            size::format(load.bytes),
         ]);
     }
     table

@@ -63,6 +63,7 @@ impl Describe {
         let mut directories = Table::new(&["BROKER", "DIRECTORY", "REPLICAS", "BYTES", "FREE", "TOTAL"]);
         let mut replicas = Table::new(&["BROKER", "TOPIC", "PARTITION", "BYTES", "BEHIND", "DIRECTORY"]);
         let mut rows = Vec::new();
+
         for (broker, outcome) in admin.describe_log_dirs(brokers(admin, &self.broker).await?).await {
             let found = match outcome {
                 Ok(found) => found,
@@ -90,9 +91,11 @@ impl Describe {
                 }
             }
         }
+
         if self.broker.is_empty() {
             activity::stopped::note(admin, "its log directories are unknown").await;
         }
+
         report.table(&directories, "no directories");
         if !self.topic.is_empty() {
             report.line("");

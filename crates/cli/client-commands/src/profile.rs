@@ -140,6 +140,7 @@ impl Profile {
                 done(&mut report, Some(&name), "deleted");
             }
         }
+
         report.set("current", store.current()?);
         Ok(report.print(self.json)?)
     }
@@ -164,6 +165,7 @@ impl Changes {
         if let Some(file) = &self.command_config {
             settings::overlay(&mut pairs, pairs::properties(file)?);
         }
+
         let mut given = self.setting.clone();
         given.extend(self.bootstrap_server.iter().map(|servers| ("bootstrap.servers".to_owned(), servers.clone())));
         for (key, urls) in
@@ -174,6 +176,7 @@ impl Changes {
         if let Some(file) = &self.password_file {
             given.push(("sasl.password".to_owned(), password::in_file(file)?));
         }
+
         settings::overlay(&mut pairs, given);
         for (key, value) in &mut pairs {
             // The profile is used from any working directory.

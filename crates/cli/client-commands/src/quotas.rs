@@ -149,9 +149,9 @@ impl Describe {
         let mut documents = Vec::new();
         let mut table = Table::new(&["WHOM", "KEY", "LIMIT"]);
         for (entity, quotas) in admin.describe_client_quotas(&filter).await? {
-            quotas.iter().for_each(|(key, value)| {
-                table.row([entity.to_string(), key.clone(), size::annotated(key, &value.to_string())])
-            });
+            for (key, value) in &quotas {
+                table.row([entity.to_string(), key.clone(), size::annotated(key, &value.to_string())]);
+            }
             documents.push(json!({ "entity": document(&entity), "quotas": quotas }));
         }
         report.table(&table, "no quotas");
@@ -168,6 +168,7 @@ impl Alter {
                 "no quota entity was given; use --user, --client-id, --ip or one of their -default flags".to_owned(),
             ));
         }
+
         let mut changes: BTreeMap<String, Option<f64>> =
             self.changes.delete.into_iter().map(|key| (key, None)).collect();
         for Limit { key, number, .. } in &self.changes.set {
@@ -175,7 +176,10 @@ impl Alter {
                 return Err(Failure::usage(format!("{key} is changed twice: give each key only once")));
             }
         }
-        changes.keys().for_each(|key| parse::warn_of_unknown("quota", &KEYS, key));
+        for key in changes.keys() {
+            parse::warn_of_unknown("quota", &KEYS, key);
+        }
+
         let execution = if self.validate_only { Execution::ValidateOnly } else { Execution::Apply };
         let said = if self.validate_only { "would be changed" } else { "changed" };
         let mut report = Report::new();
@@ -183,7 +187,9 @@ impl Alter {
         for (entity, outcome) in admin.alter_client_quotas([(entity, changes.into_iter().collect())], execution).await {
             match outcome {
                 Ok(()) => {
-                    self.changes.set.iter().flat_map(|limit| &limit.doubt).for_each(|doubt| terminal::warn(doubt));
+                    for doubt in self.changes.set.iter().flat_map(|limit| &limit.doubt) {
+                        terminal::warn(doubt);
+                    }
                     // A document has only the quotas of its user alone.
                     let user = entity.0.get(&QuotaEntityKind::User).filter(|_| entity.0.len() == 1);
                     let principals = user.into_iter().flatten().map(|name| format!("User:{name}")).collect();
@@ -194,6 +200,7 @@ impl Alter {
                 Err(error) => report.fail("quotas of", &entity, &error),
             }
         }
+
         report.set("quotas", altered);
         Ok(report)
     }

@@ -200,7 +200,7 @@ fn headline(reports: &Reports, topics: &[(String, TopicUsage)]) -> String {
         return "no broker reports its traffic".to_owned();
     }
     let [bytes_in, bytes_out, records] =
-        [0, 1, 2].map(|index| topics.iter().map(|(_, it)| it.rates[index]).sum::<f32>());
+        [0, 1, 2].map(|index| topics.iter().map(|(_, usage)| usage.rates[index]).sum::<f32>());
     let [bytes_in, bytes_out] = [bytes_in, bytes_out].map(|bytes| terminal::output::size::format(bytes as u64));
     format!("{}  in {bytes_in}/s, {} records/s  out {bytes_out}/s", time::format(reports.now_ms), records as u64)
 }

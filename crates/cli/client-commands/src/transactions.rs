@@ -147,15 +147,21 @@ impl List {
         let mut report = Report::new();
         let mut table = Table::new(&["TRANSACTIONAL ID", "PRODUCER", "STATE"]);
         let mut rows = Vec::new();
-        for it in listed.found {
-            table.row([it.transactional_id.clone(), it.producer_id.to_string(), it.state.clone()]);
+        for transaction in listed.found {
+            table.row([
+                transaction.transactional_id.clone(),
+                transaction.producer_id.to_string(),
+                transaction.state.clone(),
+            ]);
             rows.push(json!({
-                "transactional_id": it.transactional_id, "producer_id": it.producer_id, "state": it.state,
+                "transactional_id": transaction.transactional_id, "producer_id": transaction.producer_id, "state": transaction.state,
             }));
         }
         report.table(&table, "no transactions");
         report.set("transactions", Value::Array(rows));
-        listed.failed.iter().for_each(|(node, error)| report.fail("broker", node, error));
+        for (node, error) in listed.failed.iter() {
+            report.fail("broker", node, error);
+        }
         Ok(report)
     }
 }
@@ -175,7 +181,7 @@ impl Describe {
                     report.line(format!("  begun       {}", dash(it.start_time_ms.map(time::format))));
                     report.line(format!(
                         "  partitions  {}",
-                        dash(Some(partitions.join(" ")).filter(|it| !it.is_empty()))
+                        dash(Some(partitions.join(" ")).filter(|text| !text.is_empty()))
                     ));
                     let keys = it.partitions.iter();
                     let keys = keys.map(|key| json!({ "topic": *key.topic, "partition": key.partition }));
@@ -201,12 +207,12 @@ pub async fn beginning_at(
     let producers = admin.describe_producers([partition.clone()]).await.remove(partition);
     let producers = producers.unwrap_or(Ok(Vec::new()))?;
     let found = producers.into_iter().find(|producer| producer.transaction_start_offset == Some(start_offset));
-    Ok(found.map(|it| AbortTransaction {
+    Ok(found.map(|producer| AbortTransaction {
         partition: partition.clone(),
-        producer_id: it.producer_id,
-        producer_epoch: i16::try_from(it.producer_epoch).unwrap_or(i16::MAX),
+        producer_id: producer.producer_id,
+        producer_epoch: i16::try_from(producer.producer_epoch).unwrap_or(i16::MAX),
         // A producer without any marker gets the first coordinator epoch.
-        coordinator_epoch: it.coordinator_epoch.unwrap_or(0),
+        coordinator_epoch: producer.coordinator_epoch.unwrap_or(0),
     }))
 }
 

@@ -165,11 +165,11 @@ impl Acls {
             && (self.producer || !self.cluster && self.transactional_id.is_empty());
         let rules = [
             (
-                [self.add, self.remove, self.list].into_iter().filter(|it| *it).count() == 1,
+                [self.add, self.remove, self.list].into_iter().filter(|is_given| *is_given).count() == 1,
                 "Command must include exactly one action: --list, --add, --remove. ",
             ),
             (
-                !self.list || !role && named.iter().all(|it| it.is_empty()),
+                !self.list || !role && named.iter().all(|names| names.is_empty()),
                 "--list cannot be used with --producer, --consumer, --allow-host, --allow-principal, --deny-host or --deny-principal",
             ),
             (
@@ -242,18 +242,21 @@ impl Acls {
                 "You must provide at least one resource: --topic <topic> or --cluster or --group <group> or --delegation-token <Delegation Token ID>",
             ));
         }
+
         let pattern = self.resource_pattern_type;
         if self.add && !matches!(pattern, Pattern::Literal | Pattern::Prefixed) {
             let pattern = format!("{pattern:?}").to_uppercase();
             let words = format!("A '--resource-pattern-type' value of '{pattern}' is not valid when adding acls.");
             return Err(Failure::new(words));
         }
+
         let mut wanted = Entries::new();
         if !self.producer && !self.consumer {
             let operations = if self.operation.is_empty() { &[Granted::All][..] } else { &self.operation };
             let entries = self.entries(operations)?;
             wanted.extend(about.iter().map(|about| (about.clone(), entries.clone())));
         }
+
         let producer: &[(AclResourceType, &[AclOperation])] = &[
             (AclResourceType::Topic, &[Write, Describe, Create]),
             (AclResourceType::TransactionalId, &[Write, Describe]),
@@ -271,6 +274,7 @@ impl Acls {
         if self.idempotent {
             wanted.insert(the_cluster(), self.entries(&[Granted::One(IdempotentWrite)])?);
         }
+
         for (about, entries) in &mut wanted {
             entries.sort();
             entries.dedup();
@@ -323,7 +327,9 @@ impl Acls {
             let principal = principal_of(principal)?;
             printed.line(format!("ACLs for principal `{principal}`"));
             let mut own = all.clone();
-            own.values_mut().for_each(|entries| entries.retain(|entry| entry.principal == principal));
+            for entries in own.values_mut() {
+                entries.retain(|entry| entry.principal == principal);
+            }
             own.retain(|_, entries| !entries.is_empty());
             print_result(&own, printed);
         }

@@ -90,7 +90,9 @@ pub(crate) fn read<T: CommandFactory + FromArgMatches>(
     arguments: Vec<OsString>,
 ) -> Result<T, ExitCode> {
     let mut tool = None;
-    parse(name, command::<T>(name), arguments, &mut |matches| T::from_arg_matches(matches).map(|it| tool = Some(it)))?;
+    parse(name, command::<T>(name), arguments, &mut |matches| {
+        T::from_arg_matches(matches).map(|parsed| tool = Some(parsed))
+    })?;
     tool.ok_or(ExitCode::FAILURE)
 }
 

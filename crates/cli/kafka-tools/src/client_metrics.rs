@@ -68,7 +68,7 @@ impl ClientMetrics {
     }
 
     fn check(&self) -> Result<(), &'static str> {
-        if [self.alter, self.delete, self.describe, self.list].into_iter().filter(|it| *it).count() != 1 {
+        if [self.alter, self.delete, self.describe, self.list].into_iter().filter(|is_given| *is_given).count() != 1 {
             Err("Command must include exactly one action: --alter, --delete, --describe or --list.")
         } else if self.alter && self.name.is_some() == self.generate_name {
             Err("--alter needs either --name or --generate-name.")
@@ -111,9 +111,12 @@ impl ClientMetrics {
             if resources.is_empty() {
                 printed.line(String::new());
             }
-            resources.into_iter().for_each(|resource| printed.line(resource.name));
+            for resource in resources {
+                printed.line(resource.name);
+            }
             return Ok(());
         }
+
         if let Some(name) = &self.name {
             resources.retain(|resource| resource.name == *name);
             if resources.is_empty() {
@@ -121,11 +124,12 @@ impl ClientMetrics {
                     .line(format!("The client metric resource {name} doesn't exist and doesn't have dynamic config."));
             }
         }
+
         for resource in resources {
             printed.line(format!("Client metrics configs for {} are:", resource.name));
             let options = DescribeConfigs { synonyms: false, documentation: false };
             for outcome in admin.describe_configs([resource], options).await.into_values() {
-                let entries = java::in_hash_order(outcome?, java::ANY_SIZE, |it| java::string_hash(&it.name));
+                let entries = java::in_hash_order(outcome?, java::ANY_SIZE, |entry| java::string_hash(&entry.name));
                 for entry in entries {
                     printed.line(format!("  {}={}", entry.name, entry.value.as_deref().unwrap_or("null")));
                 }

@@ -99,13 +99,13 @@ async fn endpoints(admin: &Admin, fenced: bool, printed: &mut Printed) -> Result
         printed.line(format!("{id:<10} {host:<host_width$} {port:<10} {rack:<rack_width$} {state}{kind:<15}"));
     };
     line(["ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE"]);
-    for it in &nodes {
+    for listed in &nodes {
         line([
-            &it.node.id.to_string(),
-            &it.node.host,
-            &it.node.port.to_string(),
-            it.node.rack.as_deref().unwrap_or("null"),
-            if it.is_fenced { "fenced" } else { "unfenced" },
+            &listed.node.id.to_string(),
+            &listed.node.host,
+            &listed.node.port.to_string(),
+            listed.node.rack.as_deref().unwrap_or("null"),
+            if listed.is_fenced { "fenced" } else { "unfenced" },
             if controllers { "controller" } else { "broker" },
         ]);
     }

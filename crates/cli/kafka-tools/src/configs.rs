@@ -155,6 +155,7 @@ impl Configs {
             ("users", self.user_defaults),
             ("ips", self.ip_defaults),
         ];
+
         let mut types: Vec<&str> = self.entity_type.iter().map(String::as_str).collect();
         let mut names: Vec<String> = self.entity_name.clone();
         let general = !types.is_empty() || !names.is_empty();
@@ -166,6 +167,7 @@ impl Configs {
             types.push(kind);
             names.push(String::new());
         }
+
         if general && types.len() > self.entity_type.len() {
             let words = "--entity-{type,name,default} should not be used in conjunction with specific entity flags";
             return Err(Failure::new(words));
@@ -173,10 +175,12 @@ impl Configs {
         let Some(&kind) = types.first() else {
             return Err(Failure::new("At least one entity type must be specified"));
         };
+
         self.check_changes()?;
         if let Some(owner) = quotas::Owner::of(&types, &names)? {
             return Ok(Subject::Quotas(owner));
         }
+
         let quotas = quotas::TYPES.iter().map(|(name, _)| *name);
         let all: Vec<&str> = RESOURCES.iter().map(|(name, _)| *name).chain(quotas).collect();
         let known = RESOURCES.into_iter().find(|(name, _)| *name == kind);
@@ -188,6 +192,7 @@ impl Configs {
                 "Invalid entity type {kind}, the entity type must be one of {list}{nearest}"
             )));
         };
+
         let entity = Entity { kind_name, kind, name: names.into_iter().next() };
         self.check(&entity)?;
         Ok(Subject::Settings(entity))
@@ -251,7 +256,8 @@ impl Configs {
         };
         let added: BTreeMap<String, String> = config::units::all_plain(added).into_iter().collect();
         // Vltava's loggers are module paths, such as `broker::fetchers`.
-        let names_loggers = self.broker_logger.is_some() || self.entity_type.iter().any(|it| it == "broker-loggers");
+        let names_loggers =
+            self.broker_logger.is_some() || self.entity_type.iter().any(|kind| kind == "broker-loggers");
         let punctuation = if names_loggers { "._-:" } else { "._-" };
         let legal = |key: &str| key.chars().all(|char| char.is_ascii_alphanumeric() || punctuation.contains(char));
         if let Some(key) = added.keys().find(|key| !legal(key)) {
@@ -297,7 +303,9 @@ impl Configs {
             for outcome in outcomes.into_values() {
                 let entries = outcome.map_err(|error| failed(&error))?;
                 let shown = entries.iter().filter(|entry| self.all || is_own(entry, entity.kind, &name));
-                shown.for_each(|entry| printed.line(line(entry)));
+                for entry in shown {
+                    printed.line(line(entry));
+                }
             }
         }
         Ok(())
@@ -322,8 +330,13 @@ async fn all_names(admin: &Admin, entity: &Entity) -> Result<Vec<String>, Failur
             listed.into_iter().map(|resource| resource.name).collect()
         }
         ConfigResourceKind::Group => {
-            let mut names: Vec<String> =
-                admin.list_groups(&GroupFilter::default()).await?.found.into_iter().map(|it| it.group_id).collect();
+            let mut names: Vec<String> = admin
+                .list_groups(&GroupFilter::default())
+                .await?
+                .found
+                .into_iter()
+                .map(|group| group.group_id)
+                .collect();
             let listed = admin.list_config_resources([ConfigResourceKind::Group]).await?;
             names.extend(listed.into_iter().map(|resource| resource.name));
             names.sort();

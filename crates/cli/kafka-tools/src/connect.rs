@@ -98,7 +98,9 @@ impl MirrorMaker {
             return mirror::run(&self.file, &self.clusters);
         }
         let mut words = vec![OsStr::new("connect-mirror-maker"), self.file.as_os_str()];
-        words.extend((!self.clusters.is_empty()).then_some(OsStr::new("--clusters")));
+        if !self.clusters.is_empty() {
+            words.push(OsStr::new("--clusters"));
+        }
         words.extend(self.clusters.iter().map(OsStr::new));
         server::in_background("mirrorMaker.out", &words)?;
         Ok(ExitCode::SUCCESS)

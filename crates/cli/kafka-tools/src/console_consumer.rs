@@ -137,6 +137,7 @@ impl ConsoleConsumer {
             }
         }
         login_file::add_to_client(&mut pairs)?;
+
         let given = |pairs: &[(String, String)], key: &str| {
             pairs.iter().find(|(name, _)| name == key).map(|(_, value)| value.clone())
         };
@@ -148,11 +149,13 @@ impl ConsoleConsumer {
             )));
         }
         default(&mut pairs, "auto.offset.reset", if self.from_beginning { "earliest" } else { "latest" });
+
         if let Some(level) = &self.isolation_level {
             set(&mut pairs, "isolation.level", level);
         }
         pairs.retain(|(key, value)| !(key == "client.id" && value == "vltava"));
         default(&mut pairs, "client.id", "console-consumer");
+
         match (&self.group, given(&pairs, "group.id")) {
             (Some(group), Some(other)) if *group != other => {
                 return Err(Failure::new(format!(
@@ -168,8 +171,11 @@ impl ConsoleConsumer {
                 default(&mut pairs, "enable.auto.commit", "false");
             }
         }
+
         let (config, warnings) = ConsumerConfig::from_properties(pairs).map_err(|error| where_to.explain(&error))?;
-        warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
+        for warning in warnings.iter() {
+            terminal::warn(&warning.to_string());
+        }
         Ok(config)
     }
 }
@@ -202,11 +208,15 @@ impl Formatting {
             Some(file) => properties(file)?,
             None => Vec::new(),
         };
-        self.formatter_property.iter().for_each(|(key, value)| set(&mut properties, key, value));
+        for (key, value) in self.formatter_property.iter() {
+            set(&mut properties, key, value);
+        }
         let deserializers =
             [("key.deserializer", &self.key_deserializer), ("value.deserializer", &self.value_deserializer)];
         for (key, class) in deserializers {
-            class.iter().for_each(|class| set(&mut properties, key, class));
+            if let Some(class) = &class {
+                set(&mut properties, key, class);
+            }
         }
         Formatter::new(&self.formatter, &properties).map_err(Failure::new)
     }

@@ -96,17 +96,22 @@ impl ConsoleProducer {
                 self.line_reader
             )));
         }
+
         let format = self.format()?;
         let where_to = connect(Some(self.bootstrap_server.clone()), None, self.command_config.clone());
         let mut pairs = self.pairs(where_to.pairs()?);
         login_file::add_to_client(&mut pairs)?;
         let (config, warnings) = ProducerConfig::from_properties(pairs).map_err(|error| where_to.explain(&error))?;
-        warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
+        for warning in warnings.iter() {
+            terminal::warn(&warning.to_string());
+        }
+
         let max_request_size = config.max_request_size;
         let mut sending = Sending::new(config, self.topic.clone(), true)?;
         let prompt = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
         let mut lines = lines::read(Source::Input { prompt }, Content::Bytes, None, max_request_size)?;
         let mut stop = Stop::new()?;
+
         let failed = loop {
             let line = tokio::select! {
                 biased;
@@ -114,6 +119,7 @@ impl ConsoleProducer {
                 line = lines.recv() => line,
             };
             let Some(line) = line else { break None };
+
             let sent = match line.map(|line| format.record(&line.bytes, line.number)) {
                 Ok(Ok(record)) => sending.send(&record, &mut stop).await,
                 Err(Unread::TooLong(words)) => Err(Failure::new(words)),
@@ -130,6 +136,7 @@ impl ConsoleProducer {
                 Err(failure) => terminal::error(&failure.to_string()),
             }
         };
+
         let (_, settled) = sending.end(&mut stop).await;
         match failed {
             Some(failure) => Err(failure),
@@ -172,7 +179,9 @@ impl ConsoleProducer {
             Some(file) => properties(file)?,
             None => Vec::new(),
         };
-        self.reader_property.iter().for_each(|(key, value)| set(&mut properties, key, value));
+        for (key, value) in self.reader_property.iter() {
+            set(&mut properties, key, value);
+        }
         let mut format = LineFormat::default();
         for (key, value) in properties {
             let yes = value.trim().eq_ignore_ascii_case("true");

@@ -67,13 +67,16 @@ impl ConsoleShareConsumer {
         {
             return Err(Failure::new(format!("--group is '{group}' but `group.id` is '{other}': remove one of them")));
         }
+
         default(&mut pairs, "group.id", self.group.as_deref().unwrap_or(DEFAULT_ID));
         default(&mut pairs, "client.id", DEFAULT_ID);
         if count.is_some() {
             default(&mut pairs, "share.acquire.mode", "record_limit");
         }
+
         let mut consumer = ShareConsumer::new(config(pairs)?)?;
         consumer.subscribe([&self.topic]);
+
         let timeout = self.timeout_ms.and_then(|ms| u64::try_from(ms).ok()).map(Duration::from_millis);
         let is_idle = async |_: &ShareConsumer, idle: Duration| Ok(timeout.is_some_and(|timeout| idle >= timeout));
         let print = async |record: &ShareRecord, output: &mut Vec<u8>| {
@@ -98,13 +101,17 @@ impl ConsoleShareConsumer {
 pub(super) fn properties(server: &str, file: Option<PathBuf>, more: &[(String, String)]) -> Result<Pairs, Failure> {
     let mut pairs = connect(Some(server.to_owned()), None, file).pairs()?;
     pairs.retain(|(key, value)| !(key == "client.id" && value == "vltava"));
-    more.iter().filter(|(key, _)| key != "bootstrap.servers").for_each(|(key, value)| set(&mut pairs, key, value));
+    for (key, value) in more.iter().filter(|(key, _)| key != "bootstrap.servers") {
+        set(&mut pairs, key, value);
+    }
     login_file::add_to_client(&mut pairs)?;
     Ok(pairs)
 }
 
 pub(super) fn config(pairs: Pairs) -> Result<ShareConsumerConfig, Failure> {
     let (config, warnings) = ShareConsumerConfig::from_properties(pairs)?;
-    warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
+    for warning in warnings.iter() {
+        terminal::warn(&warning.to_string());
+    }
     Ok(config)
 }

@@ -169,7 +169,7 @@ impl ConsumerGroups {
     /// The groups that were named, or all.
     async fn groups(&self, admin: &Admin) -> Result<Vec<String>, Trouble> {
         match self.all_groups {
-            true => Ok(listed(admin, &GroupFilter::default()).await?.into_iter().map(|it| it.group_id).collect()),
+            true => Ok(listed(admin, &GroupFilter::default()).await?.into_iter().map(|group| group.group_id).collect()),
             false => Ok(self.group.clone()),
         }
     }
@@ -181,9 +181,13 @@ impl ConsumerGroups {
             protocol_types: Vec::new(),
         };
         let mut groups = listed(admin, &filter).await?;
-        groups.iter_mut().for_each(|group| group.group_id = terminal::name(&group.group_id));
+        for group in groups.iter_mut() {
+            group.group_id = terminal::name(&group.group_id);
+        }
         if self.state.is_none() && self.r#type.is_none() {
-            groups.iter().for_each(|group| printed.line(&group.group_id));
+            for group in groups.iter() {
+                printed.line(&group.group_id);
+            }
             return Ok(());
         }
         let width = groups.iter().map(|group| group.group_id.len()).max().unwrap_or(0).max(15) + 10;
@@ -193,7 +197,9 @@ impl ConsumerGroups {
             format!("{group:<width$}{kind}{state}")
         };
         printed.line(line("GROUP", "TYPE", "STATE"));
-        groups.iter().for_each(|group| printed.line(line(&group.group_id, group.kind.name(), &group.state)));
+        for group in groups.iter() {
+            printed.line(line(&group.group_id, group.kind.name(), &group.state));
+        }
         Ok(())
     }
 
@@ -204,7 +210,8 @@ impl ConsumerGroups {
             let groups = java::texts(groups);
             groups.iter().map(|group| format!("'{}'", terminal::name(group))).collect::<Vec<_>>().join(", ")
         };
-        let deleted: Vec<&String> = outcomes.iter().filter(|(_, it)| it.is_ok()).map(|(group, _)| group).collect();
+        let deleted: Vec<&String> =
+            outcomes.iter().filter(|(_, outcome)| outcome.is_ok()).map(|(group, _)| group).collect();
         if deleted.len() == outcomes.len() {
             printed.line(format!("Deletion of requested consumer groups ({}) was successful.", quoted(deleted)));
             return Ok(());

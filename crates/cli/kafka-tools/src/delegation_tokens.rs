@@ -59,7 +59,7 @@ pub(crate) struct DelegationTokens {
 
 impl DelegationTokens {
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
-        if [self.create, self.renew, self.expire, self.describe].into_iter().filter(|it| *it).count() != 1 {
+        if [self.create, self.renew, self.expire, self.describe].into_iter().filter(|is_given| *is_given).count() != 1 {
             let words = "Command must include exactly one action: --create, --renew, --expire or --describe";
             return Err(Failure::new(words));
         }

@@ -116,6 +116,7 @@ impl DumpLog {
     fn log(&self, disk: &Disk, path: &Path, printed: &mut Printed, mismatches: &mut Mismatches) -> std::io::Result<()> {
         printed.line(title(path));
         let mut file = BatchFile::open(disk, path)?;
+
         let limit = u64::try_from(self.max_bytes).unwrap_or(0);
         let mut valid_bytes = 0;
         let mut last = None;
@@ -132,6 +133,7 @@ impl DumpLog {
                 self.records(path, &bytes, &mut last, printed, mismatches);
             }
         }
+
         let trailing = file.len().saturating_sub(valid_bytes);
         if trailing > 0 && self.max_bytes == i32::MAX {
             let name = path.file_name().unwrap_or_default().display();
@@ -157,6 +159,7 @@ impl DumpLog {
                 mismatches.not_consecutive.entry(path.to_owned()).or_default().push(pair);
             }
             *last = Some(record.offset);
+
             let size = |bytes: &Option<Bytes>| bytes.as_ref().map_or(-1, |bytes| bytes.len() as i64);
             let mut line = "| ".to_owned();
             if !self.skip_record_metadata {
@@ -180,10 +183,13 @@ impl DumpLog {
                 }
                 line.push(' ');
             }
+
             if self.prints_data() && !header.is_control() {
                 let (key, value) = self.decoder().texts(record.key.as_ref(), record.value.as_ref());
                 let has_key = key.is_some();
-                key.iter().for_each(|key| line.push_str(&format!("key: {key}")));
+                if let Some(key) = &key {
+                    line.push_str(&format!("key: {key}"));
+                }
                 // A separate space precedes whatever follows a key or the leading fields.
                 if has_key {
                     line.push(' ');
@@ -248,6 +254,7 @@ impl DumpLog {
         if self.index_sanity_check {
             return sane(path, damages.len(), printed);
         }
+
         let mut batches: BTreeMap<i64, i64> = BTreeMap::new();
         let mut log = BatchFile::open(disk, &path.with_extension("log"))?;
         while let Some(found) = log.next_found()? {
@@ -257,6 +264,7 @@ impl DumpLog {
                 batches.insert(batch.last_offset(), batch.max_timestamp());
             }
         }
+
         for (timestamp, offset) in entries {
             match batches.range(offset..).next() {
                 Some((last, max)) if *last == offset => {
@@ -329,21 +337,26 @@ fn batch_line(batch: &BatchView<'_>, position: u64) -> String {
 
 fn producers(disk: &Disk, path: &Path, printed: &mut Printed) -> std::io::Result<()> {
     let (content, damages) = read_small(disk, path, FileKind::ProducerSnapshot)?;
-    damages.iter().for_each(|damage| printed.error(&damage.reason));
+    for damage in damages.iter() {
+        printed.error(&damage.reason);
+    }
     let SmallFile::ProducerSnapshot(entries) = content else { return Ok(()) };
-    for it in entries {
-        let open = it.transaction_first_offset;
+    for entry in entries {
+        let open = entry.transaction_first_offset;
         let open = if open < 0 { "OptionalLong.empty".to_owned() } else { format!("OptionalLong[{open}]") };
         let mut line = format!(
             "producerId: {} producerEpoch: {} coordinatorEpoch: {} currentTxnFirstOffset: {open} lastTimestamp: {} ",
-            it.producer_id, it.epoch, it.coordinator_epoch, it.timestamp_ms
+            entry.producer_id, entry.epoch, entry.coordinator_epoch, entry.timestamp_ms
         );
-        if it.last_offset >= 0 {
-            let first =
-                if it.last_sequence < 0 { -1 } else { batch::increment_sequence(it.last_sequence, -it.offset_delta) };
+        if entry.last_offset >= 0 {
+            let first = if entry.last_sequence < 0 {
+                -1
+            } else {
+                batch::increment_sequence(entry.last_sequence, -entry.offset_delta)
+            };
             line.push_str(&format!(
                 "firstSequence: {first} lastSequence: {} lastOffset: {} offsetDelta: {} timestamp: {}",
-                it.last_sequence, it.last_offset, it.offset_delta, it.timestamp_ms
+                entry.last_sequence, entry.last_offset, entry.offset_delta, entry.timestamp_ms
             ));
         }
         printed.line(line);
@@ -353,12 +366,14 @@ fn producers(disk: &Disk, path: &Path, printed: &mut Printed) -> std::io::Result
 
 fn aborted(disk: &Disk, path: &Path, printed: &mut Printed) -> std::io::Result<()> {
     let (content, damages) = read_small(disk, path, FileKind::TxnIndex)?;
-    damages.iter().for_each(|damage| printed.error(&damage.reason));
+    for damage in damages.iter() {
+        printed.error(&damage.reason);
+    }
     let SmallFile::TxnIndex(entries) = content else { return Ok(()) };
-    for it in entries {
+    for entry in entries {
         printed.line(format!(
             "version: 0 producerId: {} firstOffset: {} lastOffset: {} lastStableOffset: {}",
-            it.producer_id, it.first_offset, it.last_offset, it.last_stable_offset
+            entry.producer_id, entry.first_offset, entry.last_offset, entry.last_stable_offset
         ));
     }
     Ok(())
@@ -370,7 +385,9 @@ impl Mismatches {
             for (path, pairs) in all {
                 printed.error(format!("{title}{}", path.display()));
                 // Kafka's tool puts each new pair in front.
-                pairs.iter().rev().for_each(|(first, second)| printed.error(line(*first, *second)));
+                for (first, second) in pairs.iter().rev() {
+                    printed.error(line(*first, *second));
+                }
             }
         };
         print_result(&self.index, "Mismatches in :", |index, log| {

@@ -138,6 +138,7 @@ impl Change {
         if levels.is_empty() {
             return Err(Failure::new(format!("You must specify at least one feature to {verb}")));
         }
+
         let upgrade_type = match (operation, self.is_unsafe) {
             (Operation::Upgrade, _) => UpgradeType::Upgrade,
             (_, false) => UpgradeType::SafeDowngrade,
@@ -146,6 +147,7 @@ impl Change {
         let updates: BTreeMap<String, FeatureUpdate> =
             levels.iter().map(|(name, level)| (name.clone(), FeatureUpdate { level: *level, upgrade_type })).collect();
         let execution = if self.dry_run { Execution::ValidateOnly } else { Execution::Apply };
+
         let mut failed = 0;
         for (name, outcome) in admin.update_features(updates, execution).await {
             let level = levels.get(&name).copied().unwrap_or_default();
@@ -164,6 +166,7 @@ impl Change {
                 }
             }
         }
+
         if failed > 0 {
             printed.error(format!("{failed} out of {} operation(s) failed.", levels.len()));
             printed.fail();
@@ -187,11 +190,13 @@ impl Change {
                 }
             }
         }
+
         if let Some(name) = &self.metadata {
             printed.line(" `metadata` flag is deprecated and may be removed in a future release.");
             let version = MetadataVersion::from_name(name).ok_or_else(|| unknown_version(name))?;
             levels.insert(METADATA_VERSION.to_owned(), version.level());
         }
+
         for text in &self.feature {
             let (name, level) = match operation {
                 Operation::Disable => (text.as_str(), 0),

@@ -63,11 +63,13 @@ impl GetOffsets {
         let spec = spec(&self.time)?;
         let rules = self.rules()?;
         let admin = self.bootstrap.connect().admin()?;
+
         let topics = admin.list_topics().await?.into_iter();
         let topics = topics
             .filter(|topic| !(self.exclude_internal_topics && topic.is_internal))
             .map(|topic| topic.name)
             .filter(|name| rules.iter().any(|rule| rule.topics.is_match(name)));
+
         let mut partitions = Vec::new();
         for (name, outcome) in admin.describe_topics(topics.collect::<Vec<_>>()).await {
             let numbers = outcome?.partitions.into_iter().map(|partition| partition.partition);
@@ -77,16 +79,20 @@ impl GetOffsets {
         if partitions.is_empty() {
             return Err(Failure::new("Could not match any topic-partitions with the specified filters"));
         }
+
         // Kafka sorts by the partition's name as text.
         partitions.sort_by_cached_key(ToString::to_string);
         let asked = partitions.iter().map(|key| (key.clone(), spec));
         let mut offsets = admin.list_offsets(asked, IsolationLevel::ReadUncommitted).await;
+
         let mut printed = Printed::new();
         for key in partitions {
             match offsets.remove(&key) {
                 Some(Ok(listed)) => {
                     let offset = listed.offset.map(|offset| format!("{}:{}:{offset}", key.topic, key.partition));
-                    offset.into_iter().for_each(|line| printed.line(line));
+                    if let Some(line) = offset {
+                        printed.line(line);
+                    }
                 }
                 Some(Err(error)) => printed
                     .error(format!("Skip getting offsets for topic-partition {key} due to error: {}", message(&error))),

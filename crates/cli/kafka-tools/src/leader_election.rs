@@ -57,13 +57,16 @@ impl LeaderElection {
                 ));
             }
         };
+
         let (kind, name) = match self.election_type {
             Election::Preferred => (ElectionType::Preferred, "PREFERRED"),
             Election::Unclean => (ElectionType::Unclean, "UNCLEAN"),
         };
+
         let mut connect = self.bootstrap.connect();
         connect.command_config = connect.command_config.or(self.admin_config);
         let admin = connect.admin()?;
+
         let mut elected = Vec::new();
         let mut needless = Vec::new();
         let mut failed = Vec::new();
@@ -74,9 +77,11 @@ impl LeaderElection {
                 Err(error) => failed.push((key, error)),
             }
         }
+
         let names = |keys: Vec<TopicPartition>| {
             java::partitions(keys).iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
         };
+
         let mut printed = Printed::new();
         if !elected.is_empty() {
             let partitions = names(elected);

@@ -34,6 +34,7 @@ impl LogDirs {
         if !self.describe {
             return Err(Failure::new("Missing required argument \"[describe]\""));
         }
+
         let words = |text: &Option<String>| -> Vec<String> {
             let text = text.as_deref().unwrap_or_default();
             text.split(',').filter(|word| !word.is_empty()).map(str::to_owned).collect()
@@ -41,6 +42,7 @@ impl LogDirs {
         let topics: BTreeSet<String> = words(&self.topic_list).into_iter().collect();
         let asked: Result<Vec<i32>, _> = words(&self.broker_list).iter().map(|id| id.parse()).collect();
         let asked = asked.map_err(|_| Failure::new("--broker-list expects broker ids, separated by commas"))?;
+
         let admin = self.bootstrap.connect().admin()?;
         let there: Vec<i32> = admin.nodes().await?.into_iter().map(|node| node.id).collect();
         let missing: Vec<i32> = asked.iter().copied().filter(|id| !there.contains(id)).collect();
@@ -51,6 +53,7 @@ impl LogDirs {
                 list(&there)
             )));
         }
+
         let brokers = if asked.is_empty() { there } else { asked };
         let mut printed = Printed::new();
         printed.line("Querying brokers for log directories information");

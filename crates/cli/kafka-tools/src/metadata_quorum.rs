@@ -130,19 +130,19 @@ impl Describe {
             Some(ms) if self.human_readable => format!("{} ms ago", (now_ms - ms).max(0)),
             Some(ms) => ms.to_string(),
         };
-        let is_leader = |it: &&QuorumReplica| it.id == quorum.leader;
+        let is_leader = |replica: &&QuorumReplica| replica.id == quorum.leader;
         let leaders = quorum.voters.iter().filter(is_leader).map(|voter| (voter, "Leader"));
         let followers = quorum.voters.iter().filter(|voter| !is_leader(voter)).map(|voter| (voter, "Follower"));
         let observers = quorum.observers.iter().map(|observer| (observer, "Observer"));
-        let rows = leaders.chain(followers).chain(observers).map(|(it, status)| {
-            let log_end = it.log_end_offset.unwrap_or(-1);
+        let rows = leaders.chain(followers).chain(observers).map(|(replica, status)| {
+            let log_end = replica.log_end_offset.unwrap_or(-1);
             vec![
-                it.id.to_string(),
-                it.directory_id.to_string(),
+                replica.id.to_string(),
+                replica.directory_id.to_string(),
                 log_end.to_string(),
                 (end - log_end).to_string(),
-                time(it.last_fetch_ms),
-                time(it.last_caught_up_ms),
+                time(replica.last_fetch_ms),
+                time(replica.last_caught_up_ms),
                 status.to_owned(),
             ]
         });
@@ -157,7 +157,7 @@ fn status(cluster_id: &str, quorum: &QuorumDescription, printed: &mut Printed) {
     let leader = quorum.voters.iter().find(|voter| voter.id == quorum.leader);
     let last = quorum.voters.iter().min_by_key(|voter| voter.log_end_offset);
     let lag = last.map_or(0, |last| end - last.log_end_offset.unwrap_or_default());
-    let caught_up = |it: Option<&QuorumReplica>| it.and_then(|it| it.last_caught_up_ms);
+    let caught_up = |replica: Option<&QuorumReplica>| replica?.last_caught_up_ms;
     let lag_ms = match last.map(|last| last.id) == leader.map(|leader| leader.id) {
         true => 0,
         false => caught_up(leader).zip(caught_up(last)).map_or(-1, |(leader, last)| leader - last),
@@ -173,12 +173,12 @@ fn status(cluster_id: &str, quorum: &QuorumDescription, printed: &mut Printed) {
 }
 
 fn replicas(quorum: &QuorumDescription, replicas: &[QuorumReplica]) -> String {
-    let told = replicas.iter().map(|it| {
-        let directory = match it.directory_id {
+    let told = replicas.iter().map(|replica| {
+        let directory = match replica.directory_id {
             Uuid::ZERO => String::new(),
             id => format!(", \"directoryId\": \"{id}\""),
         };
-        let listeners = quorum.nodes.iter().find(|node| node.id == it.id).map(|node| node.listeners.as_slice());
+        let listeners = quorum.nodes.iter().find(|node| node.id == replica.id).map(|node| node.listeners.as_slice());
         let listeners = listeners.unwrap_or_default().iter();
         let endpoints: Vec<String> =
             listeners.map(|(name, host, port)| format!("\"{}\"", endpoint(name, host, *port))).collect();
@@ -186,7 +186,7 @@ fn replicas(quorum: &QuorumDescription, replicas: &[QuorumReplica]) -> String {
             true => String::new(),
             false => format!(", \"endpoints\": [{}]", endpoints.join(", ")),
         };
-        format!("{{\"id\": {}{directory}{endpoints}}}", it.id)
+        format!("{{\"id\": {}{directory}{endpoints}}}", replica.id)
     });
     format!("[{}]", told.collect::<Vec<_>>().join(", "))
 }
@@ -211,7 +211,8 @@ impl AddController {
             connect.admin()?.add_raft_voter(id, directory, &endpoints).await?;
         }
         let said = if self.dry_run { "DRY RUN of adding" } else { "Added" };
-        let endpoints: Vec<String> = endpoints.iter().map(|it| endpoint(&it.name, &it.host, it.port)).collect();
+        let endpoints: Vec<String> =
+            endpoints.iter().map(|listener| endpoint(&listener.name, &listener.host, listener.port)).collect();
         printed.line(format!(
             "{said} controller {id} with directory id {directory} and endpoints: {}",
             endpoints.join(", ")
@@ -223,7 +224,8 @@ impl AddController {
 /// The controller's file also holds the command's credentials, if it sets `security.protocol`. Its other keys are not a
 /// client's.
 fn security_settings(mut pairs: Pairs) -> Pairs {
-    let is_secured = value(&pairs, "security.protocol").is_some_and(|it| !it.eq_ignore_ascii_case("PLAINTEXT"));
+    let is_secured =
+        value(&pairs, "security.protocol").is_some_and(|protocol| !protocol.eq_ignore_ascii_case("PLAINTEXT"));
     let is_about_security =
         |key: &str| key == "security.protocol" || key.starts_with("sasl.") || key.starts_with("ssl.");
     pairs.retain(|(key, _)| is_secured && is_about_security(key) && is_known_key(key));

@@ -137,7 +137,9 @@ impl ReassignPartitions {
         let mut brokers: Vec<Node> = admin.nodes().await?;
         brokers.retain(|broker| ids.contains(&broker.id));
         if self.disable_rack_aware {
-            brokers.iter_mut().for_each(|broker| broker.rack = None);
+            for broker in brokers.iter_mut() {
+                broker.rack = None;
+            }
         }
         let random = Random::system();
         let proposed = propose_reassignment(&current, &brokers, || random.next_u64())?;
@@ -223,14 +225,14 @@ async fn list_moves(admin: &Admin, printed: &mut Printed) -> Result<(), Failure>
         return Ok(());
     }
     printed.line("Current partition reassignments:");
-    for (key, it) in moves {
+    for (key, running) in moves {
         let part = |name: &str, nodes: &[i32]| match nodes {
             [] => String::new(),
             nodes => format!(" {name}: {}.", list(nodes)),
         };
-        let adding = part("adding", &it.adding);
-        let removing = part("removing", &it.removing);
-        printed.line(format!("{key}: replicas: {}.{adding}{removing}", list(&it.replicas)));
+        let adding = part("adding", &running.adding);
+        let removing = part("removing", &running.removing);
+        printed.line(format!("{key}: replicas: {}.{adding}{removing}", list(&running.replicas)));
     }
     Ok(())
 }

@@ -118,7 +118,9 @@ impl ShareGroups {
             let rows = groups.into_iter().map(|group| vec![group.group_id, group.state]).collect();
             printed.text(table(&[("GROUP", 15), ("STATE", 0)], rows, false));
         } else {
-            groups.iter().for_each(|group| printed.line(terminal::name(&group.group_id)));
+            for group in groups.iter() {
+                printed.line(terminal::name(&group.group_id));
+            }
         }
         Ok(())
     }
@@ -138,7 +140,9 @@ impl ShareGroups {
                 Ok(group) if group.state != "Empty" => {
                     Some(format!("{}: Share group {name} is not EMPTY.", class(ErrorCode::NonEmptyGroup)))
                 }
-                Ok(_) => admin.delete_groups([&id]).await.into_values().find_map(Result::err).map(|it| exception(&it)),
+                Ok(_) => {
+                    admin.delete_groups([&id]).await.into_values().find_map(Result::err).map(|error| exception(&error))
+                }
             };
             match error {
                 Some(error) => failed.push(format!("* Group {name} could not be deleted due to: {error}")),
@@ -171,7 +175,8 @@ type Column = (&'static str, usize);
 /// Lines in the layout of Kafka's tool. Only `--verbose` shows the columns of epochs.
 fn table(columns: &[Column], rows: Vec<Vec<String>>, verbose: bool) -> String {
     let mut lines = vec![String::new(); rows.len() + 1];
-    for (index, (title, min_width)) in columns.iter().enumerate().filter(|(_, it)| verbose || !it.0.ends_with("EPOCH"))
+    for (index, (title, min_width)) in
+        columns.iter().enumerate().filter(|(_, (title, _))| verbose || !title.ends_with("EPOCH"))
     {
         let cells = std::iter::once(*title).chain(rows.iter().map(|row| row[index].as_str()));
         let cells: Vec<String> = cells.map(terminal::name).collect();

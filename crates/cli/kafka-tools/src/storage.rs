@@ -111,6 +111,7 @@ fn info(config: &Path, printed: &mut Printed) -> Result<(), Failure> {
     let (settings, _) = config_file::load(Some(config), &[])?;
     let mut paths: BTreeSet<&str> = settings.log_dirs().iter().map(String::as_str).collect();
     paths.insert(settings.metadata_log_dir());
+
     let mut found = Vec::new();
     let mut problems = Vec::new();
     let mut first: Option<MetaProperties> = None;
@@ -137,11 +138,15 @@ fn info(config: &Path, printed: &mut Printed) -> Result<(), Failure> {
             },
         }
     }
+
     let block = |printed: &mut Printed, title: &str, lines: &[String]| {
         printed.line(title);
-        lines.iter().for_each(|line| printed.line(format!("  {line}")));
+        for line in lines.iter() {
+            printed.line(format!("  {line}"));
+        }
         printed.line("");
     };
+
     let found: Vec<String> = found.into_iter().map(str::to_owned).collect();
     if !found.is_empty() {
         let title = if found.len() == 1 { "Found log directory:" } else { "Found log directories:" };

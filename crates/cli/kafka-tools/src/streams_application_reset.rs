@@ -127,7 +127,7 @@ impl ApplicationReset {
     async fn topics_to_delete(&self, admin: &Admin) -> Result<Vec<String>, Failure> {
         let id = &self.application_id;
         let mut topics: Vec<String> =
-            admin.list_topics().await.map_err(failure)?.into_iter().map(|it| it.name).collect();
+            admin.list_topics().await.map_err(failure)?.into_iter().map(|topic| topic.name).collect();
         topics.retain(|topic| {
             is_internal_topic(id, topic)
                 && !self.input_topics.contains(topic)
@@ -147,7 +147,7 @@ impl ApplicationReset {
             return Err(failure(error));
         }
         let longer: Vec<_> =
-            groups.found.iter().map(|it| &it.group_id).filter(|other| other.len() > id.len()).collect();
+            groups.found.iter().map(|group| &group.group_id).filter(|other| other.len() > id.len()).collect();
         topics.retain(|topic| !longer.iter().any(|other| is_internal_topic(other, topic)));
         Ok(topics)
     }

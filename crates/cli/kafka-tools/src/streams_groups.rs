@@ -127,7 +127,11 @@ impl StreamsGroups {
         }
         let doomed = self.topics_to_delete(group)?;
         if self.delete {
-            admin.delete_groups([&group.group_id]).await.into_values().try_for_each(|it| it.map_err(failure))?;
+            admin
+                .delete_groups([&group.group_id])
+                .await
+                .into_values()
+                .try_for_each(|outcome| outcome.map_err(failure))?;
             let name = terminal::name(&group.group_id);
             printed.line(format!("Deletion of requested streams groups ('{name}') was successful."));
         } else if self.delete_offsets {
@@ -163,7 +167,9 @@ impl StreamsGroups {
             let rows: Vec<_> = groups.into_iter().map(|group| vec![group.group_id, group.state]).collect();
             printed.table(&["GROUP", "STATE"], &rows);
         } else {
-            groups.iter().for_each(|group| printed.line(terminal::name(&group.group_id)));
+            for group in groups.iter() {
+                printed.line(terminal::name(&group.group_id));
+            }
         }
         Ok(())
     }

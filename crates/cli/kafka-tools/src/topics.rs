@@ -132,6 +132,7 @@ impl Topics {
             true => Err(Failure::new(format!("Option \"{flag}\" can't be used with this action"))),
             false => Ok(()),
         };
+
         if !self.list && !self.describe && self.topic.is_none() {
             return Err(Failure::new("Missing required argument \"[topic]\""));
         }
@@ -141,6 +142,7 @@ impl Topics {
         if self.describe && self.if_exists && self.topic.is_none() && self.topic_id.is_none() {
             return Err(Failure::new("--topic or --topic-id is required to describe a topic"));
         }
+
         alone(!self.config.is_empty(), "[config]", self.create)?;
         alone(self.partitions.is_some(), "[partitions]", self.create || self.alter)?;
         alone(self.replication_factor.is_some(), "[replication-factor]", self.create)?;

@@ -143,13 +143,19 @@ async fn list(admin: &Admin, filter: &TransactionFilter, printed: &mut Printed) 
     if let Some(error) = listed.failed.values().next() {
         return Err(failed(error));
     }
-    let ids: Vec<&str> = listed.found.iter().map(|it| it.transactional_id.as_str()).collect();
+    let ids: Vec<&str> = listed.found.iter().map(|listed| listed.transactional_id.as_str()).collect();
     // The listing lacks the coordinators, which only the descriptions have.
     let described = admin.describe_transactions(ids).await;
     let coordinator = |id: &str| described.get(id)?.as_ref().ok()?.coordinator;
-    let rows = listed.found.iter().map(|it| {
-        let coordinator = coordinator(&it.transactional_id).map_or_else(|| "-1".to_owned(), |node| node.to_string());
-        vec![it.transactional_id.clone(), coordinator, it.producer_id.to_string(), it.state.clone()]
+    let rows = listed.found.iter().map(|transaction| {
+        let coordinator =
+            coordinator(&transaction.transactional_id).map_or_else(|| "-1".to_owned(), |node| node.to_string());
+        vec![
+            transaction.transactional_id.clone(),
+            coordinator,
+            transaction.producer_id.to_string(),
+            transaction.state.clone(),
+        ]
     });
     printed.table(&["TransactionalId", "Coordinator", "ProducerId", "TransactionState"], &rows.collect::<Vec<_>>());
     Ok(())
@@ -210,14 +216,14 @@ async fn producers(
     for outcome in admin.describe_producers([key.clone()]).await.into_values() {
         let found = outcome
             .map_err(|error| failed(&format!("Failed to describe producers for partition {key} on leader"), &error))?;
-        let rows = found.into_iter().map(|it| {
+        let rows = found.into_iter().map(|producer| {
             vec![
-                it.producer_id.to_string(),
-                it.producer_epoch.to_string(),
-                it.coordinator_epoch.unwrap_or(-1).to_string(),
-                it.last_sequence.to_string(),
-                it.last_timestamp_ms.to_string(),
-                it.transaction_start_offset.map_or_else(|| "None".to_owned(), |offset| offset.to_string()),
+                producer.producer_id.to_string(),
+                producer.producer_epoch.to_string(),
+                producer.coordinator_epoch.unwrap_or(-1).to_string(),
+                producer.last_sequence.to_string(),
+                producer.last_timestamp_ms.to_string(),
+                producer.transaction_start_offset.map_or_else(|| "None".to_owned(), |offset| offset.to_string()),
             ]
         });
         let header = [
@@ -324,8 +330,9 @@ impl FindHanging {
         for (name, outcome) in admin.describe_topics(topics).await {
             let described = outcome.map_err(|error| failed("Failed to describe topics", &error))?;
             let there = described.partitions.iter();
-            let there = there.filter(|it| self.broker_id.is_none_or(|broker| it.replicas.contains(&broker)));
-            keys.extend(there.map(|it| TopicPartition::new(name.as_str(), it.partition)));
+            let there =
+                there.filter(|partition| self.broker_id.is_none_or(|broker| partition.replicas.contains(&broker)));
+            keys.extend(there.map(|partition| TopicPartition::new(name.as_str(), partition.partition)));
         }
         Ok(keys)
     }

@@ -67,7 +67,7 @@ type Counts = BTreeMap<String, usize>;
 
 impl VerifiableShareConsumer {
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
-        let only_renews = self.ack_pattern.iter().all(|it| *it == Acknowledgement::Renew);
+        let only_renews = self.ack_pattern.iter().all(|kind| *kind == Acknowledgement::Renew);
         if !self.ack_pattern.is_empty() && (only_renews || self.acknowledgement_mode.eq_ignore_ascii_case("auto")) {
             return Err(Failure::new(
                 "--ack-pattern needs a type besides renew, and --acknowledgement-mode sync or async",
@@ -102,7 +102,7 @@ impl VerifiableShareConsumer {
     }
 
     async fn consume(&self, consumer: &mut ShareConsumer) -> Result<(), Failure> {
-        if let Some(strategy) = self.offset_reset_strategy.as_ref().filter(|it| !it.is_empty()) {
+        if let Some(strategy) = self.offset_reset_strategy.as_ref().filter(|strategy| !strategy.is_empty()) {
             self.set_offset_reset(strategy.to_lowercase()).await?;
         }
         consumer.subscribe([&self.topic]);
@@ -124,7 +124,7 @@ impl VerifiableShareConsumer {
     }
 
     async fn print_records(&self, records: &[ShareRecord]) -> Result<(), Failure> {
-        let text = |bytes: &Option<Bytes>| bytes.as_ref().map(|it| String::from_utf8_lossy(it).into_owned());
+        let text = |bytes: &Option<Bytes>| bytes.as_ref().map(|bytes| String::from_utf8_lossy(bytes).into_owned());
         let mut offsets = BTreeMap::<i32, Offsets>::new();
         for record in records {
             let partition = record.partition.partition;
@@ -165,7 +165,8 @@ impl VerifiableShareConsumer {
                 }
             }
         }
-        let errors = consumer.commit().await.err().map(|it| it.partitions).unwrap_or_default();
+
+        let errors = consumer.commit().await.err().map(|error| error.partitions).unwrap_or_default();
         let mut total = 0;
         for (key, (offsets, counts)) in sent {
             let error = errors.get(&key);

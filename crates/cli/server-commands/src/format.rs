@@ -91,7 +91,9 @@ impl How {
     pub fn run(self) -> Result<Formatted, Failure> {
         let (settings, warnings) = config_file::load(Some(&self.config), &[])?;
         let doubts = warnings.iter().filter(|warning| matches!(warning, Warning::Doubtful { .. }));
-        doubts.for_each(|warning| terminal::warn(&warning.to_string()));
+        for warning in doubts {
+            terminal::warn(&warning.to_string());
+        }
         let user = |text: &String| {
             broker::scram_user(text, &pairs::ask).map_err(|reason| Failure::new(format!("--add-scram: {reason}")))
         };

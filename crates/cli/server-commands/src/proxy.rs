@@ -102,7 +102,7 @@ fn key_of(variable: &str, value: &str) -> Option<String> {
     let name = variable.strip_prefix(VARIABLE_PREFIX)?;
     // Kubernetes adds variables such as `KAFKA_REST_PORT=tcp://…` for a Service with that name.
     let is_service_link = value.starts_with("tcp://")
-        || ["_TCP_", "SERVICE_"].iter().any(|it| name.contains(it) && !name.contains("KERBEROS"));
+        || ["_TCP_", "SERVICE_"].iter().any(|part| name.contains(part) && !name.contains("KERBEROS"));
     let is_key = !is_service_link && !NOT_KEYS.iter().any(|start| name.starts_with(start));
     is_key.then(|| name.to_lowercase().replace('_', ".").replace("...", "-").replace("..", "_"))
 }

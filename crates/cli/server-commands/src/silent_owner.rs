@@ -18,7 +18,9 @@ const MAX_RESPONSE_BYTES: u32 = 1 << 20;
 
 /// Fails if such an owner responds, unless it is the cluster `own_id`.
 pub(crate) async fn check_stopped(store: &Store, own_id: &str) -> Result<(), Failure> {
-    let Some(owner) = broker::silent_owner(store).await?.filter(|it| it.cluster_id != own_id) else { return Ok(()) };
+    let Some(owner) = broker::silent_owner(store).await?.filter(|owner| owner.cluster_id != own_id) else {
+        return Ok(());
+    };
     let mut probes = JoinSet::new();
     for endpoint in owner.endpoints {
         let cluster_id = owner.cluster_id.clone();
@@ -26,7 +28,7 @@ pub(crate) async fn check_stopped(store: &Store, own_id: &str) -> Result<(), Fai
             let host = endpoint.host.to_string();
             let stream = TcpStream::connect((host.as_str(), endpoint.port)).await.ok()?;
             if endpoint.security_protocol == PLAINTEXT {
-                read_cluster_id(stream).await.filter(|it| *it == cluster_id)?;
+                read_cluster_id(stream).await.filter(|id| *id == cluster_id)?;
             } else {
                 await_response(stream).await?;
             }
@@ -52,12 +54,12 @@ async fn send<R: Request>(stream: &mut TcpStream, version: i16, request: &R) -> 
 
 async fn read_cluster_id(mut stream: TcpStream) -> Option<String> {
     send(&mut stream, METADATA_VERSION, &MetadataRequest { topics: Some(Vec::new()), ..Default::default() }).await?;
-    let length = stream.read_u32().await.ok().filter(|it| *it <= MAX_RESPONSE_BYTES)?;
+    let length = stream.read_u32().await.ok().filter(|length| *length <= MAX_RESPONSE_BYTES)?;
     let mut frame = vec![0; length as usize];
     stream.read_exact(&mut frame).await.ok()?;
     let (_, response) =
         decode_response::<MetadataResponse>(frame.into(), MetadataRequest::API, METADATA_VERSION).ok()?;
-    response.cluster_id.map(|it| it.to_string())
+    response.cluster_id.map(|id| id.to_string())
 }
 
 /// A secured listener does not reveal its cluster, so any response counts, also a TLS alert. A connection alone does

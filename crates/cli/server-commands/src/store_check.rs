@@ -139,6 +139,7 @@ impl Claim {
         if !self.take_over {
             crate::silent_owner::check_stopped(store, &self.cluster_id).await?;
         }
+
         let claimed = claim.run(store).await?;
         let mut report = Report::new();
         report.line(format!("cluster {} owns {} in incarnation {}", self.cluster_id, store.url(), claimed.incarnation));
@@ -152,6 +153,7 @@ impl Claim {
             describe_losses(store, &claimed, &mut report).await;
         }
         report.line("brokers with this URL continue within seconds; `vltava cluster health` shows what remains");
+
         report.set("url", store.url());
         report.set("cluster_id", self.cluster_id.clone());
         report.set("incarnation", claimed.incarnation);
@@ -165,12 +167,17 @@ async fn describe_losses(store: &bucket_client::Store, claimed: &broker::Claimed
     let reported = broker::reported_losses(store, claimed.incarnation).await.unwrap_or_default();
     let mut table = Table::new(&["TOPIC", "PARTITION", "LOST", "CAUSE"]);
     let mut rows = Vec::new();
-    for it in claimed.lost.iter().chain(&reported.lost) {
-        let start = it.offsets.start;
-        let end = it.offsets.end;
-        table.row([it.topic.clone(), it.partition.to_string(), format!("{start}-{}", end - 1), it.cause.to_owned()]);
+    for loss in claimed.lost.iter().chain(&reported.lost) {
+        let start = loss.offsets.start;
+        let end = loss.offsets.end;
+        table.row([
+            loss.topic.clone(),
+            loss.partition.to_string(),
+            format!("{start}-{}", end - 1),
+            loss.cause.to_owned(),
+        ]);
         rows.push(
-            json!({ "topic": it.topic, "partition": it.partition, "start": start, "end": end, "cause": it.cause }),
+            json!({ "topic": loss.topic, "partition": loss.partition, "start": start, "end": end, "cause": loss.cause }),
         );
     }
     if reported.is_complete || !table.is_empty() {
@@ -221,22 +228,26 @@ impl Check {
         let mut rows = Vec::new();
         for step in &steps {
             let error = step.result.as_ref().err();
-            let ms = step.result.as_ref().ok().map(|it| it.as_secs_f64() * 1e3);
+            let ms = step.result.as_ref().ok().map(|elapsed| elapsed.as_secs_f64() * 1e3);
             let result = if error.is_some() { "failed" } else { "ok" };
             table.row([step.name.to_owned(), result.to_owned(), dash(ms.map(|ms| format!("{ms:.1} ms")))]);
             rows.push(json!({
                 "step": step.name, "ok": error.is_none(), "latency_ms": ms,
-                "problem": error.map(|it| it.problem()), "remedy": error.and_then(|error| error.remedy()),
+                "problem": error.map(|error| error.problem()), "remedy": error.and_then(|error| error.remedy()),
             }));
             if let Some(error) = error {
                 report.refuse("step", step.name, error);
             }
         }
+
         let mut is_ready = steps.iter().all(|step| step.result.is_ok());
         report.table(&table, "");
         let warnings = if is_ready { store.cost_warnings().await } else { Vec::new() };
-        warnings.iter().for_each(|warning| report.line(format!("warning: {warning}")));
+        for warning in warnings.iter() {
+            report.line(format!("warning: {warning}"));
+        }
         report.set("warnings", warnings);
+
         let owner = if is_ready { broker::owning_cluster(store).await.ok().flatten() } else { None };
         if let Some(owner) = &owner {
             report.line(format!("it belongs to cluster {owner}"));
@@ -248,6 +259,7 @@ impl Check {
                 is_ready = false;
             }
         }
+
         report.line(format!("{} is {}", store.url(), if is_ready { "ready" } else { "not ready" }));
         report.set("url", store.url());
         report.set("owner", owner);

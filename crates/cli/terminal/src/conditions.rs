@@ -24,7 +24,9 @@ pub fn add(report: &mut Report, conditions: &[Active]) {
         return;
     }
     report.line("");
-    conditions.iter().take(MAX_DESCRIBED).for_each(|active| print(report, active));
+    for active in conditions.iter().take(MAX_DESCRIBED) {
+        print(report, active);
+    }
     if conditions.len() > MAX_DESCRIBED {
         report.line(format!("`vltava cluster conditions` lists {} more", conditions.len() - MAX_DESCRIBED));
     }

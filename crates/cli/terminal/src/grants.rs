@@ -90,7 +90,9 @@ pub fn advise(matches: &ArgMatches) {
     }
 
     let principal = crate::denials::connection().and_then(principal);
-    denials.iter().take(MAX_GRANTS).for_each(|denial| print(principal.as_deref(), denial));
+    for denial in denials.iter().take(MAX_GRANTS) {
+        print(principal.as_deref(), denial);
+    }
 }
 
 fn print(principal: Option<&str>, denial: &Denial) {

@@ -27,14 +27,17 @@ pub fn of_node(settings: &Settings) -> Result<Vec<(String, String)>, Failure> {
         let enabled = settings.listener_value(&listener.name, None, "sasl.enabled.mechanisms");
         used.extend(enabled.items().iter().filter_map(|name| Some((&listener.name, Mechanism::parse(name)?))));
     }
+
     // A broker connects to the controllers' listener without having it.
     let of_controllers = listeners.controller_names.first();
-    let of_controllers = of_controllers.filter(|name| listeners.protocol_of(name).is_some_and(|it| it.has_sasl()));
+    let of_controllers =
+        of_controllers.filter(|name| listeners.protocol_of(name).is_some_and(|protocol| protocol.has_sasl()));
     let to_controllers = of_controllers.zip(Mechanism::parse(settings.get_str("sasl.mechanism.controller.protocol")));
     used.extend(to_controllers.filter(|controller| !used.contains(controller)));
     if used.iter().any(|(_, mechanism)| *mechanism == Mechanism::Gssapi) {
         check_realm()?;
     }
+
     for (listener, mechanism) in used {
         let listener = listener.to_lowercase();
         let key = format!("listener.name.{listener}.{}.sasl.jaas.config", mechanism.name().to_lowercase());
@@ -42,6 +45,7 @@ pub fn of_node(settings: &Settings) -> Result<Vec<(String, String)>, Failure> {
             missing.push((key, format!("{listener}.KafkaServer"), mechanism));
         }
     }
+
     if missing.is_empty() {
         return Ok(Vec::new());
     }

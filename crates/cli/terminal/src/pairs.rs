@@ -17,7 +17,9 @@ const MAX_PROVIDED_BYTES: usize = 16 * 1024 * 1024;
 
 /// Replaces the variables of config providers, and removes the providers' own keys.
 pub fn resolved(mut pairs: Pairs) -> Result<Pairs, Failure> {
-    look_up(&mut pairs)?.iter().for_each(|warning| screen::warn(&warning.to_string()));
+    for warning in look_up(&mut pairs)?.iter() {
+        screen::warn(&warning.to_string());
+    }
     pairs.retain(|(key, _)| !is_about_providers(key));
     Ok(pairs)
 }
@@ -26,7 +28,9 @@ pub fn resolved(mut pairs: Pairs) -> Result<Pairs, Failure> {
 pub fn properties(file: &Path) -> Result<Vec<(String, String)>, Failure> {
     let (pairs, mut warnings) = with_warnings(file)?;
     warnings.extend(config::comments_behind_values(&pairs));
-    warnings.iter().for_each(|warning| screen::warn(&warning.to_string()));
+    for warning in warnings.iter() {
+        screen::warn(&warning.to_string());
+    }
     Ok(pairs)
 }
 

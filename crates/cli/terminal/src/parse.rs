@@ -96,8 +96,9 @@ pub fn topic_and_partitions(text: &str) -> Result<(String, Option<Vec<i32>>), St
     };
     let partitions: Result<Vec<i32>, String> = partitions
         .split(',')
-        .map(|it| {
-            it.trim().parse().ok().filter(|it| *it >= 0).ok_or_else(|| format!("'{it}' is not a partition number"))
+        .map(|text| {
+            let number = text.trim().parse().ok().filter(|number| *number >= 0);
+            number.ok_or_else(|| format!("'{text}' is not a partition number"))
         })
         .collect();
     Ok((topic.to_owned(), Some(partitions?)))
@@ -169,7 +170,9 @@ pub fn timestamp(text: &str) -> Result<i64, String> {
     let time_ms = units::time_ms(text, now_ms).or_else(|| time::parse_local(text, now_ms)).ok_or_else(|| {
         "expected milliseconds since 1970, a time such as 2026-01-31T12:00:00+01:00 or an age such as 15m".to_owned()
     })?;
-    health::doubts::time(text, time_ms, now_ms).iter().for_each(|doubt| crate::warn(doubt));
+    for doubt in health::doubts::time(text, time_ms, now_ms).iter() {
+        crate::warn(doubt);
+    }
     Ok(time_ms)
 }
 

@@ -87,7 +87,7 @@ impl Store {
             return Ok(None);
         }
         let line = text::first_line(&input::bytes(&file, config::MAX_FILE_BYTES)?).map_err(|error| error.to_string());
-        let current = line.and_then(|line| Some(line.trim()).filter(|it| !it.is_empty()).map(name).transpose());
+        let current = line.and_then(|line| Some(line.trim()).filter(|text| !text.is_empty()).map(name).transpose());
         current.map_err(|reason| Failure::new(reason).about(file.display()))
     }
 

@@ -91,7 +91,8 @@ pub fn json(text: String) -> String {
     if !is_displayed() || !text.contains(is_selected) {
         return text;
     }
-    let written = |it: char| if is_selected(it) { format!("\\u{:04x}", u32::from(it)) } else { it.to_string() };
+    let written =
+        |letter: char| if is_selected(letter) { format!("\\u{:04x}", u32::from(letter)) } else { letter.to_string() };
     text.chars().map(written).collect()
 }
 
@@ -99,7 +100,7 @@ pub fn json(text: String) -> String {
 /// bytes that are not UTF-8 are written as `\xHH`.
 pub fn append_escaped(output: &mut Vec<u8>, bytes: &[u8]) {
     for chunk in bytes.utf8_chunks() {
-        output.extend_from_slice(escaped(chunk.valid(), |it| it != '\t' && is_unsafe(it)).as_bytes());
+        output.extend_from_slice(escaped(chunk.valid(), |letter| letter != '\t' && is_unsafe(letter)).as_bytes());
         output.extend(chunk.invalid().escape_ascii());
     }
 }
@@ -122,7 +123,7 @@ pub fn end_progress() {
 /// would disturb its output.
 pub fn output_is_file() -> bool {
     let output = io::stdout().as_fd().try_clone_to_owned().map(File::from);
-    output.and_then(|output| output.metadata()).is_ok_and(|it| it.is_file())
+    output.and_then(|output| output.metadata()).is_ok_and(|metadata| metadata.is_file())
 }
 
 /// A header, where colours are shown.

@@ -141,9 +141,12 @@ async fn read_until(
         history.next_offset = page.next_offset;
         if page.has_expired && page.next_offset.is_none() {
             history.notes.push("retention has deleted older changes".to_owned());
-        } else if let Some(start_ms) = page.start_ms.filter(|it| query.since_ms.is_some_and(|since_ms| since_ms < *it))
+        } else if let Some(start_ms) =
+            page.start_ms.filter(|start_ms| query.since_ms.is_some_and(|since_ms| since_ms < *start_ms))
         {
-            history.notes.extend(page.next_offset.is_none().then(|| late_start(reports.now_ms - start_ms)));
+            if page.next_offset.is_none() {
+                history.notes.push(late_start(reports.now_ms - start_ms));
+            }
         }
 
         let is_over = found >= limit || history.failure.is_some();

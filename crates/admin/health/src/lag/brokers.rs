@@ -73,12 +73,17 @@ async fn ask(
 fn combine(mut reports: Vec<BacklogReport>) -> Option<Backlog> {
     let leader = reports.iter().position(|report| report.unread.is_some())?;
     let unread = reports[leader].unread?;
-    let counted_ms =
-        reports.iter().filter_map(|report| report.waiting).filter(|it| it.0 == unread).map(|it| it.1).max();
+    let counted_ms = reports
+        .iter()
+        .filter_map(|report| report.waiting)
+        .filter(|(offset, _)| *offset == unread)
+        .map(|(_, since_ms)| since_ms)
+        .max();
     let absent_ms = reports.iter().filter_map(|report| report.absent_ms).max();
 
     let BacklogReport { timestamp_ms, gaps, gaps_end, .. } = reports.swap_remove(leader);
     // Producers choose timestamps. A record has not waited since before it was appended.
-    let since_ms = timestamp_ms.and_then(|at_ms| counted_ms.or(Some(at_ms).filter(|it| *it >= 0).max(absent_ms)));
+    let since_ms =
+        timestamp_ms.and_then(|at_ms| counted_ms.or(Some(at_ms).filter(|time_ms| *time_ms >= 0).max(absent_ms)));
     Some(Backlog { unread, since_ms, gaps, gaps_end })
 }

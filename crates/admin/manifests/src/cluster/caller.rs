@@ -20,7 +20,7 @@ impl Cluster {
             (Some(principal), _) => principal,
             (None, SecurityProtocol::Plaintext) => Principal::anonymous(),
             (None, SecurityProtocol::Ssl) => {
-                self.subject().map_or_else(Principal::anonymous, |it| Principal::user(&it))
+                self.subject().map_or_else(Principal::anonymous, |subject| Principal::user(&subject))
             }
             (None, _) => Principal::user(&login.as_ref()?.0),
         };
@@ -66,7 +66,7 @@ impl Cluster {
         } else if let Some(location) = &self.client.ssl_keystore_location {
             let kind = StoreKind::parse(&self.client.ssl_keystore_type)?;
             let password = self.setting("ssl.keystore.password");
-            identity(&read(location)?, kind, password, self.setting("ssl.key.password")).map(|it| it.chain)
+            identity(&read(location)?, kind, password, self.setting("ssl.key.password")).map(|identity| identity.chain)
         } else {
             roots_of_pem(&read(self.client.ssl_certificate_location.as_ref()?)?)
         };

@@ -126,7 +126,7 @@ impl ConnectClient {
                 Err(problem) => Err(problem.clone()),
             };
             match status {
-                Ok(status) => snapshot.connectors.extend(status.map(|it| (name.clone(), it))),
+                Ok(status) => snapshot.connectors.extend(status.map(|status| (name.clone(), status))),
                 Err(problem) => _ = snapshot.failures.insert(ObjectId::new(Kind::Connector, name), problem),
             }
         }
@@ -174,7 +174,7 @@ impl ConnectClient {
 
         let status = self.status(name).await?.unwrap_or_default();
         let text = status["connector"]["state"].as_str().unwrap_or_default();
-        let state = ConnectorState::ALL.into_iter().find(|it| it.name().eq_ignore_ascii_case(text));
+        let state = ConnectorState::ALL.into_iter().find(|state| state.name().eq_ignore_ascii_case(text));
         Ok(Some(ConnectorStatus { config, state, has_failed: text == "FAILED", is_same: BTreeMap::new() }))
     }
 
@@ -197,7 +197,7 @@ impl ConnectClient {
         let Ok(Some(response)) = self.call(Method::POST, &path, "", Some(to_json(&secrets))).await else { return };
         let Some(differing) = response["differing"].as_array() else { return };
         for key in secrets.into_keys() {
-            let is_same = differing.iter().all(|it| *it != key);
+            let is_same = differing.iter().all(|other| *other != key);
             status.is_same.insert(key, is_same);
         }
     }
@@ -249,7 +249,8 @@ impl ConnectClient {
             true => change.is_deleted,
             false => change.config.is_some() || change.state.is_some(),
         };
-        let steps = plan.steps.iter_mut().filter(|(_, it)| it.problem.is_none() && is_selected(&it.change.connector));
+        let steps =
+            plan.steps.iter_mut().filter(|(_, step)| step.problem.is_none() && is_selected(&step.change.connector));
         let steps: Vec<_> = steps.collect();
         let total = steps.len() as u64;
         for (index, (id, step)) in steps.into_iter().enumerate() {

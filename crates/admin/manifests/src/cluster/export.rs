@@ -50,8 +50,12 @@ impl Cluster {
             }
 
             let has_backup = self.backs_up_all_topics(&snapshot, &mut export.denied).await?;
-            snapshot.topics.iter().for_each(|(name, state)| export.add_topic(name, state, has_backup));
-            snapshot.users.iter().for_each(|(principal, state)| export.add_user(principal, state));
+            for (name, state) in snapshot.topics.iter() {
+                export.add_topic(name, state, has_backup);
+            }
+            for (principal, state) in snapshot.users.iter() {
+                export.add_user(principal, state);
+            }
             export.separate_user_names();
             for (name, status) in &snapshot.connectors {
                 let config = snapshot.masker.mask_all(&status.config);
@@ -86,8 +90,8 @@ impl Cluster {
         let listed =
             self.admin.list_topics().await.map_err(|error| self.problem(&error).during("cannot list topics"))?;
         let is_own = |name: &str| name == OWNERS_TOPIC || name == "__remote_log_metadata" || types::is_internal(name);
-        let exported = listed.into_iter().filter(|it| !it.is_internal && !is_own(&it.name));
-        self.read_topics(&exported.map(|it| it.name).collect::<Vec<_>>(), snapshot).await;
+        let exported = listed.into_iter().filter(|topic| !topic.is_internal && !is_own(&topic.name));
+        self.read_topics(&exported.map(|topic| topic.name).collect::<Vec<_>>(), snapshot).await;
         for (id, _) in snapshot.failures.iter().filter(|(_, problem)| problem.is_denial()) {
             denied.push(format!("{id} is left out; it needs DescribeConfigs"));
         }
@@ -102,7 +106,7 @@ impl Cluster {
             }
             listed => listed?,
         };
-        let moving: Vec<String> = reassignments.keys().map(|it| it.topic.to_string()).collect();
+        let moving: Vec<String> = reassignments.keys().map(|key| key.topic.to_string()).collect();
         self.read_reassignments(&moving, snapshot).await.map_err(unlisted)
     }
 }

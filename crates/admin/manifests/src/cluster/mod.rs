@@ -90,14 +90,16 @@ impl Cluster {
 
             let mut ids = request.removed(&snapshot.claims);
             let managed = || request.documents.iter().filter(|document| document.mode == Mode::Managed);
-            ids.extend(managed().map(|it| it.id.clone()));
+            ids.extend(managed().map(|document| document.id.clone()));
             let names = |kind| ids.iter().filter(|id| id.kind == kind).map(|id| id.name.clone()).collect::<Vec<_>>();
 
             if ids.iter().any(|id| id.kind == Kind::User) {
                 snapshot.cluster_id = self.cluster_id().await?;
             }
+
             self.read_topics(&names(Kind::Topic), &mut snapshot).await;
             self.read_topic_details(request, &mut snapshot).await;
+
             self.read_named_users(&names(Kind::User), &mut snapshot).await;
             if !snapshot.cluster_id.is_empty() {
                 self.read_former_passwords(request, &mut snapshot).await;
@@ -105,6 +107,7 @@ impl Cluster {
             self.read_super_users(&names(Kind::User), &mut snapshot).await;
             self.read_mapped_users(request, &mut snapshot).await;
             self.compare_passwords(request, &mut snapshot).await;
+
             if let Some(connect) = &self.connect {
                 let classes = managed().filter_map(|document| match &document.spec {
                     Spec::Connector(connector) => {

@@ -30,7 +30,7 @@ impl Cluster {
             return claims;
         }
         for (kind, name, claim) in self.owners.all() {
-            let kind = Kind::ALL.into_iter().find(|it| it.name() == kind).expect("other kinds are ignored");
+            let kind = Kind::ALL.into_iter().find(|known| known.name() == kind).expect("other kinds are ignored");
             claims.insert(ObjectId::new(kind, name), claim.clone());
         }
         claims
@@ -59,8 +59,8 @@ impl Cluster {
             self.refresh_owners().await?;
             let mut records = Vec::new();
             for (id, presence) in objects {
-                let claim = self.claim_on(&id).filter(|it| it.owner == owner && !it.is_reservation());
-                let Some(claim) = claim.filter(|it| it.presence != presence) else { continue };
+                let claim = self.claim_on(&id).filter(|claim| claim.owner == owner && !claim.is_reservation());
+                let Some(claim) = claim.filter(|claim| claim.presence != presence) else { continue };
                 let kind = id.kind.name();
                 records.push(claim.with_presence(kind, presence).record(kind, &id.name, Some(claim.since)));
             }
@@ -114,7 +114,7 @@ impl Cluster {
     async fn check_compacted(&self) -> Result<(), Problem> {
         let described = self.describe_configs(vec![ConfigResource::topic(OWNERS_TOPIC)]).await;
         let mut entries = described.into_values().flatten().flatten();
-        match entries.find(|entry| entry.name == CLEANUP_POLICY).and_then(|it| it.value) {
+        match entries.find(|entry| entry.name == CLEANUP_POLICY).and_then(|entry| entry.value) {
             Some(policy) if policy.contains("delete") => Err(Problem::new(format!(
                 "the topic {OWNERS_TOPIC} would lose its records; run `vltava configs alter --topic {OWNERS_TOPIC} \
                  --set {CLEANUP_POLICY}=compact`"
@@ -267,7 +267,9 @@ impl Cluster {
         }
         if let Err(problem) = self.write_owners(&records).await {
             let released = plan.steps.values_mut().filter(|step| step.ownership == Ownership::Release);
-            released.for_each(|step| step.fail(problem.clone()));
+            for step in released {
+                step.fail(problem.clone());
+            }
         }
     }
 }

@@ -51,9 +51,9 @@ impl Cluster {
         let mut results = Vec::new();
         for batch in candidates.chunks(BATCH) {
             let mut query = PasswordQuery::default();
-            query.credentials.extend(batch.iter().map(|it| password_query::Credential {
-                name: it.user.into(),
-                mechanism: it.hash.code(),
+            query.credentials.extend(batch.iter().map(|check| password_query::Credential {
+                name: check.user.into(),
+                mechanism: check.hash.code(),
                 ..password_query::Credential::default()
             }));
             let stored = self.query_passwords(broker, &query).await?;

@@ -110,10 +110,10 @@ impl Cluster {
             let (Spec::Topic(desired), Some(state)) = (&document.spec, snapshot.topics.get(&document.id.name)) else {
                 continue;
             };
-            if desired.replicas.is_some_and(|it| (it, it) != state.replicas) {
+            if desired.replicas.is_some_and(|count| (count, count) != state.replicas) {
                 resized.push(document.id.name.clone());
             }
-            let is_removed = |it: &Setting| it.is_override && !desired.config.contains_key(&it.key);
+            let is_removed = |setting: &Setting| setting.is_override && !desired.config.contains_key(&setting.key);
             if state.settings.iter().any(|setting| is_removed(setting) && WATCHED_KEYS.contains(&setting.key.as_str()))
             {
                 inheriting.push(document.id.name.clone());
@@ -125,7 +125,9 @@ impl Cluster {
         }
 
         if let Err(error) = self.read_reassignments(&resized, snapshot).await {
-            resized.iter().for_each(|name| self.note_failure(name, &error, "cannot list reassignments", snapshot));
+            for name in resized.iter() {
+                self.note_failure(name, &error, "cannot list reassignments", snapshot);
+            }
         }
         if inheriting.is_empty() {
             return;
@@ -157,7 +159,8 @@ impl Cluster {
             let name = document.id.name.as_str();
             let (Spec::Topic(desired), Some(state)) = (&document.spec, snapshot.topics.get(name)) else { continue };
             if state.settings.iter().any(|setting| !setting.is_override && desired.config.contains_key(&setting.key)) {
-                partitions.extend((0..state.partitions).map(|it| (TopicPartition::new(name, it), OffsetSpec::Latest)));
+                partitions
+                    .extend((0..state.partitions).map(|index| (TopicPartition::new(name, index), OffsetSpec::Latest)));
             }
         }
         if partitions.is_empty() {
@@ -184,7 +187,9 @@ impl Cluster {
         match health::mirrors::describe(&self.admin).await {
             Err(error) => {
                 let operation = "it came through a mirror, and whether that still copies it is unknown";
-                copies.iter().for_each(|copy| self.note_failure(copy, &error, operation, snapshot));
+                for copy in copies.iter() {
+                    self.note_failure(copy, &error, operation, snapshot);
+                }
             }
             Ok(mirrors) => {
                 for mirror in &mirrors {

@@ -19,12 +19,12 @@ impl Cluster {
         snapshot.caller = self.caller().await;
 
         let mut selected = principals.to_vec();
-        let own = snapshot.caller.as_ref().map(|it| it.principals()).unwrap_or_default();
-        if own.iter().any(|it| principals.contains(it)) {
+        let own = snapshot.caller.as_ref().map(|caller| caller.principals()).unwrap_or_default();
+        if own.iter().any(|principal| principals.contains(principal)) {
             selected.extend(own);
         }
         let filters = match selected.len() <= MAX_FILTERED {
-            true => selected.iter().map(|it| Some(it.as_str())).collect(),
+            true => selected.iter().map(|principal| Some(principal.as_str())).collect(),
             false => vec![None],
         };
 
@@ -56,7 +56,7 @@ impl Cluster {
         for entry in entries {
             let Some(value) = entry.value else { continue };
             if entry.name == "super.users" {
-                snapshot.super_users = value.split(';').map(|it| it.trim().to_owned()).collect();
+                snapshot.super_users = value.split(';').map(|user| user.trim().to_owned()).collect();
             }
             snapshot.maps_certificates |= entry.name.ends_with("ssl.principal.mapping.rules") && value != "DEFAULT";
         }

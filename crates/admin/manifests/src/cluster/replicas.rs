@@ -54,7 +54,7 @@ impl Cluster {
 
     /// Changes the factors that shrink, or else the others.
     pub(super) async fn change_replicas(&mut self, plan: &mut Plan, shrinks: bool, observer: &dyn Observer) {
-        let selected = |plan: &Plan| targets(plan, &|it| it == shrinks);
+        let selected = |plan: &Plan| targets(plan, &|is_shrinking| is_shrinking == shrinks);
         let targets = selected(plan);
         if targets.is_empty() {
             return;
@@ -76,7 +76,7 @@ impl Cluster {
 
         let mut all = Vec::new();
         for target @ (name, factor) in targets {
-            let own: Vec<_> = partitions.extract_if(.., |it| *it.key.topic == **name).collect();
+            let own: Vec<_> = partitions.extract_if(.., |partition| *partition.key.topic == **name).collect();
             let factor = NonZeroUsize::new(*factor as usize).expect("a document's factor is positive");
             let planned = change_factor(&brokers, &own, factor)
                 .map_err(|obstacles| {
@@ -84,7 +84,7 @@ impl Cluster {
                 })
                 .and_then(|moves| check_isr(&layout, name, &moves).map(|()| moves));
             match planned {
-                Ok(moves) => all.extend(moves.into_iter().inspect(|it| reserve(&mut brokers, it))),
+                Ok(moves) => all.extend(moves.into_iter().inspect(|planned| reserve(&mut brokers, planned))),
                 Err(problem) => fail(plan, std::slice::from_ref(target), &problem),
             }
         }
@@ -98,7 +98,8 @@ impl Cluster {
         let layout = Snapshot::read(&self.admin, parts, style).await.map_err(|error| self.problem(&error.error))?;
 
         // The planner would wait for these moves, and then remove their throttle.
-        if let Some(other) = run::in_progress(&layout).iter().find(|it| !self.owners.is_moving(&it.key.topic)) {
+        if let Some(other) = run::in_progress(&layout).iter().find(|running| !self.owners.is_moving(&running.key.topic))
+        {
             return Err(Problem::new(format!("{} is being reassigned; apply again when that has finished", other.key)));
         }
         if let Some(finding) = Throttle::new(&layout, self.throttle).conflict() {
@@ -134,7 +135,7 @@ fn reserve(brokers: &mut [reassignment::plan::Broker], planned: &Move) {
 /// Rejects a move that would delete a complete replica and keep an incomplete one.
 fn check_isr(layout: &Snapshot, topic: &str, moves: &[Move]) -> Result<(), Problem> {
     let partitions: Vec<_> = layout.partitions.iter().filter(|partition| *partition.key.topic == *topic).collect();
-    for planned in moves.iter().filter(|it| it.to.len() < it.from.len()) {
+    for planned in moves.iter().filter(|planned| planned.to.len() < planned.from.len()) {
         let settled =
             partitions.iter().find(|partition| partition.key == planned.key && partition.reassignment.is_none());
         if let Some(id) = settled.and_then(|settled| planned.to.iter().find(|id| !settled.isr.contains(id))) {

@@ -30,11 +30,12 @@ impl Cluster {
 
     pub(super) async fn create_topics(&self, plan: &mut Plan, execution: Execution, observer: Option<&dyn Observer>) {
         let mut left: Vec<NewTopic> =
-            plan.runnable().iter().filter_map(|(_, it)| it.change.topic.create.clone()).collect();
+            plan.runnable().iter().filter_map(|(_, step)| step.change.topic.create.clone()).collect();
         let total = left.len();
         while !left.is_empty() {
-            observer.inspect(|it| it.progress((total - left.len()) as u64, total as u64, "creating topics"));
-            let rest = left.split_off(batch_length(&mut left.iter().map(|it| it.partitions.unwrap_or(1))));
+            observer
+                .inspect(|observer| observer.progress((total - left.len()) as u64, total as u64, "creating topics"));
+            let rest = left.split_off(batch_length(&mut left.iter().map(|topic| topic.partitions.unwrap_or(1))));
             for (name, outcome) in self.admin.create_topics(std::mem::replace(&mut left, rest), execution).await {
                 let Some(step) = plan.steps.get_mut(&ObjectId::new(Kind::Topic, &name)) else { continue };
                 match outcome {

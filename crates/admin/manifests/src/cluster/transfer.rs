@@ -68,8 +68,9 @@ impl Cluster {
                 }
 
                 // The new claim has the old one's rank, and comes first. So the object is never without an owner.
-                records.push(claim.record(id.kind.name(), &id.name, old.map(|it| it.since)));
-                let others = self.owners.claims_on(id.kind.name(), &id.name).iter().filter(|it| it.owner != owner);
+                records.push(claim.record(id.kind.name(), &id.name, old.map(|old| old.since)));
+                let others =
+                    self.owners.claims_on(id.kind.name(), &id.name).iter().filter(|other| other.owner != owner);
                 records.extend(others.map(|other| other.tombstone(id.kind.name(), &id.name)));
             }
             self.write_owners(&records).await?;

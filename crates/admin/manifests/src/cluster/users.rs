@@ -66,7 +66,9 @@ impl Cluster {
         let Some(Err(error)) = self.admin.delete_acls(vec![filter]).await.into_values().next() else { return };
         if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) {
             let problem = self.problem(&error).during("changing it needs Alter on the cluster");
-            plan.steps.values_mut().filter(|step| alters_access(step)).for_each(|step| step.fail(problem.clone()));
+            for step in plan.steps.values_mut().filter(|step| alters_access(step)) {
+                step.fail(problem.clone());
+            }
         }
     }
 

@@ -63,7 +63,8 @@ pub(super) fn read(
         _ => rule.require("operations")?.items()?,
     };
     for field in operations {
-        let operation = Operation::ALL.get(field.choice(&OPERATIONS)?).map_or(Granted::All, |it| Granted::One(*it));
+        let operation =
+            Operation::ALL.get(field.choice(&OPERATIONS)?).map_or(Granted::All, |operation| Granted::One(*operation));
         let principal = principal.into();
         acls.insert(Acl { kind, pattern, name: name.into(), principal, host: host.into(), operation, permission });
     }
@@ -96,11 +97,11 @@ fn read_host<'a>(field: &Field<'a>, notes: &mut Vec<String>) -> Result<&'a str, 
 }
 
 fn resource_type(acl: &Acl) -> &'static str {
-    RESOURCE_TYPES[ResourceType::ALL.iter().take_while(|it| **it != acl.kind).count()]
+    RESOURCE_TYPES[ResourceType::ALL.iter().take_while(|kind| **kind != acl.kind).count()]
 }
 
 fn operation(acl: &Acl) -> &'static str {
-    OPERATIONS[Operation::ALL.iter().take_while(|it| Granted::One(**it) != acl.operation).count()]
+    OPERATIONS[Operation::ALL.iter().take_while(|operation| Granted::One(**operation) != acl.operation).count()]
 }
 
 /// An ACL in a plan, such as `allow Read on topic prefix shop-`.
@@ -124,8 +125,8 @@ pub(super) fn write(acls: &BTreeSet<Acl>) -> Vec<Value> {
     let acls: Vec<&Acl> = acls.iter().collect();
     for alike in acls.chunk_by(|a, b| (a.kind, a.pattern, &a.name, &a.host) == (b.kind, b.pattern, &b.name, &b.host)) {
         for permission in [Permission::Allow, Permission::Deny] {
-            let selected = alike.iter().filter(|it| it.permission == permission);
-            let operations: Vec<&str> = selected.map(|it| operation(it)).collect();
+            let selected = alike.iter().filter(|acl| acl.permission == permission);
+            let operations: Vec<&str> = selected.map(|acl| operation(acl)).collect();
             if !operations.is_empty() {
                 rules.push(write_rule(alike[0], permission, operations));
             }

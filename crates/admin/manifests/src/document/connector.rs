@@ -23,8 +23,8 @@ pub(super) fn read(spec: &Field<'_>, metadata: &Field<'_>, notes: &mut Vec<Strin
     }
 
     let class = spec.require("class")?.name()?.to_owned();
-    let tasks = spec.integer("tasksMax", 1..=i32::MAX as u32)?.map(|it| it.to_string());
-    let version = spec.get("version").map(|it| it.name().map(str::to_owned)).transpose()?;
+    let tasks = spec.integer("tasksMax", 1..=i32::MAX as u32)?.map(|count| count.to_string());
+    let version = spec.get("version").map(|field| field.name().map(str::to_owned)).transpose()?;
     let mut config = spec.config(Numbers::FromHelm)?;
     for ((key, field), value) in OWN_FIELDS.into_iter().zip([Some(class), tasks, version]) {
         if config.remove(key).is_some_and(|ignored| Some(ignored) != value) {
@@ -35,7 +35,10 @@ pub(super) fn read(spec: &Field<'_>, metadata: &Field<'_>, notes: &mut Vec<Strin
     if config.insert("name".to_owned(), text.to_owned()).is_some_and(|ignored| ignored != text) {
         notes.push("`name` in spec.config is ignored, as in Strimzi; set metadata.name".to_owned());
     }
-    for key in ACTIONS.into_iter().filter(|key| metadata.get("annotations").is_some_and(|it| it.get(key).is_some())) {
+    for key in ACTIONS
+        .into_iter()
+        .filter(|key| metadata.get("annotations").is_some_and(|annotations| annotations.get(key).is_some()))
+    {
         notes.push(format!("the annotation {key} has no effect; use `vltava connect`, and remove it"));
     }
 

@@ -111,14 +111,14 @@ impl<'a> Field<'a> {
     pub(super) fn flag(&self, key: &str) -> Result<Option<bool>, Problem> {
         let Some(field) = self.get(key) else { return Ok(None) };
         let position = field.choice(&["true", "yes", "on", "false", "no", "off"]);
-        position.map(|it| Some(it < 3)).map_err(|_| field.expected("true or false"))
+        position.map(|index| Some(index < 3)).map_err(|_| field.expected("true or false"))
     }
 
     /// An optional whole number.
     pub(super) fn integer(&self, key: &str, range: RangeInclusive<u32>) -> Result<Option<u32>, Problem> {
         let Some(field) = self.get(key) else { return Ok(None) };
         let digits = number::whole(field.node.scalar().unwrap_or_default()).ok().flatten();
-        match digits.and_then(|it| it.parse().ok()).filter(|it| range.contains(it)) {
+        match digits.and_then(|digits| digits.parse().ok()).filter(|number| range.contains(number)) {
             Some(value) => Ok(Some(value)),
             None => Err(field.expected(&format!("a whole number from {} to {}", range.start(), range.end()))),
         }

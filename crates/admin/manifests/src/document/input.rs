@@ -72,7 +72,11 @@ impl Input {
     pub fn add_file(&mut self, file: &str, bytes: &[u8]) {
         assert!(!file.is_empty(), "a file has a name");
         match decode(bytes).and_then(|text| tree::parse(&json::without_surrogates(&text))) {
-            Ok(nodes) => nodes.iter().for_each(|node| self.add(file, node)),
+            Ok(nodes) => {
+                for node in &nodes {
+                    self.add(file, node);
+                }
+            }
             Err(problem) => self.report(in_file(problem, file)),
         }
     }
@@ -94,7 +98,9 @@ impl Input {
             // Helm prints an empty document for a template that is turned off.
             Content::Null => return Ok(()),
             Content::List(items) => {
-                items.iter().for_each(|item| self.add(file, item));
+                for item in items.iter() {
+                    self.add(file, item);
+                }
                 return Ok(());
             }
             _ => {}
@@ -147,12 +153,12 @@ impl Input {
     fn unused_secrets(&self, loaded: &Loaded) -> Vec<Problem> {
         let selected = loaded.documents.iter().map(|document| (document, document.mode == Mode::Managed));
         let mut used = BTreeSet::new();
-        for (document, is_applied) in selected.chain(loaded.deselected.iter().map(|it| (it, false))) {
+        for (document, is_applied) in selected.chain(loaded.deselected.iter().map(|document| (document, false))) {
             let Spec::User(user) = &document.spec else { continue };
             // Strimzi's Secret for a TLS user has its certificate.
             let is_tls = user.authentication.is_some_and(|authentication| authentication != Authentication::Scram);
             if user.password.is_some() || is_tls || !is_applied {
-                used.insert(user.password_from.as_ref().map_or(&document.name, |it| &it.name));
+                used.insert(user.password_from.as_ref().map_or(&document.name, |secret| &secret.name));
             }
         }
 
@@ -230,8 +236,8 @@ fn decode(bytes: &[u8]) -> Result<String, Problem> {
 }
 
 fn is_misspelt(node: &Node, kind: &str) -> bool {
-    let group = node.text_at(&["apiVersion"]).and_then(|it| it.split('/').next());
-    let is_ours = Kind::ALL.iter().any(|it| it.resource_kind().eq_ignore_ascii_case(kind));
+    let group = node.text_at(&["apiVersion"]).and_then(|version| version.split('/').next());
+    let is_ours = Kind::ALL.iter().any(|known| known.resource_kind().eq_ignore_ascii_case(kind));
     is_ours || (group == Some(resource::GROUP) && !OTHER_STRIMZI_KINDS.contains(&kind))
 }
 
@@ -245,12 +251,12 @@ fn secret_value(secret: &Node, key: &str, lookup: &Lookup<'_>) -> Result<Option<
     }
     root.allow(&["apiVersion", "kind", "metadata", "type", "immutable", "data", "stringData"])?;
 
-    let [plain, encoded] = ["stringData", "data"].map(|name| root.get(name).and_then(|it| it.get(key)));
+    let [plain, encoded] = ["stringData", "data"].map(|name| root.get(name).and_then(|section| section.get(key)));
     let (value, field) = match (plain, encoded) {
         (Some(field), _) => (resolve(&field, lookup)?, field),
         (None, Some(field)) => {
             let bytes = STANDARD.decode(field.text()?.replace(['\n', ' '], "")).ok();
-            let value = bytes.and_then(|it| String::from_utf8(it).ok());
+            let value = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
             (value.ok_or_else(|| field.problem("must be UTF-8 text in Base64; put plain text in `stringData`"))?, field)
         }
         (None, None) => return Ok(None),

@@ -16,9 +16,10 @@ pub(super) fn whole(text: &str) -> Result<Option<String>, Rounded> {
     let fraction = fraction.trim_end_matches('0');
     let mut digits = integer.replace('_', "") + fraction;
 
-    let exponent = exponent.parse::<usize>().ok().filter(|it| *it <= MAX_EXPONENT);
+    let exponent = exponent.parse::<usize>().ok().filter(|exponent| *exponent <= MAX_EXPONENT);
     let zeros = exponent.and_then(|exponent| exponent.checked_sub(fraction.len()));
-    let is_number = integer.starts_with(|it: char| it.is_ascii_digit()) && digits.bytes().all(|it| it.is_ascii_digit());
+    let is_number = integer.starts_with(|letter: char| letter.is_ascii_digit())
+        && digits.bytes().all(|digit| digit.is_ascii_digit());
     let Some(zeros) = zeros.filter(|_| is_number) else { return Ok(None) };
     if !fraction.is_empty() && digits.trim_start_matches('0').len() > EXACT_DIGITS {
         return Err(Rounded);

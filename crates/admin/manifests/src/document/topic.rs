@@ -16,8 +16,8 @@ pub(super) fn read(spec: &Field<'_>, metadata: &Field<'_>) -> Result<Topic, Prob
     }
 
     Ok(Topic {
-        partitions: spec.integer("partitions", 1..=i32::MAX as u32)?.map(|it| it as i32),
-        replicas: spec.integer("replicas", 1..=i16::MAX as u32)?.map(|it| it as i16),
+        partitions: spec.integer("partitions", 1..=i32::MAX as u32)?.map(|count| count as i32),
+        replicas: spec.integer("replicas", 1..=i16::MAX as u32)?.map(|count| count as i16),
         // As in the flags, a size or a duration may have a unit. The brokers take and report only numbers.
         config: config::units::all_plain(spec.config(Numbers::All)?).into_iter().collect(),
     })

@@ -48,7 +48,7 @@ impl Node {
             Value::String(text) => Content::Quoted(text.clone()),
             Value::Array(items) => Content::List(items.iter().map(Node::from_json).collect()),
             Value::Object(map) => {
-                Content::Map(map.iter().map(|(key, it)| (key.clone(), Node::from_json(it))).collect())
+                Content::Map(map.iter().map(|(key, value)| (key.clone(), Node::from_json(value))).collect())
             }
         };
         Node::new(0, content)
@@ -124,7 +124,7 @@ fn with_advice(mut problem: Problem, text: &str) -> Problem {
         problem.message += "; remove the Markdown fence";
     } else if text.contains(":\u{a0}") {
         problem.message += "; the file has a no-break space after a colon, where YAML needs a plain space";
-    } else if indent.contains(|it| it != ' ') {
+    } else if indent.contains(|letter| letter != ' ') {
         problem.message += "; indent with plain spaces";
     } else if line.trim_end().ends_with(" *") {
         problem.message += "; put * in quotes";

@@ -54,7 +54,8 @@ fn check_name(metadata: &Field<'_>, id: &ObjectId, user: &User) -> Result<(), Pr
         return Err(name.problem(&format!("can have at most {MAX_COMMON_NAME_CHARS} characters for a TLS user")));
     }
 
-    let Some(principal) = metadata.get("annotations").and_then(|it| it.get(PRINCIPAL_ANNOTATION)) else {
+    let Some(principal) = metadata.get("annotations").and_then(|annotations| annotations.get(PRINCIPAL_ANNOTATION))
+    else {
         return Ok(());
     };
     if Principal::parse(principal.name()?).is_err() || id.user_name().is_some() {
@@ -98,7 +99,8 @@ fn read_quotas(quotas: &Field<'_>, user: &mut User) -> Result<(), Problem> {
     quotas.allow(&QUOTAS.map(|(field, _)| field))?;
     for (name, key) in QUOTAS {
         let Some(field) = quotas.get(name) else { continue };
-        let value = field.text()?.replace('_', "").parse::<f64>().ok().filter(|it| it.is_finite() && *it > 0.0);
+        let value =
+            field.text()?.replace('_', "").parse::<f64>().ok().filter(|number| number.is_finite() && *number > 0.0);
         let value = value.ok_or_else(|| field.problem("must be a number above 0; remove it for no limit"))?;
         user.quotas.insert(key.to_owned(), value);
     }

@@ -22,7 +22,7 @@ impl Document {
             _ => resource_name(&id.name),
         };
         if let Spec::User(user @ User { authentication: None, .. }) = &mut spec
-            && let Some(common_name) = name.strip_prefix("CN=").filter(|it| resource_name(it) == *it)
+            && let Some(common_name) = name.strip_prefix("CN=").filter(|name| resource_name(name) == *name)
         {
             user.authentication = Some(Authentication::TlsExternal);
             name = common_name.to_owned();
@@ -53,7 +53,7 @@ impl Document {
 
         let mut spec = json!({});
         match &self.spec {
-            Spec::Topic(topic) => write_topic(topic, Some(&self.id.name).filter(|it| **it != self.name), &mut spec),
+            Spec::Topic(topic) => write_topic(topic, Some(&self.id.name).filter(|name| **name != self.name), &mut spec),
             Spec::User(user) => write_user(user, &mut spec),
             Spec::Connector(connector) => write_connector(connector, &mut spec),
         }
@@ -67,15 +67,17 @@ impl Document {
 
 /// The name itself if it is a DNS subdomain, or else a similar name with a hash.
 fn resource_name(name: &str) -> String {
-    let is_simple = |it: char| it.is_ascii_lowercase() || it.is_ascii_digit();
-    let is_label =
-        |it: &str| it.starts_with(is_simple) && it.ends_with(is_simple) && it.replace('-', "").chars().all(is_simple);
+    let is_simple = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
+    let is_label = |label: &str| {
+        label.starts_with(is_simple) && label.ends_with(is_simple) && label.replace('-', "").chars().all(is_simple)
+    };
     if name.split('.').all(is_label) {
         return name.to_owned();
     }
 
     let lower = name.to_ascii_lowercase();
-    let stem: String = lower.chars().take(MAX_STEM_CHARS).map(|it| if is_simple(it) { it } else { '-' }).collect();
+    let stem: String =
+        lower.chars().take(MAX_STEM_CHARS).map(|letter| if is_simple(letter) { letter } else { '-' }).collect();
     // FNV-1a.
     let hash = name.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
     format!("{}-{hash:08x}", stem.trim_end_matches('-')).trim_start_matches('-').to_owned()
@@ -164,7 +166,7 @@ fn write_value(value: &Value, indent: usize, yaml: &mut String) {
 /// Quotes all text that a YAML 1.1 reader could take for something else.
 fn scalar(text: &str) -> String {
     const KEYWORDS: [&str; 9] = ["true", "false", "yes", "no", "on", "off", "y", "n", "null"];
-    let is_word = text.starts_with(|it: char| it.is_ascii_alphabetic())
+    let is_word = text.starts_with(|letter: char| letter.is_ascii_alphabetic())
         && text.chars().all(|char| char.is_ascii_alphanumeric() || "-_./".contains(char));
     if is_word && !KEYWORDS.iter().any(|keyword| keyword.eq_ignore_ascii_case(text)) {
         return text.to_owned();

@@ -109,8 +109,8 @@ fn compare_secret(step: &mut Step, key: &str, stored: &ConnectorStatus) {
 }
 
 fn compare_state(step: &mut Step, desired: ConnectorState, status: Option<&ConnectorStatus>) {
-    let old = status.and_then(|it| it.state);
-    let has_failed = status.is_some_and(|it| it.has_failed);
+    let old = status.and_then(|status| status.state);
+    let has_failed = status.is_some_and(|status| status.has_failed);
     if has_failed {
         step.notes.push("it has failed; `vltava connect status` shows why".to_owned());
     }
@@ -156,7 +156,7 @@ pub(super) fn remove(step: &mut Step, id: &ObjectId, claim: &Claim, request: &Re
         keep_unapplied(step, claim);
         return false;
     }
-    step.remaining_claim = Some(remaining).filter(|it| !it.identity.is_empty());
+    step.remaining_claim = Some(remaining).filter(|claim| !claim.identity.is_empty());
     if snapshot.connectors.contains_key(&id.name) {
         step.action = Action::Remove;
         step.add_line('-', "configuration".to_owned(), Some("deletes the connector"));

@@ -31,7 +31,7 @@ pub(super) fn reject_takeover(step: &mut Step, id: &ObjectId, state: &UserState,
         && change.revoked.is_empty()
         && change.removed.is_empty()
         && change.quotas.is_empty()
-        && change.added.iter().all(|it| it.permission == Permission::Allow);
+        && change.added.iter().all(|acl| acl.permission == Permission::Allow);
     // An owner could set a password with its next run.
     if request.force_adoption || (only_allows && request.owner.is_none()) {
         return;
@@ -53,8 +53,8 @@ pub(super) fn reject_takeover(step: &mut Step, id: &ObjectId, state: &UserState,
 
 /// Why the cluster depends on a user, if it does.
 pub(super) fn privilege(id: &ObjectId, state: &UserState, all: &Snapshot) -> Option<&'static str> {
-    let mapped = id.without_cn().filter(|_| all.maps_certificates).map(|it| it.name);
-    if all.super_users.iter().any(|it| *it == id.name || Some(it) == mapped.as_ref()) {
+    let mapped = id.without_cn().filter(|_| all.maps_certificates).map(|id| id.name);
+    if all.super_users.iter().any(|user| *user == id.name || Some(user) == mapped.as_ref()) {
         return Some("a super user");
     }
     let mut acls =

@@ -251,7 +251,7 @@ impl Step {
             Some(ErrorCode::InvalidPartitions) => "partitions",
             _ => &problem.message,
         };
-        let words = subject.split(|it: char| !it.is_alphanumeric() && !"._-".contains(it));
+        let words = subject.split(|letter: char| !letter.is_alphanumeric() && !"._-".contains(letter));
         let mut words = words.map(|word| word.trim_end_matches('.'));
         let field = words.find_map(|word| self.field_lines.iter().find(|(key, _)| key == word));
 
@@ -310,6 +310,7 @@ fn named(documents: &[&Document], request: &Request, snapshot: &Snapshot) -> Ste
         field_lines: document.lines.clone(),
         ..Step::default()
     };
+
     // What only adds cannot contradict itself, so the chart may write one document for each ACL.
     if documents.len() > 1 && !(request.add_only && id.kind == Kind::User) {
         step.reject(format!("it is also defined at {}; remove one document", documents[0].origin));
@@ -317,7 +318,7 @@ fn named(documents: &[&Document], request: &Request, snapshot: &Snapshot) -> Ste
     }
 
     let claim = snapshot.claims.get(id);
-    let own_claim = claim.filter(|it| Some(&it.owner) == request.owner.as_ref());
+    let own_claim = claim.filter(|claim| Some(&claim.owner) == request.owner.as_ref());
     if document.mode != Mode::Managed {
         exempt(&mut step, id.kind, document.mode, own_claim);
         return step;
@@ -347,6 +348,7 @@ fn named(documents: &[&Document], request: &Request, snapshot: &Snapshot) -> Ste
         Spec::User(_) => user::compare(&mut step, id, documents, request, snapshot),
         Spec::Connector(desired) => connector::compare(&mut step, id, desired, request, snapshot),
     };
+
     match claim {
         // A run without an owner may name any object that it does not change, so that an export applies.
         Some(claim) if own_claim.is_none() && (request.owner.is_some() || step.differs() || step.sets_secrets()) => {
@@ -410,7 +412,7 @@ fn take_ownership(
     let claim = Claim {
         owner: owner.clone(),
         identity,
-        since: own_claim.map_or(0, |it| it.since),
+        since: own_claim.map_or(0, |claim| claim.since),
         resource: Some(document.name.clone()).filter(|name| name != object),
         credential: step.change.user.initial_credential,
         ..Claim::default()

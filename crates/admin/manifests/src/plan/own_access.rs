@@ -28,7 +28,7 @@ pub(super) fn protect(plan: &mut Plan, snapshot: &Snapshot) {
     for id in &ids {
         let Some(step) = plan.steps.get_mut(id) else { continue };
         let change = &step.change.user;
-        if !change.removed.is_empty() || change.added.iter().any(|it| it.permission == Permission::Deny) {
+        if !change.removed.is_empty() || change.added.iter().any(|acl| acl.permission == Permission::Deny) {
             step.reject(format!("the caller {} would lose {lost}; {REMEDY}", caller.principal));
         }
     }
@@ -47,7 +47,8 @@ fn protect_credential(plan: &mut Plan, caller: &Caller) {
 
 /// A permission that a run needs, and that the caller's ACLs grant before the plan but not after it.
 fn lost_permission(plan: &Plan, snapshot: &Snapshot, caller: &Caller, ids: &[ObjectId]) -> Option<String> {
-    let before: Vec<&Acl> = ids.iter().filter_map(|id| snapshot.users.get(&id.name)).flat_map(|it| &it.acls).collect();
+    let before: Vec<&Acl> =
+        ids.iter().filter_map(|id| snapshot.users.get(&id.name)).flat_map(|user| &user.acls).collect();
     let mut after = before.clone();
     for step in ids.iter().filter_map(|id| plan.steps.get(id)) {
         after.retain(|acl| !step.change.user.removed.contains(acl));

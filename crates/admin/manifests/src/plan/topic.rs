@@ -163,7 +163,7 @@ fn compare_replicas(step: &mut Step, desired: &Topic, state: &TopicState, reques
         Some(setting) if !setting.is_override => Some(&setting.value),
         _ => snapshot.topic_defaults.get(MIN_ISR),
     };
-    let min_isr = desired.config.get(MIN_ISR).or(inherited).and_then(|it| it.trim().parse::<i16>().ok());
+    let min_isr = desired.config.get(MIN_ISR).or(inherited).and_then(|text| text.trim().parse::<i16>().ok());
     if let Some(min_isr) = min_isr.filter(|min_isr| new < highest && new < *min_isr) {
         step.reject(format!("replicas would be below {MIN_ISR}, which is {min_isr}; lower that too"));
     }
@@ -222,7 +222,8 @@ fn remove_keys(step: &mut Step, desired: &Topic, state: &TopicState, is_adoption
             Some(default) => format!("{}: {} (the brokers' default is {default})", old.key, old.value),
             None => format!("{}: {}", old.key, old.value),
         };
-        let is_understood = WATCHED_KEYS.contains(&old.key.as_str()) || TUNING.iter().any(|it| old.key.starts_with(it));
+        let is_understood =
+            WATCHED_KEYS.contains(&old.key.as_str()) || TUNING.iter().any(|prefix| old.key.starts_with(prefix));
         let unknown = (is_adoption && !is_understood).then_some("may change what the topic's clients rely on");
         let risk = risk(&old.key, &old.value, default).or(unknown);
         step.losses.extend(risk.map(|risk| format!("remove `{text}`, which {risk}")));
@@ -233,7 +234,7 @@ fn remove_keys(step: &mut Step, desired: &Topic, state: &TopicState, is_adoption
 
 /// The note on an override that keeps a topic's records in the object store, although its document lacks the key.
 fn note_on_kept_storage(old: &Setting, desired: &Topic, state: &TopicState) -> Option<String> {
-    let ends_diskless = desired.config.get(DISKLESS).is_some_and(|it| it.trim().eq_ignore_ascii_case("false"));
+    let ends_diskless = desired.config.get(DISKLESS).is_some_and(|value| value.trim().eq_ignore_ascii_case("false"));
     match (old.key.as_str(), old.value.as_str()) {
         // The backup of all topics uses the mode `always`, and needs no note on each topic.
         (DISKLESS, "true") if state.value(DIRECT) != Some("always") => Some(format!(
@@ -256,7 +257,7 @@ pub fn outlasts_runs(key: &str) -> bool {
 /// Whether the cluster has set this override. Removing it would end the topic's backup.
 fn is_set_by_cluster(setting: &Setting, state: &TopicState) -> bool {
     let is_diskless = state.value(DISKLESS) == Some("true");
-    let only_compacts = state.value(CLEANUP_POLICY).is_some_and(|it| !it.contains("delete"));
+    let only_compacts = state.value(CLEANUP_POLICY).is_some_and(|policy| !policy.contains("delete"));
     match (setting.key.as_str(), setting.value.as_str()) {
         (REMOTE, "true") => is_diskless,
         (RETENTION_MS, "-1") => is_diskless && only_compacts,
@@ -291,7 +292,7 @@ fn is_same(old: &Setting, new: &str) -> bool {
 
 /// The distinct items of a list, sorted.
 fn items(list: &str) -> Vec<&str> {
-    let mut items: Vec<&str> = list.split(',').map(str::trim).filter(|it| !it.is_empty()).collect();
+    let mut items: Vec<&str> = list.split(',').map(str::trim).filter(|item| !item.is_empty()).collect();
     items.sort_unstable();
     items.dedup();
     items
@@ -381,7 +382,7 @@ pub(super) fn remove(step: &mut Step, id: &ObjectId, claim: &Claim, request: &Re
     step.add_line('-', format!("partitions: {}", state.partitions), Some("deletes all records"));
     step.change.topic.delete = Some(state.id);
     // DeleteTopics has no validate_only.
-    if state.value(PROTECTION).is_some_and(|it| it.eq_ignore_ascii_case("true")) {
+    if state.value(PROTECTION).is_some_and(|value| value.eq_ignore_ascii_case("true")) {
         step.reject(format!("{PROTECTION} forbids its deletion; first set that key to false"));
     }
     true

@@ -63,7 +63,7 @@ pub(super) fn compare(
         .password
         .as_ref()
         .and_then(|password| password.text.as_ref())
-        .is_some_and(|it| it.ends_with(['\n', '\r']))
+        .is_some_and(|text| text.ends_with(['\n', '\r']))
     {
         let remedy = "encode it with `printf %s`, not `echo`, or write `|-` for `|`";
         step.notes.push(format!("its password ends in a line break, which clients must send too; {remedy}"));
@@ -76,13 +76,14 @@ pub(super) fn compare(
     // A mirror copies the owners, but no quota and not every ACL. A limit that the owner puts back takes nothing away.
     let is_restored = is_own_copy(id, request, snapshot);
     if !is_restored {
-        let denials = step.change.user.added.iter().filter(|it| it.permission == Permission::Deny);
+        let denials = step.change.user.added.iter().filter(|acl| acl.permission == Permission::Deny);
         step.losses.extend(denials.map(|denial| format!("add `{}`", acl::describe(denial))));
     }
     compare_quotas(step, &desired, state, request.add_only, is_restored || *state == absent);
     if *state == absent && step.differs() {
         step.action = Action::Create;
     }
+
     let is_adoption = snapshot.is_adoption(id);
     if is_adoption {
         guards::reject_takeover(step, id, state, request, snapshot);
@@ -90,11 +91,13 @@ pub(super) fn compare(
     if is_adoption && request.owner.is_some() && *state != absent {
         guard_adoption(step, id, state, request);
     }
+
     // Not even a forced transfer allows this, because its message has not named the password.
     let is_set_by_others = |claim: &Claim| claim.transfer.is_some() || claim.identity.ends_with(PROVIDED);
     if is_adoption || snapshot.claims.get(id).is_some_and(is_set_by_others) {
         reject_generated_password(step, id, state);
     }
+
     let is_provided = desired.password.is_some_and(|password| password.is_provided);
     Some(format!("{}{}", snapshot.cluster_id, if is_provided { PROVIDED } else { "" }))
 }
@@ -161,6 +164,7 @@ fn compare_credentials(step: &mut Step, desired: &User, state: &UserState, reque
     // An owner sets even the same password once, so that it notices the next change by hand. That would end an old
     // password, so it waits for the end of a rotation.
     let is_current = is_rotating || (is_same && (request.owner.is_none() || !is_set_by_hand(state)));
+
     match (desired.authentication, &desired.password) {
         (Some(Authentication::Scram), Some(_)) if has_credential && is_current => {}
         (Some(Authentication::Scram), Some(password)) => {
@@ -227,7 +231,7 @@ fn track_credential(
     let is_changed = !has_password || is_set_by_hand(state) || at_source.is_some();
     let is_renewed = is_changed && password.is_some_and(|password| password.is_new);
     if at_source == Some(AtSource::Intact) || is_renewed || !step.change.user.revoked.is_empty() {
-        recorded.take_if(|it| *it == Credential::Password);
+        recorded.take_if(|credential| *credential == Credential::Password);
     }
 
     if password.is_some() && recorded == Some(Credential::Password) {
@@ -318,7 +322,7 @@ fn compare_quotas(step: &mut Step, desired: &User, state: &UserState, add_only: 
         let old = state.quotas.get(key).copied();
         let new = desired.quotas.get(key).copied();
         if old != new && !(add_only && new.is_none()) {
-            let [old_text, new_text] = [old, new].map(|value| value.map(|it| it.to_string()));
+            let [old_text, new_text] = [old, new].map(|value| value.map(|value| value.to_string()));
             // No quota is no limit.
             let is_lower = new.is_some_and(|new| old.map_or(!is_new, |old| new < old));
             let risk = is_lower.then_some("throttles the user earlier");

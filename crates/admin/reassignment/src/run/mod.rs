@@ -67,11 +67,11 @@ pub struct Load {
 pub fn in_progress(snapshot: &Snapshot) -> Vec<Move> {
     let moving = snapshot.partitions.iter().filter(|partition| partition.reassignment.is_some());
     moving
-        .map(|it| Move {
-            key: it.key.clone(),
-            from: it.origin(),
-            to: it.target(),
-            bytes: snapshot.size_of(it),
+        .map(|partition| Move {
+            key: partition.key.clone(),
+            from: partition.origin(),
+            to: partition.target(),
+            bytes: snapshot.size_of(partition),
             reason: Reason::Requested,
         })
         .collect()
@@ -79,7 +79,7 @@ pub fn in_progress(snapshot: &Snapshot) -> Vec<Move> {
 
 /// The final replicas of every partition that moves.
 pub fn targets(resumed: &[Move], moves: &[Move]) -> BTreeMap<TopicPartition, Vec<NodeId>> {
-    resumed.iter().chain(moves).map(|it| (it.key.clone(), it.to.clone())).collect()
+    resumed.iter().chain(moves).map(|planned| (planned.key.clone(), planned.to.clone())).collect()
 }
 
 /// Each broker's load before and after a run.
@@ -116,9 +116,9 @@ pub async fn execute(
     Mover::new(admin, observer, &resumed, moves).run(throttle, max_moves).await?;
     throttle.remove(admin, observer).await?;
     let targets = targets(&resumed, moves);
-    let displaced = throttle
-        .snapshot
-        .select(|it| targets.contains_key(&it.key) || (elects_all && it.leader != it.replicas.first().copied()));
+    let displaced = throttle.snapshot.select(|partition| {
+        targets.contains_key(&partition.key) || (elects_all && partition.leader != partition.replicas.first().copied())
+    });
     mover::verify(admin, targets).await?;
     mover::elect(admin, observer, &displaced).await
 }
@@ -126,10 +126,11 @@ pub async fn execute(
 /// Removes the moves of partitions without a leader from a cancellation, and returns a warning if there are any.
 /// A cancellation deletes the new replicas, and theirs may have the only records.
 pub fn spare_leaderless(snapshot: &Snapshot, moves: &mut Vec<Move>) -> Option<String> {
-    let leaderless: BTreeSet<TopicPartition> = snapshot.select(|it| it.leader.is_none()).into_iter().collect();
-    let spared: Vec<Move> = moves.extract_if(.., |it| leaderless.contains(&it.key)).collect();
+    let leaderless: BTreeSet<TopicPartition> =
+        snapshot.select(|partition| partition.leader.is_none()).into_iter().collect();
+    let spared: Vec<Move> = moves.extract_if(.., |planned| leaderless.contains(&planned.key)).collect();
     let first = &spared.first()?.key;
-    let keys: Vec<&TopicPartition> = spared.iter().map(|it| &it.key).collect();
+    let keys: Vec<&TopicPartition> = spared.iter().map(|planned| &planned.key).collect();
     Some(format!(
         "not cancelled, because the new replicas of a partition without a leader may have its only records: {}; \
          to delete them anyway, run `vltava partitions reassign --cancel {}:{}` for each",
@@ -142,7 +143,8 @@ pub fn spare_leaderless(snapshot: &Snapshot, moves: &mut Vec<Move>) -> Option<St
 /// A warning if some of these reassigned partitions have no leader. It omits the topics that the user may not describe.
 pub async fn warning_for_leaderless(admin: &Admin, partitions: &[TopicPartition]) -> Option<String> {
     let described = describe(admin, partitions).await;
-    let leaderless = Vec::from_iter(described.iter().filter(|(_, it)| it.leader.is_none()).map(|(key, _)| key));
+    let leaderless =
+        Vec::from_iter(described.iter().filter(|(_, partition)| partition.leader.is_none()).map(|(key, _)| key));
     (!leaderless.is_empty()).then(|| {
         let names = some_of(&leaderless);
         format!("new replicas stay empty while these partitions have no leader: {names}; see `vltava cluster health`")
@@ -151,7 +153,7 @@ pub async fn warning_for_leaderless(admin: &Admin, partitions: &[TopicPartition]
 
 /// Cancels reassignments. Each move leads back to the old replicas. Those that are too late are removed from the list.
 pub async fn cancel(admin: &Admin, moves: &mut Vec<Move>) -> Result<(), Error> {
-    let outcomes = admin.alter_partition_reassignments(moves.iter().map(|it| (it.key.clone(), None))).await;
+    let outcomes = admin.alter_partition_reassignments(moves.iter().map(|planned| (planned.key.clone(), None))).await;
     let mut ended = Vec::new();
     for (key, outcome) in outcomes {
         match outcome {
@@ -167,14 +169,18 @@ pub async fn cancel(admin: &Admin, moves: &mut Vec<Move>) -> Result<(), Error> {
     // but a broker's metadata may lag behind the controller.
     let mut now = describe(admin, &ended).await;
     for _ in 0..METADATA_RETRIES {
-        let is_stale = |it: &Move| now.get(&it.key).is_some_and(|now| ![&it.from, &it.to].contains(&&now.replicas));
+        let is_stale = |planned: &Move| {
+            now.get(&planned.key).is_some_and(|now| ![&planned.from, &planned.to].contains(&&now.replicas))
+        };
         if !moves.iter().any(is_stale) {
             break;
         }
         tokio::time::sleep(METADATA_INTERVAL).await;
         now = describe(admin, &ended).await;
     }
-    moves.retain(|it| !ended.contains(&it.key) || now.get(&it.key).is_some_and(|now| now.replicas == it.to));
+    moves.retain(|planned| {
+        !ended.contains(&planned.key) || now.get(&planned.key).is_some_and(|now| now.replicas == planned.to)
+    });
     Ok(())
 }
 

@@ -47,7 +47,7 @@ impl<'a> Mover<'a> {
         moves: &'a [Move],
     ) -> Mover<'a> {
         let total = (resumed.len() + moves.len(), resumed.iter().chain(moves).map(Move::copied_bytes).sum());
-        let running = resumed.iter().map(|it| (&it.key, it)).collect();
+        let running = resumed.iter().map(|planned| (&planned.key, planned)).collect();
         Mover {
             admin,
             observer,
@@ -63,23 +63,27 @@ impl<'a> Mover<'a> {
     pub(super) async fn run(mut self, throttle: &mut Throttle<'_>, max_moves: usize) -> Result<(), Error> {
         let resumed: Vec<&Move> = self.running.values().copied().collect();
         throttle.apply(self.admin, &resumed, &resumed).await?;
+
         let mut measured = Instant::now();
         let mut advanced = Instant::now();
         let mut furthest = 0;
         while !self.pending.is_empty() || !self.running.is_empty() {
             self.start_next(throttle, max_moves).await?;
             sleep(POLL_INTERVAL).await;
+
             let listed = self.admin.list_partition_reassignments(None).await?;
             let ended = self.running.extract_if(.., |key, _| !listed.contains_key(*key));
-            let targets = ended.map(|(key, it)| (key.clone(), it.to.clone())).collect();
+            let targets = ended.map(|(key, planned)| (key.clone(), planned.to.clone())).collect();
             // If another client has cancelled these moves, the run must not start the next ones.
             if !self.pending.is_empty() {
                 verify(self.admin, targets).await?;
             }
+
             if measured.elapsed() > MEASURE_INTERVAL {
                 self.measure().await;
                 measured = Instant::now();
             }
+
             let done = self.show_progress();
             if done > furthest {
                 furthest = done;
@@ -97,23 +101,27 @@ impl<'a> Mover<'a> {
         let mut copies = max_moves.saturating_sub(self.running.len());
         let mut reorders = PARTITIONS_PER_REQUEST;
         let mut starting: Vec<&'a Move> = Vec::new();
-        self.pending.retain(|&it| {
-            let slots = if it.added().next().is_some() { &mut copies } else { &mut reorders };
-            let waits = *slots == 0 || self.running.contains_key(&it.key);
+        self.pending.retain(|&planned| {
+            let slots = if planned.added().next().is_some() { &mut copies } else { &mut reorders };
+            let waits = *slots == 0 || self.running.contains_key(&planned.key);
             if !waits {
                 *slots -= 1;
-                starting.push(it);
+                starting.push(planned);
             }
             waits
         });
-        self.running.extend(starting.iter().map(|&it| (&it.key, it)));
+
+        self.running.extend(starting.iter().map(|&planned| (&planned.key, planned)));
         let running: Vec<&Move> = self.running.values().copied().collect();
         throttle.apply(self.admin, &starting, &running).await?;
+
         let (moved, resized): (Vec<&Move>, Vec<&Move>) =
-            starting.into_iter().partition(|it| it.from.len() == it.to.len());
-        let mut outcomes = self.admin.move_partitions(moved.iter().map(|it| (it.key.clone(), it.to.clone()))).await;
-        let resized = resized.iter().map(|it| (it.key.clone(), Some(it.to.clone())));
+            starting.into_iter().partition(|planned| planned.from.len() == planned.to.len());
+        let mut outcomes =
+            self.admin.move_partitions(moved.iter().map(|planned| (planned.key.clone(), planned.to.clone()))).await;
+        let resized = resized.iter().map(|planned| (planned.key.clone(), Some(planned.to.clone())));
         outcomes.extend(self.admin.alter_partition_reassignments(resized).await);
+
         for (key, outcome) in outcomes {
             if let Some(error) = outcome.err().filter(|error| !is_deleted(error)) {
                 return Err(about(error, format!("cannot move {key}")));
@@ -124,7 +132,7 @@ impl<'a> Mover<'a> {
 
     /// Measures the copied bytes for the progress bar, and warns of each target broker that stops responding.
     async fn measure(&mut self) {
-        let receivers: BTreeSet<NodeId> = self.running.values().flat_map(|it| it.added()).collect();
+        let receivers: BTreeSet<NodeId> = self.running.values().flat_map(|planned| planned.added()).collect();
         let directories = self.admin.within(MEASURE_INTERVAL).describe_log_dirs(receivers).await;
         let mut down = BTreeSet::new();
         for (&id, outcome) in &directories {
@@ -137,10 +145,10 @@ impl<'a> Mover<'a> {
             }
         }
         self.down = down;
-        let copied = |it: &Move| -> u64 {
-            it.added().filter_map(|id| Some(size_in(directories.get(&id)?.as_ref().ok()?, &it.key))).sum()
+        let copied = |planned: &Move| -> u64 {
+            planned.added().filter_map(|id| Some(size_in(directories.get(&id)?.as_ref().ok()?, &planned.key))).sum()
         };
-        self.copied = self.running.iter().map(|(&key, &it)| (key, copied(it))).collect();
+        self.copied = self.running.iter().map(|(&key, &planned)| (key, copied(planned))).collect();
     }
 
     /// Returns a number that grows with every copied byte and every finished move.
@@ -149,7 +157,7 @@ impl<'a> Mover<'a> {
         let unfinished = || self.pending.iter().chain(self.running.values());
         let finished = moves - unfinished().count();
         let partial: u64 = self.running.keys().filter_map(|key| self.copied.get(key)).sum();
-        let copied = bytes - unfinished().map(|it| it.copied_bytes()).sum::<u64>() + partial;
+        let copied = bytes - unfinished().map(|planned| planned.copied_bytes()).sum::<u64>() + partial;
         let done = copied + finished as u64 * MOVE_WEIGHT;
         let work = (done, bytes + moves as u64 * MOVE_WEIGHT);
         self.observer.progress(Progress { moves: (finished, moves), bytes: (copied.min(bytes), bytes), work });

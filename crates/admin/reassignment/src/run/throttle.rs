@@ -81,13 +81,13 @@ impl<'a> Throttle<'a> {
     /// Throttles the `starting` moves. The lists name only `running` moves, which include them, because the size of a
     /// configuration value is limited.
     pub(super) async fn apply(&mut self, admin: &Admin, starting: &[&Move], running: &[&Move]) -> Result<(), Error> {
-        let copies = |it: &&&Move| it.added().next().is_some();
-        let topics: BTreeSet<&str> = starting.iter().filter(copies).map(|it| &*it.key.topic).collect();
+        let copies = |planned: &&&Move| planned.added().next().is_some();
+        let topics: BTreeSet<&str> = starting.iter().filter(copies).map(|planned| &*planned.key.topic).collect();
         let Some(rate) = self.rate.filter(|_| !topics.is_empty()) else { return Ok(()) };
         let mut changes = Vec::new();
         for topic in topics {
             let moves: Vec<&Move> =
-                running.iter().filter(copies).filter(|it| *it.key.topic == *topic).copied().collect();
+                running.iter().filter(copies).filter(|planned| *planned.key.topic == *topic).copied().collect();
             let lists = self.changeable_lists(topic).into_iter().map(|key| ConfigChange::set(key, list(key, &moves)));
             changes.push((ConfigResource::topic(topic), lists.collect()));
             self.topics.insert(topic.to_owned());
@@ -129,9 +129,10 @@ impl<'a> Throttle<'a> {
 
 /// Any present replica may be the leader that sends. Only the new replicas are throttled as followers.
 fn list(key: &str, moves: &[&Move]) -> String {
-    let entries = moves.iter().flat_map(|it| {
-        let brokers: Vec<NodeId> = if key == THROTTLED_LEADERS { it.from.clone() } else { it.added().collect() };
-        brokers.into_iter().map(move |broker| format!("{}:{broker}", it.key.partition))
+    let entries = moves.iter().flat_map(|planned| {
+        let brokers: Vec<NodeId> =
+            if key == THROTTLED_LEADERS { planned.from.clone() } else { planned.added().collect() };
+        brokers.into_iter().map(move |broker| format!("{}:{broker}", planned.key.partition))
     });
     entries.collect::<Vec<_>>().join(",")
 }

@@ -46,6 +46,7 @@ impl Explain {
         let resources = self.resources.some()?;
         let node =
             admin.nodes().await?.first().map(|node| node.id).ok_or_else(|| Failure::new("no node is available"))?;
+
         let mut notes = Vec::new();
         let settings = settings(admin, node).await?;
         let principal = match &self.principal {
@@ -54,6 +55,7 @@ impl Explain {
         };
         let authorizer = self.authorizer(admin, &settings, &mut notes).await?;
         let host = self.host.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+
         let mut table = Table::new(&["OPERATION", "RESOURCE", "NAME", "MAY", "REASON"]);
         let mut decisions = Vec::new();
         for (kind, name) in resources {
@@ -71,6 +73,7 @@ impl Explain {
                 }));
             }
         }
+
         let groups: Vec<&str> = principal.groups().iter().map(Principal::name).collect();
         let mut report = Report::new();
         match groups.is_empty() {
@@ -78,7 +81,10 @@ impl Explain {
             false => report.line(format!("{principal}, member of {}", groups.join(", "))),
         }
         report.table(&table, "no operations");
-        notes.iter().for_each(|note| report.line(note));
+        for note in notes.iter() {
+            report.line(note);
+        }
+
         report.set("principal", principal.to_string());
         report.set("groups", groups);
         report.set("decisions", decisions);
@@ -98,7 +104,8 @@ impl Explain {
         if self.member_of.iter().any(|group| group.contains(',') && !group.contains('=')) {
             notes.push("A name with commas is one group; repeat --member-of for several.".to_owned());
         }
-        let groups: Vec<&str> = self.member_of.iter().map(|it| it.strip_prefix("Group:").unwrap_or(it)).collect();
+        let groups: Vec<&str> =
+            self.member_of.iter().map(|group| group.strip_prefix("Group:").unwrap_or(group)).collect();
         Ok(principal.with_groups(&groups))
     }
 
@@ -113,7 +120,8 @@ impl Explain {
             acls => acls.map_err(missing_permission)?,
         };
         let resources = self.resources.all();
-        let mut relevant = acls.iter().filter(|acl| resources.iter().any(|it| acl.kind == it.0 && acl.is_about(it.1)));
+        let mut relevant =
+            acls.iter().filter(|acl| resources.iter().any(|(kind, name)| acl.kind == *kind && acl.is_about(name)));
         if self.host.is_none() && relevant.any(|acl| acl.host != "*") {
             notes.push("Some ACLs apply only to particular hosts; add --host ADDRESS to include them.".to_owned());
         }

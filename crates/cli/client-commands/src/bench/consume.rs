@@ -50,17 +50,20 @@ impl Consume {
                     write(&self.subject, connect, topic, self.load, 1, None).await?;
                     terminal::progress("reading");
                 }
+
                 let began = Instant::now();
                 let mut reading = JoinSet::new();
                 for _ in 0..self.readers {
                     let consumer = self.consumer(connect, topic).await?;
                     reading.spawn(read(consumer, self.load.records));
                 }
+
                 let mut sum = Read::default();
                 while let Some(done) = reading.join_next().await {
                     let done = done??;
                     sum = Read { records: sum.records + done.records, bytes: sum.bytes + done.bytes };
                 }
+
                 let mut report = Report::new();
                 rates(&mut report, sum.records, sum.bytes, began.elapsed().as_secs_f64());
                 let wanted = self.load.records * self.readers;
@@ -76,7 +79,9 @@ impl Consume {
         let mut pairs = self.subject.pairs(connect)?;
         set(&mut pairs, "auto.offset.reset", "earliest");
         let (config, warnings) = ConsumerConfig::from_properties(pairs).map_err(|error| connect.explain(&error))?;
-        warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
+        for warning in warnings.iter() {
+            terminal::warn(&warning.to_string());
+        }
         let mut consumer = Consumer::new(config)?;
         let partitions = all_partitions(connect, topic).await?;
         consumer.assign(partitions)?;
@@ -100,7 +105,8 @@ async fn read(mut consumer: Consumer, wanted: u64) -> Result<Read, Failure> {
     while read.records < wanted {
         let records = consumer.poll(SILENCE).await?;
         if records.is_empty() {
-            let unfinished = consumer.assignment().into_iter().find(|it| consumer.current_lag(it) != Some(0));
+            let unfinished =
+                consumer.assignment().into_iter().find(|partition| consumer.current_lag(partition) != Some(0));
             let Some(partition) = unfinished else { break };
             if last_read.elapsed() >= MAX_SILENCE {
                 return Err(Failure::new(format!(

@@ -57,6 +57,7 @@ impl Groups {
                 for number in 0..self.members {
                     members.push(self.join(connect, topic, number, &shares)?);
                 }
+
                 let mut settled = async |began: Instant, what: &str, key: &str| -> Result<(), Failure> {
                     terminal::progress(&format!("{what} …"));
                     settle(&shares, partitions).await?;
@@ -65,14 +66,18 @@ impl Groups {
                     report.set(key, seconds);
                     Ok(())
                 };
+
                 settled(began, &format!("{} members join", self.members), "join_seconds").await?;
+
                 began = Instant::now();
                 members.push(self.join(connect, topic, self.members, &shares)?);
                 settled(began, "one more member joins", "one_more_seconds").await?;
+
                 began = Instant::now();
                 let first = members.swap_remove(0);
                 leave(first).await?;
                 settled(began, "one member leaves", "one_less_seconds").await?;
+
                 for member in members {
                     leave(member).await?;
                 }
@@ -87,7 +92,9 @@ impl Groups {
         set(&mut pairs, "enable.auto.commit", "false");
         let (config, warnings) = ConsumerConfig::from_properties(pairs).map_err(|error| connect.explain(&error))?;
         if number == 0 {
-            warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
+            for warning in warnings.iter() {
+                terminal::warn(&warning.to_string());
+            }
         }
         let mut consumer = Consumer::new(config)?;
         shares.send_modify(|shares| {

@@ -82,7 +82,9 @@ impl Latency {
         let mut pairs = self.subject.pairs(connect)?;
         default(&mut pairs, "linger.ms", "0");
         let (config, warnings) = ProducerConfig::from_properties(pairs).map_err(|error| connect.explain(&error))?;
-        warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
+        for warning in warnings.iter() {
+            terminal::warn(&warning.to_string());
+        }
         Ok(Producer::new(config)?)
     }
 
@@ -118,6 +120,7 @@ async fn receive(consumer: &mut Consumer, warm_up: u64, total: u64, began: Insta
     let mut times = Times::new()?;
     let mut received = 0;
     let mut told = Duration::ZERO;
+
     while received < total {
         let records = consumer.poll(ARRIVAL_TIMEOUT).await?;
         let now = began.elapsed();
@@ -127,10 +130,12 @@ async fn receive(consumer: &mut Consumer, warm_up: u64, total: u64, began: Insta
                 "received {received} of {total} records, and none in the last {seconds} s"
             )));
         }
+
         if now >= told + EVERY {
             told = now;
             terminal::progress(&format!("{received} of {total} records received"));
         }
+
         for record in &records {
             // Skip the records of other producers.
             let Some(moment) = record.value.as_ref().and_then(|value| value.first_chunk::<MOMENT_BYTES>()) else {

@@ -87,7 +87,9 @@ pub(super) async fn write(
         let (config, warnings) =
             ProducerConfig::from_properties(subject.pairs(connect)?).map_err(|error| connect.explain(&error))?;
         if number == 0 {
-            warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
+            for warning in warnings.iter() {
+                terminal::warn(&warning.to_string());
+            }
         }
         let share = load.records / producers + u64::from(number < load.records % producers);
         let pace = rate.map(|rate| Duration::from_secs_f64(producers as f64 / rate));

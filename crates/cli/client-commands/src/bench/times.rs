@@ -34,7 +34,9 @@ impl Times {
 
     pub(super) fn document(&self) -> Value {
         let mut document = json!({ "longest": self.ms(1.0) });
-        PARTS.iter().for_each(|(name, part)| document[*name] = json!(self.ms(*part)));
+        for (name, part) in PARTS.iter() {
+            document[*name] = json!(self.ms(*part));
+        }
         document
     }
 

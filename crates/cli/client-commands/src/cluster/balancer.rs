@@ -40,9 +40,11 @@ impl Balancer {
                 .line(format!("to turn it on: vltava configs alter --broker-defaults --set {}=true", balancer::ENABLE));
         }
         print_drains(&mut report, &status);
-        status.waits.iter().for_each(|wait| report.line(format!("  {}", balancer::describe_wait(wait))));
+        for wait in status.waits.iter() {
+            report.line(format!("  {}", balancer::describe_wait(wait)));
+        }
 
-        let brokers: Vec<NodeId> = admin.nodes().await?.iter().map(|it| it.id).collect();
+        let brokers: Vec<NodeId> = admin.nodes().await?.iter().map(|node| node.id).collect();
         super::print_load(&mut report, admin, &brokers).await;
         activity::stopped::note(admin, "its load is unknown").await;
         print_figures(&mut report, &status);
@@ -91,30 +93,30 @@ fn print_moves(report: &mut Report, status: &Status) {
     let time_left = |ms: Option<u64>| dash(ms.map(|ms| format_duration(i64::try_from(ms).unwrap_or(i64::MAX))));
     let mut table =
         Table::new(&["TOPIC", "PARTITION", "FROM", "TO", "SIZE", "REASON", "COPIED", "RATE/S", "TIME LEFT"]);
-    for it in &status.moves {
+    for running in &status.moves {
         table.row([
-            it.topic.clone(),
-            it.partition.to_string(),
-            list(&it.from),
-            list(&it.to),
-            size::format(it.bytes),
-            it.reason.clone(),
-            dash(it.copied_bytes.map(size::format)),
-            dash(it.bytes_per_second.map(size::format)),
-            time_left(it.remaining_ms),
+            running.topic.clone(),
+            running.partition.to_string(),
+            list(&running.from),
+            list(&running.to),
+            size::format(running.bytes),
+            running.reason.clone(),
+            dash(running.copied_bytes.map(size::format)),
+            dash(running.bytes_per_second.map(size::format)),
+            time_left(running.remaining_ms),
         ]);
     }
-    for it in &status.directory_moves {
+    for running in &status.directory_moves {
         table.row([
-            it.topic.clone(),
-            it.partition.to_string(),
-            format!("{}:{}", it.broker, it.from),
-            format!("{}:{}", it.broker, it.to),
-            size::format(it.bytes),
+            running.topic.clone(),
+            running.partition.to_string(),
+            format!("{}:{}", running.broker, running.from),
+            format!("{}:{}", running.broker, running.to),
+            size::format(running.bytes),
             Reason::Disk.name().to_owned(),
-            dash(it.copied_bytes.map(size::format)),
-            dash(it.bytes_per_second.map(size::format)),
-            time_left(it.remaining_ms),
+            dash(running.copied_bytes.map(size::format)),
+            dash(running.bytes_per_second.map(size::format)),
+            time_left(running.remaining_ms),
         ]);
     }
     if !table.is_empty() {

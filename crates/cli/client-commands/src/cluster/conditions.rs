@@ -49,18 +49,23 @@ impl Conditions {
             let known: Vec<&'static str> = conditions::table::all().map(|kind| kind.name).collect();
             terminal::parse::warn_of_unknown("condition", &known, name);
         }
+
         let filter = Subject { topic, group, mirror, connector, ..Subject::default() };
         let (mut listing, failures) = health::conditions::read_all(admin, &filter).await?;
         listing.conditions.retain(|condition| name.as_ref().is_none_or(|name| *name == condition.name));
-        listing.unlisted.retain(|it| name.as_ref().is_none_or(|name| *name == it.name));
+        listing.unlisted.retain(|unlisted| name.as_ref().is_none_or(|name| *name == unlisted.name));
+
         let mut report = Report::new();
-        listing.conditions.iter().for_each(|active| crate::conditions::print(&mut report, active));
+        for active in listing.conditions.iter() {
+            crate::conditions::print(&mut report, active);
+        }
         for unlisted in &listing.unlisted {
             report.line(format!("{}: {} more are beyond the limit, or hidden by ACLs", unlisted.name, unlisted.count));
         }
         if listing.conditions.is_empty() && listing.unlisted.is_empty() && failures.is_empty() {
             report.line("no conditions");
         }
+
         for (broker, error) in &failures {
             match error.code() {
                 Some(ErrorCode::UnsupportedVersion) => {
@@ -69,10 +74,12 @@ impl Conditions {
                 _ => report.fail("broker", broker, error),
             }
         }
+
         activity::stopped::note(admin, "its conditions are unknown; run `vltava cluster health`").await;
         if name.is_none() && filter == Subject::default() {
             terminal::note(SEE_HEALTH);
         }
+
         report.set("conditions", serde_json::to_value(&listing.conditions).unwrap_or_default());
         report.set("unlisted", serde_json::to_value(&listing.unlisted).unwrap_or_default());
         Ok(report)

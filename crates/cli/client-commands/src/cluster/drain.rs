@@ -47,6 +47,7 @@ impl Drain {
         self.ids.sort_unstable();
         self.ids.dedup();
         let ids = &self.ids[..];
+
         let mut snapshot = moving::read(admin).await?;
         let leaves_quorum = !self.keep_voter && !self.flags.cancel;
         let voters =
@@ -66,6 +67,7 @@ impl Drain {
         if let [id] = ids {
             offer_replacement(&mut run.findings, &snapshot, *id);
         }
+
         let balancer = reassignment::balancer::status_for_drain(admin).await?;
         let has_balancer = balancer.is_working();
         let status = self.move_replicas(admin, &mut run, &snapshot, &balancer).await?;
@@ -80,6 +82,7 @@ impl Drain {
         for id in ids.iter().filter(|id| status == Status::Cancelled && balancer.draining.contains(id)) {
             report.line(format!("broker {id} is no longer drained"));
         }
+
         let proceeds = matches!(status, Status::Done | Status::Planned) && !self.flags.cancel;
         let mut all_steps = Vec::new();
         for &id in ids.iter().filter(|_| proceeds) {
@@ -90,10 +93,13 @@ impl Drain {
             let steps = self.next_steps(id, &snapshot, &voters, has_balancer);
             if status == Status::Done {
                 report.line(format!("node {id} is drained; to finish its removal:"));
-                steps.iter().zip(1..).for_each(|(step, number)| report.line(format!("  {number}. {step}")));
+                for (step, number) in steps.iter().zip(1..) {
+                    report.line(format!("  {number}. {step}"));
+                }
             }
             all_steps.extend(steps);
         }
+
         report.set("node", ids[0]);
         report.set("nodes", ids.to_vec());
         report.set("removes_voter", proceeds && !removed_voters.is_empty());
@@ -187,7 +193,8 @@ async fn check_voters(
 
 /// A lost node whose replicas no broker can take needs a new machine instead of a drain.
 fn offer_replacement(findings: &mut [Finding], snapshot: &Snapshot, id: NodeId) {
-    let lacks_target = |it: &&mut Finding| matches!(it.check, "too-few-brokers" | "too-few-racks" | "no-space");
+    let lacks_target =
+        |finding: &&mut Finding| matches!(finding.check, "too-few-brokers" | "too-few-racks" | "no-space");
     if let Some(finding) = findings.iter_mut().find(lacks_target).filter(|_| !snapshot.is_alive(id)) {
         finding.remedy += &format!("; a lost machine is replaced without a drain: {}", replacement(snapshot, id));
     }
@@ -264,8 +271,9 @@ async fn ensure_empty(admin: &Admin, ids: &[NodeId], run: &Run<'_>) -> Result<()
     let moved = run.targets();
     let snapshot = read_snapshot(admin, Parts::default()).await?;
     for id in ids {
-        let added =
-            snapshot.select(|it| it.replicas.contains(id) && it.leader.is_some() && !moved.contains_key(&it.key));
+        let added = snapshot.select(|partition| {
+            partition.replicas.contains(id) && partition.leader.is_some() && !moved.contains_key(&partition.key)
+        });
         if !added.is_empty() {
             return Err(Failure::new(format!(
                 "node {id} has received replicas during the drain: {}; repeat the command to move them",
@@ -274,7 +282,9 @@ async fn ensure_empty(admin: &Admin, ids: &[NodeId], run: &Run<'_>) -> Result<()
         }
     }
 
-    let offline = snapshot.select(|it| it.replicas.iter().any(|id| ids.contains(id)) && !moved.contains_key(&it.key));
+    let offline = snapshot.select(|partition| {
+        partition.replicas.iter().any(|id| ids.contains(id)) && !moved.contains_key(&partition.key)
+    });
     if offline.is_empty() { Ok(()) } else { Err(Failure::new(reassignment::placement::offline_text(&offline))) }
 }
 
@@ -282,7 +292,7 @@ async fn ensure_empty(admin: &Admin, ids: &[NodeId], run: &Run<'_>) -> Result<()
 async fn remove_voter(admin: &Admin, id: NodeId) -> Result<(), Failure> {
     let context = format!("node {id} has no replicas, but it is still a voter");
     let voters = await_majority(admin, id).await.map_err(|error| Failure::from(error).about(&context))?;
-    if let Some(finding) = needed_voter(&voters, id, true).filter(|it| it.severity == Severity::Error) {
+    if let Some(finding) = needed_voter(&voters, id, true).filter(|finding| finding.severity == Severity::Error) {
         return Err(Failure::new(format!("{context}: {}; {}, then repeat the command", finding.cause, finding.remedy)));
     }
     for voter in voters.members.iter().filter(|voter| voter.id == id) {

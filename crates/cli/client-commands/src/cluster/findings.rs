@@ -118,7 +118,7 @@ fn add_by_cause(report: &mut Report, findings: &[Finding]) {
 
 fn errors_first(findings: &[Finding]) -> Vec<Finding> {
     let mut sorted = findings.to_vec();
-    sorted.shared_sort_by_key(|it| it.severity);
+    sorted.shared_sort_by_key(|finding| finding.severity);
     sorted
 }
 
@@ -188,7 +188,7 @@ impl CheckFlags {
             admin.unknowns().clear();
             let result = check().await;
             let reason = match &result {
-                Ok((findings, _)) => self.blocker(findings).map(|it| it.problem.clone()),
+                Ok((findings, _)) => self.blocker(findings).map(|finding| finding.problem.clone()),
                 Err(failure) => Some(failure.to_string()),
             };
             let waited = began.elapsed().as_secs();
@@ -210,6 +210,6 @@ impl CheckFlags {
 
     fn blocker<'a>(&self, findings: &'a [Finding]) -> Option<&'a Finding> {
         let mut counted = findings.iter().filter(|finding| !self.ignore.iter().any(|check| check == finding.check));
-        counted.find(|it| self.strict || it.severity == Severity::Error)
+        counted.find(|finding| self.strict || finding.severity == Severity::Error)
     }
 }

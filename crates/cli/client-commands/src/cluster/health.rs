@@ -86,7 +86,7 @@ async fn examine(admin: &Admin, expected_brokers: usize) -> Result<Vec<Finding>,
 fn uneven(snapshot: &Snapshot) -> Option<Finding> {
     let (brokers, partitions) = planner_input(snapshot, &Placement::default());
     let moves = plan(&brokers, &partitions, Goal::Rebalance).ok()?;
-    let copies: usize = moves.iter().map(|it| it.added().count()).sum();
+    let copies: usize = moves.iter().map(|planned| planned.added().count()).sum();
     let replicas: usize = partitions.iter().map(|partition| partition.replicas.len()).sum();
     let finding = Finding::warning("uneven", "replicas are spread unevenly over the brokers")
         .cause(format!("an even cluster would have {copies} of the {replicas} replicas on other brokers"))

@@ -117,6 +117,7 @@ impl Describe {
         report.line(format!("cluster {}", cluster.cluster_id));
         let mut table = Table::new(&["NODE", "ADDRESS", "RACK", "STATE"]);
         let mut documents = Vec::new();
+
         // The requests for the load and the conditions record what a broker does not report.
         let unrecorded = admin.unrecorded();
         let probe = if admin.is_for_controllers() { None } else { Some(Nodes::read(&unrecorded, STYLE).await) };
@@ -126,18 +127,25 @@ impl Describe {
         }
         let probed = probe.and_then(Result::ok);
         let unreachable = probed.as_ref().map(Nodes::unreachable).unwrap_or_default();
+
         // Brokers name an arbitrary broker as the controller, because each of them forwards requests.
         let controller = cluster.controller.filter(|_| admin.is_for_controllers() || cluster.nodes.len() == 1);
         let active: Vec<i32> = cluster.nodes.iter().filter(|node| !node.is_fenced).map(|node| node.node.id).collect();
-        for it in cluster.nodes {
-            let responds = (!has_failed_probe).then(|| !unreachable.contains(&it.node.id));
-            let role = state_of(it.is_fenced, responds, controller == Some(it.node.id));
-            table.row([it.node.id.to_string(), it.node.address(), dash(it.node.rack.as_ref()), role.to_owned()]);
+        for listed in cluster.nodes {
+            let responds = (!has_failed_probe).then(|| !unreachable.contains(&listed.node.id));
+            let role = state_of(listed.is_fenced, responds, controller == Some(listed.node.id));
+            table.row([
+                listed.node.id.to_string(),
+                listed.node.address(),
+                dash(listed.node.rack.as_ref()),
+                role.to_owned(),
+            ]);
             documents.push(json!({
-                "id": it.node.id, "host": it.node.host, "port": it.node.port, "rack": it.node.rack,
-                "fenced": it.is_fenced,
+                "id": listed.node.id, "host": listed.node.host, "port": listed.node.port, "rack": listed.node.rack,
+                "fenced": listed.is_fenced,
             }));
         }
+
         report.table(&table, "no nodes");
         report.set("cluster_id", cluster.cluster_id);
         report.set("controller", cluster.controller);
@@ -145,18 +153,22 @@ impl Describe {
         if !unreachable.is_empty() {
             report.set("unreachable", unreachable.clone());
         }
+
         if !self.fenced {
             activity::stopped::note(admin, "it is not listed; --fenced includes it").await;
         }
         if !admin.is_for_controllers() && active.len() > 1 {
             print_load(&mut report, admin, &active).await;
         }
+
         if !admin.is_for_controllers() {
             let mut found = ::health::conditions::read(admin, &Default::default()).await;
-            found.retain(|it| it.reporting_node.is_some() && it.subject.topic.is_none() && it.subject.group.is_none());
+            found.retain(|active| {
+                active.reporting_node.is_some() && active.subject.topic.is_none() && active.subject.group.is_none()
+            });
             // Dead voters are unreachable brokers, or they make the brokers raise conditions.
             let is_in_doubt =
-                !unreachable.is_empty() || found.iter().any(|it| it.severity == ::conditions::Severity::Error);
+                !unreachable.is_empty() || found.iter().any(|active| active.severity == ::conditions::Severity::Error);
             if let Some(probed) = probed.filter(|_| is_in_doubt)
                 && let Some(no_quorum) = probed.lost_quorum(&unrecorded, STYLE).await
             {

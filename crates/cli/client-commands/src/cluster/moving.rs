@@ -188,11 +188,12 @@ impl<'a> Run<'a> {
     async fn cancel(&mut self, admin: &Admin) -> Result<Status, Failure> {
         let goal = self.goal;
         let (cancelled, others): (Vec<Move>, Vec<Move>) =
-            std::mem::take(&mut self.resumed).into_iter().partition(|it| match goal {
+            std::mem::take(&mut self.resumed).into_iter().partition(|running| match goal {
                 Goal::Rebalance => true,
-                Goal::Drain(ids) => ids.iter().any(|id| it.from.contains(id) && !it.to.contains(id)),
+                Goal::Drain(ids) => ids.iter().any(|id| running.from.contains(id) && !running.to.contains(id)),
             });
-        self.moves = cancelled.into_iter().map(|it| Move { from: it.to, to: it.from, ..it }).collect();
+        self.moves =
+            cancelled.into_iter().map(|running| Move { from: running.to, to: running.from, ..running }).collect();
         let spared = run::spare_leaderless(self.snapshot, &mut self.moves);
         if let Some(warning) = &spared {
             terminal::warn(warning);
@@ -218,11 +219,13 @@ impl<'a> Run<'a> {
             report.table(&move_table(&self.moves), "");
             report.line("");
         }
+
         let loads = run::loads(self.snapshot, &self.targets());
         if matches!(status, Status::Planned | Status::Done) && !self.flags.cancel && !self.is_delegated {
             report.table(&self.load_table(&loads), "no brokers");
         }
         report.lines(self.summary(status));
+
         let brokers = loads.iter().map(|(id, [before, after])| {
             json!({ "id": id, "rack": self.rack(*id), "before": load_document(before), "after": load_document(after) })
         });
@@ -301,14 +304,14 @@ fn load_document(load: &Load) -> Value {
 
 fn move_table(moves: &[Move]) -> Table {
     let mut table = Table::new(&["TOPIC", "PARTITION", "FROM", "TO", "SIZE", "REASON"]);
-    for it in moves {
+    for planned in moves {
         table.row([
-            it.key.topic.to_string(),
-            it.key.partition.to_string(),
-            list(&it.from),
-            list(&it.to),
-            size::format(it.bytes),
-            it.reason.name().to_owned(),
+            planned.key.topic.to_string(),
+            planned.key.partition.to_string(),
+            list(&planned.from),
+            list(&planned.to),
+            size::format(planned.bytes),
+            planned.reason.name().to_owned(),
         ]);
     }
     table

@@ -72,6 +72,7 @@ impl Alter {
         if let Some(twice) = names.windows(2).find(|pair| pair[0] == pair[1]) {
             return Err(Failure::usage(format!("{} is changed twice: give each key only once", twice[0])));
         }
+
         let resources = self.owner.resources();
         warn_of_unknown(&resources, &names);
         if !self.yes && question::can_ask() {
@@ -88,7 +89,9 @@ impl Alter {
                 Ok(()) => {
                     let said = if self.validate_only { "would be changed" } else { "changed" };
                     report.line(format!("{}: {said}", title(&resource)));
-                    topics.extend((resource.kind == ConfigResourceKind::Topic).then(|| resource.name.clone()));
+                    if resource.kind == ConfigResourceKind::Topic {
+                        topics.push(resource.name.clone());
+                    }
                     let altered_now = !self.validate_only;
                     altered.push(json!({
                         "kind": kind_name(resource.kind), "name": resource.name, "altered": altered_now,
@@ -97,18 +100,22 @@ impl Alter {
                 Err(error) => report.fail("settings of", title(&resource), &error),
             }
         }
+
         let dismisses = self.changes.set.iter().any(|(key, _)| key.ends_with(".dismissed.ms"));
         if dismisses && !self.validate_only && !altered.is_empty() {
             report.line("The dismissal is stored. Brokers can report the condition for about 5 more seconds.");
         }
         if !altered.is_empty() {
             let doubts = self.changes.set.iter().filter_map(|(key, typed)| health::doubts::setting(key, typed));
-            doubts.for_each(|doubt| terminal::warn(&doubt));
+            for doubt in doubts {
+                terminal::warn(&doubt);
+            }
             crate::topics::table_service::warn_if_missing(admin, &self.changes.set).await;
         }
         if !names.iter().all(|key| manifests::outlasts_runs(key)) {
             ownership::warn(admin, ownership::TOPIC, topics).await;
         }
+
         report.set("resources", Value::Array(altered));
         Ok(report)
     }

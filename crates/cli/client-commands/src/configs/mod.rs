@@ -69,7 +69,9 @@ impl Owner {
             |kind, ids: &[i32]| ids.iter().map(move |id| ConfigResource::new(kind, id.to_string())).collect::<Vec<_>>();
         let mut all = named(ConfigResourceKind::Topic, &self.topic);
         all.extend(numbered(ConfigResourceKind::Broker, &self.broker));
-        all.extend(self.broker_defaults.then(ConfigResource::brokers));
+        if self.broker_defaults {
+            all.push(ConfigResource::brokers());
+        }
         all.extend(numbered(ConfigResourceKind::BrokerLogger, &self.broker_logger));
         all.extend(named(ConfigResourceKind::Group, &self.group));
         all.extend(named(ConfigResourceKind::ClientMetrics, &self.client_metrics));

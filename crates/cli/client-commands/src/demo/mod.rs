@@ -85,7 +85,8 @@ impl Demo {
         let servers = pairs::value(&settings.pairs, "bootstrap.servers");
         let servers = servers.ok_or_else(|| Failure::usage("the demo needs brokers: give --bootstrap-server"))?;
 
-        let is_here = |server: &str| ["localhost:", "127.0.0.1:", "[::1]:"].iter().any(|it| server.starts_with(it));
+        let is_here =
+            |server: &str| ["localhost:", "127.0.0.1:", "[::1]:"].iter().any(|prefix| server.starts_with(prefix));
         let is_named = self.connect.bootstrap_server.is_some() || self.connect.profile.is_some();
         if !is_named && !servers.split(',').all(is_here) {
             return Err(Failure::usage(format!(
@@ -254,7 +255,7 @@ fn page(target: &Target, topics: &[&Topic], has_own_node: bool) -> Report {
     let mut table = Table::new(&["USE", "TOPIC", "RECORDS"]);
     let mut described = Vec::new();
     for case in &USES {
-        let present = case.topics.iter().filter(|topic| topics.iter().any(|it| it.name == topic.name));
+        let present = case.topics.iter().filter(|topic| topics.iter().any(|listed| listed.name == topic.name));
         for (index, topic) in present.enumerate() {
             table.row([if index == 0 { case.name } else { "" }, topic.name, topic.records]);
             described.push(json!({ "use": case.name, "name": topic.name, "records": topic.records }));

@@ -23,7 +23,7 @@ impl OwnNode {
     /// Starts a node if `servers` is one port of localhost, and nothing listens there. With `needs_data`, a new and
     /// empty node is of no use.
     pub(super) async fn start_if_missing(servers: &str, needs_data: bool) -> Result<Option<OwnNode>, Failure> {
-        let Some(port) = servers.strip_prefix("localhost:").filter(|it| it.parse::<u16>().is_ok()) else {
+        let Some(port) = servers.strip_prefix("localhost:").filter(|port| port.parse::<u16>().is_ok()) else {
             return Ok(None);
         };
         let lacks_data = needs_data && !Disk::os().exists(Path::new(DATA));
@@ -53,7 +53,8 @@ impl OwnNode {
         let read = move || BufReader::new(output?).lines().next()?.ok();
         let line = tokio::task::spawn_blocking(read).await?.unwrap_or_default();
 
-        let addresses = serde_json::from_str::<Value>(&line).ok().filter(|it| it.get("bootstrap_servers").is_some());
+        let addresses =
+            serde_json::from_str::<Value>(&line).ok().filter(|document| document.get("bootstrap_servers").is_some());
         addresses.ok_or_else(|| Failure::new("the node did not start"))
     }
 

@@ -210,7 +210,9 @@ fn fraud(data: &mut Generator) {
     const CARDS: [(&str, &str); 4] = [("4001", "Ada"), ("4002", "Bela"), ("4003", "Cyril"), ("4004", "Dana")];
 
     if data.ticks == 0 {
-        CARDS.iter().for_each(|(card, holder)| data.send("fraud-holders", card, (*holder).to_owned()));
+        for (card, holder) in CARDS.iter() {
+            data.send("fraud-holders", card, (*holder).to_owned());
+        }
     }
     if !data.every(5) {
         return;

@@ -63,7 +63,8 @@ impl Writer {
         let now_ms = Clock::system().now_ms();
         let mut deliveries = Vec::new();
         for time_ms in (0..ticks).rev().map(|age| now_ms - age * TICK_MS) {
-            for record in self.generator.tick(time_ms).into_iter().filter(|it| self.topics.contains(&it.topic)) {
+            for record in self.generator.tick(time_ms).into_iter().filter(|record| self.topics.contains(&record.topic))
+            {
                 let mut value = Vec::new();
                 match self.encoders.get(record.topic) {
                     Some(encoder) => encoder.encode_json(&record.value, &mut value)?,

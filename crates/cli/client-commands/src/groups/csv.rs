@@ -69,7 +69,7 @@ fn columns_of(fields: &[String]) -> Option<Vec<usize>> {
         COLUMNS.iter().position(|known| *known == name.trim_start_matches("new ").trim_end_matches(" id"))
     };
     let columns: Vec<usize> = fields.iter().map(column).collect::<Option<_>>()?;
-    let count = |column: usize| columns.iter().filter(|it| **it == column).count();
+    let count = |column: usize| columns.iter().filter(|other| **other == column).count();
     (count(0) <= 1 && (1..COLUMNS.len()).all(|column| count(column) == 1)).then_some(columns)
 }
 
@@ -81,7 +81,7 @@ fn row(line: usize, fields: &[String], header: Option<&[usize]>) -> Result<Row, 
         (None, 4) => &[0, 1, 2, 3],
         (None, _) => return Err("expected TOPIC,PARTITION,OFFSET or GROUP,TOPIC,PARTITION,OFFSET"),
     };
-    let field = |column: usize| columns.iter().position(|it| *it == column).map(|index| fields[index].as_str());
+    let field = |column: usize| columns.iter().position(|other| *other == column).map(|index| fields[index].as_str());
     if fields.iter().filter(|field| COLUMNS.iter().any(|name| name.eq_ignore_ascii_case(field))).count() >= 3 {
         return Err("a header must be the first row, with only the columns GROUP, TOPIC, PARTITION and OFFSET");
     }
@@ -126,7 +126,7 @@ impl<'a> Reader<'a> {
     fn new(text: &'a str) -> Reader<'a> {
         let first = text.split(['\n', '\r']).find(|line| !line.trim().is_empty()).unwrap_or_default();
         let named = csv::named_delimiter(first).filter(|_| text.starts_with(first));
-        let used = [',', ';', '\t', '|'].into_iter().find(|it| csv::count_delimiters(first, *it) >= 2);
+        let used = [',', ';', '\t', '|'].into_iter().find(|delimiter| csv::count_delimiters(first, *delimiter) >= 2);
         let rest = if named.is_some() { &text[first.len()..] } else { text };
         Reader { fields: Splitter { rest, delimiter: named.or(used).unwrap_or(','), trims: true }, line: 1 }
     }

@@ -34,8 +34,10 @@ impl Describe {
         let names = named_or_all(admin, &self.groups, &mut report).await?;
         let subjects: Vec<_> =
             names.iter().map(|id| Subject { group: Some(id.clone()), ..Subject::default() }).collect();
+
         let groups = admin.describe_groups(names).await;
         let repeating = rebalances::repeating(admin, &Vec::from_iter(groups.values().flatten())).await;
+
         for (id, outcome) in groups {
             let described = match outcome {
                 Ok(group) => positions(admin, &group).await.map(|lags| (group, lags)),
@@ -58,6 +60,7 @@ impl Describe {
                 Err(error) => report.fail("group", id, &error),
             }
         }
+
         if documents.is_empty() && self.groups.is_empty() {
             report.line("no groups");
         }
@@ -92,7 +95,9 @@ impl Describe {
             false if group.kind == GroupKind::Share => report.table(&share_offsets(group, lags), "no offsets"),
             false => report.table(&offsets(group, lags), "no offsets"),
         }
-        total.note().into_iter().for_each(|note| report.line(note));
+        if let Some(note) = total.note() {
+            report.line(note);
+        }
         for (key, lag) in lags {
             match lag {
                 Ok(position) if position.deleted > 0 => {
@@ -102,7 +107,11 @@ impl Describe {
                     ));
                 }
                 Ok(position)
-                    if position.committed.as_ref().zip(position.end).is_some_and(|(it, end)| it.offset > end) =>
+                    if position
+                        .committed
+                        .as_ref()
+                        .zip(position.end)
+                        .is_some_and(|(committed, end)| committed.offset > end) =>
                 {
                     report.line(format!("{key}: the committed offset is beyond the end of the log"));
                 }
@@ -200,8 +209,8 @@ fn document(group: &GroupDescription, lags: &Each<TopicPartition, Position>, tot
         let committed = lag.committed.as_ref();
         Some(json!({
             "topic": *key.topic, "partition": key.partition,
-            "offset": committed.map(|it| it.offset), "leader_epoch": committed.and_then(|committed| committed.leader_epoch),
-            "metadata": committed.map(|it| &it.metadata), "end": lag.end, "lag": lag.kafka_lag,
+            "offset": committed.map(|committed| committed.offset), "leader_epoch": committed.and_then(|committed| committed.leader_epoch),
+            "metadata": committed.map(|committed| &committed.metadata), "end": lag.end, "lag": lag.kafka_lag,
             "lag_records": lag.records(), "lag_seconds": lag.seconds(),
             "member": lag.member.and_then(|place| group.members.get(place)).map(|member| &member.member_id),
         }))

@@ -45,14 +45,15 @@ pub(super) async fn positions(
     let is_share = group.kind == GroupKind::Share;
     let mut positions = if is_share { of_share_group(admin, group).await? } else { of_consumers(admin, group).await? };
     // A partition without an end offset would only be waited for again.
-    let reachable = positions.iter().filter(|(_, it)| it.as_ref().is_ok_and(|it| it.end.is_some()));
+    let reachable =
+        positions.iter().filter(|(_, outcome)| outcome.as_ref().is_ok_and(|position| position.end.is_some()));
     let starts = list(admin, reachable.map(|(key, _)| key), OffsetSpec::Earliest).await;
 
     let mut lags = Vec::new();
     for (key, position) in &mut positions {
         let Ok(position) = position else { continue };
         let Some((start, end)) = offset(&starts, key).zip(position.end) else { continue };
-        let committed = position.committed.as_ref().map(|it| it.offset);
+        let committed = position.committed.as_ref().map(|committed| committed.offset);
         position.deleted = committed.map_or(0, |committed| start.saturating_sub(committed).max(0));
         let lag = Lag::new(committed, position.member.is_some(), start..end);
         position.lag = if is_share { lag.zip(position.kafka_lag).map(|(lag, left)| lag.at_most(left)) } else { lag };
@@ -66,13 +67,13 @@ pub(super) async fn positions(
 async fn of_consumers(admin: &Admin, group: &GroupDescription) -> Result<Each<TopicPartition, Position>, AdminError> {
     let mut positions = Each::new();
     for (key, lag) in admin.group_lag(group).await? {
-        let position = lag.map(|it| Position {
-            kafka_lag: it.lag(),
-            committed: it.committed,
-            end: it.end,
+        let position = lag.map(|lag| Position {
+            kafka_lag: lag.lag(),
+            committed: lag.committed,
+            end: lag.end,
             lag: None,
             deleted: 0,
-            member: it.member,
+            member: lag.member,
         });
         positions.insert(key, position);
     }
@@ -84,10 +85,10 @@ async fn of_share_group(admin: &Admin, group: &GroupDescription) -> Result<Each<
     let ends = list(admin, offsets.keys(), OffsetSpec::Latest).await;
     let mut positions = Each::new();
     for (key, started) in offsets {
-        let position = started.map(|it| Position {
-            committed: it.start_offset.map(CommittedOffset::new),
+        let position = started.map(|share| Position {
+            committed: share.start_offset.map(CommittedOffset::new),
             end: offset(&ends, &key),
-            kafka_lag: it.lag,
+            kafka_lag: share.lag,
             lag: None,
             deleted: 0,
             member: None,
@@ -134,7 +135,8 @@ impl Total {
             total.is_kafka_lag_partial |= position.kafka_lag.is_none() && position.records() > Some(0);
         }
         // The partitions without lag say nothing about those whose time is unknown.
-        let lacks_a_time = positions.values().flatten().any(|it| it.records() > Some(0) && it.seconds().is_none());
+        let lacks_a_time =
+            positions.values().flatten().any(|position| position.records() > Some(0) && position.seconds().is_none());
         total.seconds = total.seconds.filter(|seconds| *seconds > 0 || !lacks_a_time);
 
         total.add_unknown(admin, positions).await;
@@ -151,7 +153,9 @@ impl Total {
                 topic.partitions.iter().map(|partition| TopicPartition::new(topic.name.as_str(), partition.partition)),
             );
         }
-        others.retain(|key| !positions.get(key).is_some_and(|it| it.as_ref().is_ok_and(|it| it.lag.is_some())));
+        others.retain(|key| {
+            !positions.get(key).is_some_and(|outcome| outcome.as_ref().is_ok_and(|position| position.lag.is_some()))
+        });
 
         let is_uncommitted = |key: &&TopicPartition| {
             positions
@@ -163,7 +167,9 @@ impl Total {
         for key in others {
             let offsets = offset(&starts, &key).zip(offset(&ends, &key)).map(|(start, end)| end - start);
             self.uncommitted = self.uncommitted.saturating_add(offsets.unwrap_or(0));
-            self.unknown.extend((offsets != Some(0)).then_some(key));
+            if offsets != Some(0) {
+                self.unknown.push(key);
+            }
         }
     }
 

@@ -83,6 +83,7 @@ impl List {
         let listed = admin.list_groups(&filter).await?;
         activity::stopped::note_coordinators(admin, types::CONSUMER_OFFSETS, "groups").await;
         crate::hidden::note(admin, security::ResourceType::Group).await;
+
         let mut report = Report::new();
         let timeout = self.detail.timeout(admin, as_json);
         let mut header = vec!["GROUP", "KIND", "PROTOCOL", "STATE"];
@@ -93,12 +94,13 @@ impl List {
             progress = read_progress(&admin.within(timeout), ids).await;
 
             // A dash also stands for a group without offsets.
-            let unread = listed.found.len() - progress.values().filter(|it| it.is_read).count();
+            let unread = listed.found.len() - progress.values().filter(|progress| progress.is_read).count();
             if unread > 0 {
                 let message = "the lag could not be read; `vltava groups describe GROUP` shows why";
                 report.refuse("groups", format_args!("({unread} of {})", listed.found.len()), message);
             }
         }
+
         let mut table = Table::new(&header);
         let mut groups = Vec::new();
         for group in listed.found {
@@ -115,21 +117,25 @@ impl List {
                 }
                 document["keeps_rebalancing"] = repeats.map(|repeat| repeat.to_json()).into();
                 let lag = lag.as_ref();
-                let text = lag.map(|it| format!("{}{}", if it.is_partial() { "≥" } else { "" }, it.records));
+                let text = lag.map(|lag| format!("{}{}", if lag.is_partial() { "≥" } else { "" }, lag.records));
                 let seconds = lag.and_then(|lag| lag.seconds);
                 cells.extend([dash(members), dash(text), dash(seconds)]);
+
                 document["members"] = members.into();
-                document["lag"] = lag.map(|it| it.kafka_lag).into();
-                document["lag_is_partial"] = lag.map(|it| it.is_kafka_lag_partial).into();
-                document["lag_records"] = lag.map(|it| it.records).into();
+                document["lag"] = lag.map(|lag| lag.kafka_lag).into();
+                document["lag_is_partial"] = lag.map(|lag| lag.is_kafka_lag_partial).into();
+                document["lag_records"] = lag.map(|lag| lag.records).into();
                 document["lag_seconds"] = seconds.into();
             }
             table.row(cells);
             groups.push(document);
         }
+
         report.table(&table, "no groups");
         report.set("groups", Value::Array(groups));
-        listed.failed.iter().for_each(|(node, error)| report.fail("broker", node, error));
+        for (node, error) in listed.failed.iter() {
+            report.fail("broker", node, error);
+        }
         Ok(report)
     }
 }

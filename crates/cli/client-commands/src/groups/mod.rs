@@ -62,7 +62,9 @@ async fn named_or_all(admin: &Admin, names: &[String], report: &mut Report) -> R
     let listed = admin.list_groups(&GroupFilter::default()).await?;
     activity::stopped::note_coordinators(admin, types::CONSUMER_OFFSETS, "groups").await;
     crate::hidden::note(admin, security::ResourceType::Group).await;
-    listed.failed.iter().for_each(|(node, error)| report.fail("broker", node, error));
+    for (node, error) in listed.failed.iter() {
+        report.fail("broker", node, error);
+    }
     Ok(listed.found.into_iter().map(|group| group.group_id).collect())
 }
 

@@ -57,11 +57,12 @@ impl OffsetsFile {
         for group in groups {
             let mut last: BTreeMap<&TopicPartition, &Row> = BTreeMap::new();
             for row in self.rows_of(group) {
-                if let Some(earlier) = last.insert(&row.partition, row).filter(|it| it.offset != row.offset) {
+                if let Some(earlier) = last.insert(&row.partition, row).filter(|earlier| earlier.offset != row.offset) {
                     unused.insert(earlier.line, format!("line {} sets {} again", row.line, row.partition));
                 }
             }
         }
+
         let groups: BTreeSet<&String> = groups.iter().collect();
         let mut is_used = self.rows.is_empty();
         for (group, rows) in &self.rows {
@@ -74,6 +75,7 @@ impl OffsetsFile {
                 unused.insert(row.line, if row.may_be_split { csv::SPLIT_OFFSET.to_owned() } else { reason.clone() });
             }
         }
+
         let file = self.path.display();
         for (line, reason) in unused.iter().take(MAX_NAMED_ROWS) {
             terminal::warn(&format!("{file}: line {line} is not used: {reason}"));
@@ -81,6 +83,7 @@ impl OffsetsFile {
         if unused.len() > MAX_NAMED_ROWS {
             terminal::warn(&format!("{file}: {} more lines are not used", unused.len() - MAX_NAMED_ROWS));
         }
+
         let advice = "a row with four fields is GROUP,TOPIC,PARTITION,OFFSET";
         if is_used { Ok(()) } else { Err(Failure::new(format!("{file}: no row is for a selected group; {advice}"))) }
     }

@@ -127,6 +127,7 @@ fn summarize(outcome: Outcome, is_executed: bool) -> Report {
         }
         report.refuse("partition", partition, Failure::new(message));
     }
+
     let mut table = Table::new(&["TOPIC", "PARTITION", "RECORDS"]);
     let mut rows = Vec::new();
     for (TopicPartition { topic, partition }, records) in &outcome.sent {
@@ -134,6 +135,7 @@ fn summarize(outcome: Outcome, is_executed: bool) -> Report {
         rows.push(json!({ "topic": **topic, "partition": partition, "records": records }));
     }
     report.table(&table, "no records to send");
+
     let total: u64 = outcome.sent.values().sum();
     match (total, is_executed) {
         (0, _) => {}
@@ -143,6 +145,7 @@ fn summarize(outcome: Outcome, is_executed: bool) -> Report {
     if outcome.skipped > 0 {
         report.line(format!("{} skipped", counted(outcome.skipped, "dead letter")));
     }
+
     report.set("partitions", Value::Array(rows));
     report.set("records", total);
     report.set("skipped", outcome.skipped);

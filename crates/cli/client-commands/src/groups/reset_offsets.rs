@@ -126,6 +126,7 @@ impl ResetOffsets {
         let mut rows = Vec::new();
         let file = self.target.from_file.as_deref().map(OffsetsFile::read).transpose()?;
         let file = file.as_ref();
+
         match &self.group {
             Some(group) => {
                 file.map_or(Ok(()), |file| file.check_use(std::slice::from_ref(group)))?;
@@ -149,6 +150,7 @@ impl ResetOffsets {
                 }
             }
         }
+
         let at_end = rows.iter().filter(|row| row.planned.no_record).count();
         if let Some(time_ms) = time_ms.filter(|_| at_end > 0) {
             terminal::warn(&format!(
@@ -157,6 +159,7 @@ impl ResetOffsets {
                 counted(at_end, "partition")
             ));
         }
+
         self.add_to_report(&mut report, &rows);
         Ok(report)
     }
@@ -188,7 +191,7 @@ impl ResetOffsets {
             true => admin.plan_share_group_offsets(group, targets).await?,
             false => admin.plan_group_offsets(group, targets).await?,
         };
-        let offsets = planned.iter().filter_map(|(key, it)| Some((key.clone(), it.as_ref().ok()?.offset)));
+        let offsets = planned.iter().filter_map(|(key, outcome)| Some((key.clone(), outcome.as_ref().ok()?.offset)));
         let offsets: BTreeMap<TopicPartition, i64> = offsets.collect();
         let mut set = match self.execute && !offsets.is_empty() {
             true if is_share => admin.alter_share_group_offsets(group, &offsets).await?,
@@ -223,7 +226,9 @@ impl ResetOffsets {
         if self.export {
             let group = |row: &Row| self.all_groups.then(|| row.group.clone());
             let line = |row: &Row| csv::line(group(row).as_deref(), &row.key, row.planned.offset);
-            rows.iter().for_each(|row| report.data(terminal::name(&line(row))));
+            for row in rows.iter() {
+                report.data(terminal::name(&line(row)));
+            }
         } else {
             if !rows.is_empty() || !report.has_failures() {
                 report.table(&self.table(rows), "no offsets to reset");
@@ -232,6 +237,7 @@ impl ResetOffsets {
                 report.line("nothing was changed: add --execute to set these offsets");
             }
         }
+
         let rows = rows.iter().map(|Row { group, key, planned, current }| {
             let mut row = json!({
                 "topic": *key.topic, "partition": key.partition, "offset": planned.offset, "asked_for": planned.wanted,
@@ -244,6 +250,7 @@ impl ResetOffsets {
             }
             row
         });
+
         report.set("offsets", rows.collect::<Vec<Value>>());
         report.set("executed", self.execute);
         if let Some(group) = &self.group {
@@ -298,10 +305,10 @@ impl ResetOffsets {
 async fn current_offsets(admin: &Admin, group: &str, is_share: bool) -> BTreeMap<TopicPartition, i64> {
     if is_share {
         let listed = admin.list_share_group_offsets(group).await.unwrap_or_default();
-        return listed.into_iter().filter_map(|(key, it)| Some((key, it.ok()?.start_offset?))).collect();
+        return listed.into_iter().filter_map(|(key, outcome)| Some((key, outcome.ok()?.start_offset?))).collect();
     }
     let listed = admin.list_group_offsets(group, None).await.unwrap_or_default();
-    listed.into_iter().filter_map(|(key, it)| Some((key, it.ok()??.offset))).collect()
+    listed.into_iter().filter_map(|(key, outcome)| Some((key, outcome.ok()??.offset))).collect()
 }
 
 /// True if the coordinator does not know the group. Older brokers describe such a group as dead.

@@ -136,7 +136,7 @@ impl Apply {
             issues_certificates: false,
             keep_old: self.keep_old.filter(|time| !time.is_zero()),
             reserved_users: self.reserved_user.clone(),
-            deselected: loaded.deselected.into_iter().map(|it| (it.id, it.origin)).collect(),
+            deselected: loaded.deselected.into_iter().map(|document| (document.id, document.origin)).collect(),
         })
     }
 
@@ -226,7 +226,7 @@ impl Apply {
 
 /// Whether the plan has problems, and a new snapshot may end all of them.
 fn is_outdated(plan: &Plan) -> bool {
-    plan.has_problems() && plan.steps.values().filter_map(|step| step.problem.as_ref()).all(|it| it.is_stale)
+    plan.has_problems() && plan.steps.values().filter_map(|step| step.problem.as_ref()).all(|problem| problem.is_stale)
 }
 
 /// Waits until a new plan for the changed objects is empty, so that the next command sees the changes.

@@ -107,7 +107,7 @@ fn collect(path: &Path, files: &mut Vec<PathBuf>, seen: &mut BTreeMap<PathBuf, b
     {
         let is_dir = entry.metadata().map_err(|error| unreadable(entry, error))?.is_dir();
         let extension = entry.extension().unwrap_or_default();
-        if is_dir || EXTENSIONS.iter().any(|it| extension.eq_ignore_ascii_case(it)) {
+        if is_dir || EXTENSIONS.iter().any(|known| extension.eq_ignore_ascii_case(known)) {
             has_file |= collect(entry, files, seen)?;
         }
     }
@@ -118,7 +118,7 @@ fn collect(path: &Path, files: &mut Vec<PathBuf>, seen: &mut BTreeMap<PathBuf, b
 /// The file's name in messages, and its content.
 fn read(file: &Path) -> Result<(String, Vec<u8>), Failure> {
     if file.as_os_str() != "-" {
-        let bytes = match file.extension().is_some_and(|it| it.eq_ignore_ascii_case("json")) {
+        let bytes = match file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("json")) {
             true => input::parsed(file, |bytes| Ok(input::without_comments(&input::document(bytes)?).into_bytes()))?,
             false => input::bytes(file, MAX_DATA_BYTES)?,
         };

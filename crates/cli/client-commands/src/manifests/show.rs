@@ -30,8 +30,10 @@ pub(super) async fn plan(admin: &Admin, plan: &Plan, as_json: bool) -> Result<Re
     let usage = usage(admin, plan).await;
     let mut text = Report::new();
     let mut objects = Vec::new();
-    for (id, step) in
-        plan.steps.iter().filter(|(_, it)| is_valid_or_only_risky(it) && (it.differs() || !it.remarks().is_empty()))
+    for (id, step) in plan
+        .steps
+        .iter()
+        .filter(|(_, step)| is_valid_or_only_risky(step) && (step.differs() || !step.remarks().is_empty()))
     {
         let used = usage.topics.get(&id.name).filter(|_| is_risky(id, step)).map(|topic| topic.verdict(usage.now_ms));
         match as_json {
@@ -46,7 +48,9 @@ pub(super) async fn plan(admin: &Admin, plan: &Plan, as_json: bool) -> Result<Re
         report.set("notes", usage.notes);
     } else {
         text.print(false)?;
-        usage.notes.iter().for_each(|note| terminal::note(&visible(note)));
+        for note in usage.notes.iter() {
+            terminal::note(&visible(note));
+        }
     }
     Ok(report)
 }

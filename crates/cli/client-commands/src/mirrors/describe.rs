@@ -27,12 +27,12 @@ pub(super) struct Describe {
 }
 
 pub(super) fn known(number: i64) -> Option<i64> {
-    Some(number).filter(|it| *it >= 0)
+    Some(number).filter(|number| *number >= 0)
 }
 
 /// The offsets that the source deleted before they were copied.
 fn skipped(topic: &Topic) -> i64 {
-    topic.skipped_offsets().and_then(|it| it.parse().ok()).unwrap_or(0)
+    topic.skipped_offsets().and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
 pub(super) fn report_skipped(mirror: &Mirror, report: &mut Report) {
@@ -49,7 +49,7 @@ pub(super) fn seconds(ms: i64) -> String {
 
 /// The lag of all topics in records, if it is known.
 pub(super) fn total_lag(mirror: &Mirror) -> Option<i64> {
-    mirror.topics.iter().try_fold(0, |sum: i64, it| Some(sum.saturating_add(known(it.lag_records)?)))
+    mirror.topics.iter().try_fold(0, |sum: i64, topic| Some(sum.saturating_add(known(topic.lag_records)?)))
 }
 
 pub(super) async fn list(admin: &Admin) -> Result<Report, Failure> {
@@ -57,15 +57,15 @@ pub(super) async fn list(admin: &Admin) -> Result<Report, Failure> {
     let mut report = Report::new();
     let mut table = Table::new(&["MIRROR", "STATE", "SOURCE-CLUSTER", "TOPICS", "LAG", "PROBLEMS"]);
     let conditions = health::conditions::read(admin, &Subject::default()).await;
-    for it in &mirrors {
-        let topics = it.topics.len().to_string();
-        let problems = health::mirrors::findings_with(it, &conditions).len().to_string();
+    for mirror in &mirrors {
+        let topics = mirror.topics.len().to_string();
+        let problems = health::mirrors::findings_with(mirror, &conditions).len().to_string();
         table.row([
-            it.name.to_string(),
-            it.state.to_string(),
-            it.source_cluster_id.to_string(),
+            mirror.name.to_string(),
+            mirror.state.to_string(),
+            mirror.source_cluster_id.to_string(),
             topics,
-            dash(total_lag(it)),
+            dash(total_lag(mirror)),
             problems,
         ]);
     }
@@ -82,9 +82,12 @@ impl Describe {
         let conditions = health::conditions::read(admin, &subject).await;
         // The others are too recent for a condition, or come from an earlier version.
         let is_raised = |text: &str| conditions.iter().any(|condition| text.contains(&condition.cause));
+
         for mirror in &response.mirrors {
             report.line(format!("mirror {}: {}", mirror.name, mirror.state));
-            mirror.settings.iter().for_each(|setting| report.line(format!("  {}={}", setting.name, setting.value)));
+            for setting in mirror.settings.iter() {
+                report.line(format!("  {}={}", setting.name, setting.value));
+            }
             report.line("");
             report.table(&if self.partitions { partitions(mirror) } else { topics(mirror) }, "no topics");
             if mirror.sync_age_ms >= 0 && mirror.state != "stopped" {
@@ -93,15 +96,21 @@ impl Describe {
                 report.line(format!("the offsets of {groups} were copied {age} s ago"));
             }
             report_skipped(mirror, &mut report);
+
             let mut by_error: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
             for topic in mirror.topics.iter().filter(|topic| !topic.error.is_empty() && !is_raised(&topic.error)) {
                 by_error.entry(&topic.error).or_default().push(&topic.name);
             }
-            by_error.iter().for_each(|(error, topics)| report.line(format!("{}: {error}", some_of(topics))));
+            for (error, topics) in by_error.iter() {
+                report.line(format!("{}: {error}", some_of(topics)));
+            }
             let others =
                 mirror.problems.iter().filter(|problem| by_error.keys().all(|error| !error.contains(problem.as_str())));
-            others.filter(|other| !is_raised(other)).for_each(|problem| report.line(problem));
+            for problem in others.filter(|other| !is_raised(other)) {
+                report.line(problem);
+            }
         }
+
         crate::conditions::add(&mut report, &conditions);
         Ok(report)
     }
@@ -109,13 +118,13 @@ impl Describe {
 
 pub(super) fn topics(mirror: &Mirror) -> Table {
     let mut table = Table::new(&["TOPIC", "STATE", "PARTITIONS", "LAG", "LAG-SECONDS"]);
-    for it in &mirror.topics {
+    for topic in &mirror.topics {
         table.row([
-            it.name.to_string(),
-            it.state.to_string(),
-            it.partitions.len().to_string(),
-            dash(known(it.lag_records)),
-            seconds(it.lag_ms),
+            topic.name.to_string(),
+            topic.state.to_string(),
+            topic.partitions.len().to_string(),
+            dash(known(topic.lag_records)),
+            seconds(topic.lag_ms),
         ]);
     }
     table
@@ -124,9 +133,15 @@ pub(super) fn topics(mirror: &Mirror) -> Table {
 fn partitions(mirror: &Mirror) -> Table {
     let mut table = Table::new(&["TOPIC", "PARTITION", "STATE", "COPIED-END", "SOURCE-END"]);
     for topic in &mirror.topics {
-        for it in &topic.partitions {
-            let [own, source] = [it.end_offset, it.source_end_offset].map(|offset| dash(known(offset)));
-            table.row([topic.name.to_string(), it.partition_index.to_string(), topic.state.to_string(), own, source]);
+        for partition in &topic.partitions {
+            let [own, source] = [partition.end_offset, partition.source_end_offset].map(|offset| dash(known(offset)));
+            table.row([
+                topic.name.to_string(),
+                partition.partition_index.to_string(),
+                topic.state.to_string(),
+                own,
+                source,
+            ]);
         }
     }
     table
@@ -157,7 +172,7 @@ fn topic_document(topic: &Topic) -> Value {
     json!({
         "name": topic.name.as_str(),
         "state": topic.state.as_str(),
-        "error": Some(topic.error.as_str()).filter(|it| !it.is_empty()),
+        "error": Some(topic.error.as_str()).filter(|error| !error.is_empty()),
         "lag": known(topic.lag_records),
         "lag_ms": known(topic.lag_ms),
         "skipped_records": skipped(topic),

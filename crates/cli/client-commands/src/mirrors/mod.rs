@@ -132,8 +132,12 @@ impl Named {
     /// Starts a report: the response's notes are warnings, and its blockers are errors.
     fn report(&self, response: &MirrorResponse) -> Report {
         let mut report = Report::new();
-        response.notes.iter().for_each(|note| terminal::warn(&terminal::visible(note)));
-        response.blockers.iter().for_each(|blocker| report.refuse("mirror", &self.name, blocker));
+        for note in response.notes.iter() {
+            terminal::warn(&terminal::visible(note));
+        }
+        for blocker in response.blockers.iter() {
+            report.refuse("mirror", &self.name, blocker);
+        }
         report.set("mirrors", response.mirrors.iter().map(describe::document).collect::<Vec<_>>());
         report
     }

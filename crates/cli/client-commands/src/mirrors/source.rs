@@ -76,7 +76,7 @@ fn kind(pairs: &Pairs, key: &str) -> Result<StoreKind, Failure> {
 }
 
 fn certificates(all: &[CertificateDer<'_>]) -> String {
-    all.iter().map(|it| pem("CERTIFICATE", it)).collect()
+    all.iter().map(|certificate| pem("CERTIFICATE", certificate)).collect()
 }
 
 fn pem(label: &str, der: &[u8]) -> String {

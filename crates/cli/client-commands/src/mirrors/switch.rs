@@ -97,6 +97,7 @@ impl Switch {
         let response = self.repeat(admin, &request).await;
         terminal::end_progress();
         let response = response?;
+
         let mut report = self.mirror.report(&response);
         let Some(mirror) = response.mirrors.first() else { return Ok(report) };
         report.table(&topics(mirror), "no topics");
@@ -104,6 +105,7 @@ impl Switch {
         if !response.blockers.is_empty() {
             return Ok(report);
         }
+
         match total_lag(mirror) {
             _ if idle.is_none() => report_loss(mirror, &mut report),
             Some(lag @ 1..) => {
@@ -116,9 +118,13 @@ impl Switch {
             }
             _ => {}
         }
+
         let lost = metadata::state::StateKind::losses(|kind| kind.mirror);
-        lost.iter().for_each(|line| report.line(format!("not carried: {line}")));
+        for line in lost.iter() {
+            report.line(format!("not carried: {line}"));
+        }
         report.set("not_carried", lost);
+
         let outcome =
             if self.dry_run { "can be switched; nothing changed" } else { "can now be written in this cluster" };
         report.line(format!("mirror {}: {} {outcome}", mirror.name, counted(mirror.topics.len(), "topic")));
@@ -198,7 +204,10 @@ fn known_lag(topic: &Topic) -> i64 {
         .partitions
         .iter()
         .filter(|partition| partition.end_offset >= 0 && partition.source_end_offset > partition.end_offset);
-    known.map(|it| it.source_end_offset - it.end_offset).fold(0, i64::saturating_add).max(topic.lag_records)
+    known
+        .map(|partition| partition.source_end_offset - partition.end_offset)
+        .fold(0, i64::saturating_add)
+        .max(topic.lag_records)
 }
 
 fn report_loss(mirror: &Mirror, report: &mut Report) {
@@ -216,8 +225,12 @@ fn report_loss(mirror: &Mirror, report: &mut Report) {
     if !unknown.is_empty() {
         report.line(format!("more may be missing in {}, where the lag is not known", some_of(&unknown)));
     }
-    let aborted =
-        mirror.topics.iter().flat_map(|topic| &topic.partitions).filter(|it| it.aborted_transactions > 0).count();
+    let aborted = mirror
+        .topics
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .filter(|partition| partition.aborted_transactions > 0)
+        .count();
     if aborted > 0 {
         let partitions = counted(aborted, "partition");
         report

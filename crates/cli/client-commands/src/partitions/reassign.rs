@@ -58,6 +58,7 @@ impl Reassign {
             under_way(admin, None, &mut report).await?;
             return Ok(report);
         }
+
         let moves: Vec<(TopicPartition, Option<Vec<i32>>)> = match &self.file {
             Some(file) => {
                 let plan = input::parsed(file, plan_of_json)?;
@@ -71,11 +72,13 @@ impl Reassign {
             }
             None => self.moves.clone(),
         };
+
         let missing = moves.iter().find(|(_, nodes)| !self.cancel && nodes.is_none());
         if let Some((key, _)) = missing {
             let place = format!("{}:{}", key.topic, key.partition);
             return Err(Failure::usage(format!("{place}: the replicas are missing; list them as in {place}=1,2,3")));
         }
+
         let targets = moves.into_iter().map(|(key, nodes)| (key, nodes.filter(|_| !self.cancel)));
         let outcomes = admin.alter_partition_reassignments(targets).await;
         let begun = self.tell(&mut report, outcomes);
@@ -84,6 +87,7 @@ impl Reassign {
         {
             terminal::warn(&warning);
         }
+
         if self.wait && !begun.is_empty() {
             wait(admin, &begun).await?;
             for (key, error) in reassignment::run::elect_preferred(admin, &begun).await? {
@@ -120,17 +124,17 @@ impl Reassign {
 async fn under_way(admin: &Admin, only: Option<&[TopicPartition]>, report: &mut Report) -> Result<(), Failure> {
     let mut table = Table::new(&["TOPIC", "PARTITION", "REPLICAS", "ADDING", "REMOVING"]);
     let mut rows = Vec::new();
-    for (key, it) in admin.list_partition_reassignments(only).await? {
+    for (key, running) in admin.list_partition_reassignments(only).await? {
         table.row([
             key.topic.to_string(),
             key.partition.to_string(),
-            list(&it.replicas),
-            list(&it.adding),
-            list(&it.removing),
+            list(&running.replicas),
+            list(&running.adding),
+            list(&running.removing),
         ]);
         rows.push(json!({
-            "topic": *key.topic, "partition": key.partition, "replicas": it.replicas, "adding": it.adding,
-            "removing": it.removing,
+            "topic": *key.topic, "partition": key.partition, "replicas": running.replicas, "adding": running.adding,
+            "removing": running.removing,
         }));
     }
     report.table(&table, "no reassignments in progress");
@@ -166,6 +170,7 @@ pub fn plan_of_json(bytes: &[u8]) -> Result<PlanFile, String> {
     if let Some(version) = document.get("version").filter(|version| version.as_i64() != Some(1)) {
         return Err(format!("Not supported version field value {version}"));
     }
+
     let entries = document.get("partitions").and_then(Value::as_array).ok_or("the list `partitions` is missing")?;
     let mut plan = PlanFile::default();
     for entry in entries {
@@ -177,6 +182,7 @@ pub fn plan_of_json(bytes: &[u8]) -> Result<PlanFile, String> {
                 replicas.iter().map(|replica| i32::try_from(replica.as_i64()?).ok()).collect();
             Some((TopicPartition::new(entry.get("topic")?.as_str()?, partition), replicas?))
         };
+
         let (key, replicas) = read().ok_or_else(wrong)?;
         if let Some(directories) = entry.get("log_dirs") {
             let directories = directories.as_array().ok_or_else(wrong)?;
@@ -187,6 +193,7 @@ pub fn plan_of_json(bytes: &[u8]) -> Result<PlanFile, String> {
             let named = named.filter(|(_, path)| *path != "any");
             plan.directories.extend(named.map(|(node, path)| ((key.clone(), node), path.to_owned())));
         }
+
         if replicas.is_empty() {
             return Err(format!("Partition {key} has no replicas"));
         }
@@ -194,6 +201,7 @@ pub fn plan_of_json(bytes: &[u8]) -> Result<PlanFile, String> {
             return Err(format!("Partition reassignment contains duplicate topic partitions: {key}"));
         }
     }
+
     if plan.replicas.is_empty() {
         return Err("Partition reassignment list cannot be empty".to_owned());
     }

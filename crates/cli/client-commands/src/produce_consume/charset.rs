@@ -55,7 +55,7 @@ impl Charset {
         String::from_utf8(bytes).or_else(|error| {
             static WINDOWS_1252: LazyLock<[char; 256]> = LazyLock::new(|| table(CODE_PAGES[0].1));
             let text = decode(&WINDOWS_1252, error.as_bytes());
-            if self != Charset::Unknown || text.contains(|it| ('\u{80}'..='\u{9f}').contains(&it)) {
+            if self != Charset::Unknown || text.contains(|letter| ('\u{80}'..='\u{9f}').contains(&letter)) {
                 return Err("the text is not UTF-8; save it as UTF-8, or name its encoding with --encoding");
             }
             warn("the text is not UTF-8; it is read as Windows-1252, which extends Latin-1. --encoding names another");
@@ -66,7 +66,7 @@ impl Charset {
 
 fn table(characters: &str) -> [char; 256] {
     let mut table = std::array::from_fn(|byte| char::from(byte as u8));
-    for (entry, character) in table[0x80..].iter_mut().zip(characters.chars()).filter(|(_, it)| *it != '~') {
+    for (entry, character) in table[0x80..].iter_mut().zip(characters.chars()).filter(|(_, letter)| *letter != '~') {
         *entry = character;
     }
     table

@@ -116,12 +116,12 @@ impl Mapping {
     fn member_name<'n>(&self, name: &'n str, has_column: &dyn Fn(&str) -> bool) -> Option<&'n str> {
         let flags = &self.flags;
         let is_declared = |name: &str| self.value.as_ref().is_some_and(|table| table.declared(name).is_some());
-        if flags.skip_column.iter().any(|it| it == name) {
+        if flags.skip_column.iter().any(|skipped| skipped == name) {
             return None;
         }
         // `consume` writes `value.key` for a field whose name another column has.
         if let Some(field) = name.strip_prefix("value.").filter(|_| !is_declared(name))
-            && (is_declared(field) || flags.named().any(|it| it == field))
+            && (is_declared(field) || flags.named().any(|named| named == field))
         {
             return Some(field);
         }
@@ -152,7 +152,7 @@ impl Mapping {
         let members = members.ok_or("the value is not a JSON object, so it has no columns; for CSV, add --csv")?;
         let members: Vec<_> =
             members.iter().map(|(name, json)| (String::from_utf8_lossy(name), String::from_utf8_lossy(json))).collect();
-        let member = |name: &str| members.iter().find(|it| it.0 == name).map(|(_, json)| &**json);
+        let member = |name: &str| members.iter().find(|(other, _)| other == name).map(|(_, json)| &**json);
         let required = |name: &str| member(name).ok_or_else(|| format!("the value has no member '{name}'"));
         unseen.retain(|name| member(name).is_none());
 
@@ -175,10 +175,11 @@ impl Mapping {
             record.partition = partition(required(name)?.trim_matches('"')).map_err(|why| format!("{name}: {why}"))?;
         }
 
-        let names: Vec<_> = members.iter().map(|it| self.member_name(&it.0, &|name| member(name).is_some())).collect();
+        let names: Vec<_> =
+            members.iter().map(|(written, _)| self.member_name(written, &|name| member(name).is_some())).collect();
         if names.iter().zip(&members).any(|(new, (old, _))| *new != Some(&**old)) {
             let kept =
-                names.iter().zip(&members).filter_map(|(name, it)| Some(format!("{}:{}", quoted((*name)?), it.1)));
+                names.iter().zip(&members).filter_map(|(name, (_, json))| Some(format!("{}:{json}", quoted((*name)?))));
             record.value = Some(format!("{{{}}}", kept.collect::<Vec<_>>().join(",")).into());
         }
         Ok(())
@@ -190,7 +191,7 @@ impl Mapping {
             .value
             .as_ref()?
             .declared(name)
-            .filter(|it| matches!(it.types[..], [Type::Integer(_) | Type::Boolean]))?;
+            .filter(|field| matches!(field.types[..], [Type::Integer(_) | Type::Boolean]))?;
         let cell = Cell { text: json.into(), is_quoted: false };
         let notation = Notation { decimal_point: true, ..Notation::default() };
         field.json(&cell, &notation, &mut Notes::default()).ok().flatten().map(String::from)
@@ -272,7 +273,7 @@ impl Mapping {
     fn role(&self, name: &str, is_index: bool, names: &[&str]) -> Result<Role, String> {
         let flags = &self.flags;
         if let Some(value) = &flags.value_column {
-            let is_known = flags.named().any(|it| it == name) || ["topic", "partition", "offset"].contains(&name);
+            let is_known = flags.named().any(|named| named == name) || ["topic", "partition", "offset"].contains(&name);
             return Ok(match () {
                 () if value == name => Role::Value,
                 () if is_known => Role::Skipped,
@@ -282,7 +283,9 @@ impl Mapping {
         let Some(member) = self.member_name(name, &|name| names.contains(&name)) else { return Ok(Role::Skipped) };
         let (member, field) = match &self.value {
             Some(table) => match table.declared(member) {
-                None if let Some(field) = table.in_other_case(member).filter(|it| !names.contains(&&*it.name)) => {
+                None if let Some(field) =
+                    table.in_other_case(member).filter(|field| !names.contains(&&*field.name)) =>
+                {
                     (field.name.as_str(), Some(field.clone()))
                 }
                 field => (member, field.or(table.other.as_ref()).cloned()),
@@ -337,7 +340,7 @@ impl Columns {
         if is_quoted {
             errors.extend(mapping.check_paths(&names, warn).err());
         }
-        if flags.value_column.is_some() && ["key_encoding", "value_encoding"].iter().all(|it| names.contains(it)) {
+        if flags.value_column.is_some() && ["key_encoding", "value_encoding"].iter().all(|name| names.contains(name)) {
             errors
                 .push("the console's CSV has encodings of its own; export JSON lines, and use --json-lines".to_owned());
         }
@@ -405,11 +408,12 @@ impl Columns {
             mapping.key.iter().chain(&mapping.value).flat_map(|table| table.fields().iter().chain([&table.whole]));
         let types: Vec<&Type> = members.chain(wholes).flat_map(|field| &field.types).collect();
         let notation = &mapping.flags.notation;
-        if notation.decimal_comma && !types.iter().any(|it| matches!(it, Type::Integer(_) | Type::Number | Type::Float))
+        if notation.decimal_comma
+            && !types.iter().any(|kind| matches!(kind, Type::Integer(_) | Type::Number | Type::Float))
         {
             warn("--decimal-comma has no effect, because no column is a number; add a schema, or --infer-types");
         }
-        let has_times = types.iter().any(|it| matches!(it, Type::Time(_) | Type::TimeText(_) | Type::TimeParts(_)));
+        let has_times = types.iter().any(|kind| matches!(kind, Type::Time(_) | Type::TimeText(_) | Type::TimeParts(_)));
         if !notation.date_format.is_empty() && !has_times && mapping.flags.timestamp_column.is_none() {
             warn("--date-format has no effect, because no schema and no --timestamp-column makes a column a time");
         }
@@ -465,6 +469,7 @@ impl Columns {
         let mut record = Outgoing::default();
         let mut object = String::with_capacity(cells.iter().map(|cell| cell.text.len() + 16).sum());
         let mut errors = Vec::new();
+
         for (column, cell) in self.columns.iter_mut().zip(cells) {
             let unquoted = (self.quoting == Quoting::All)
                 .then(|| column.unquoted(mapping, cell, self.has_quoted_header))
@@ -476,16 +481,19 @@ impl Columns {
                 if self.warned_nulls.contains(note) {
                     continue;
                 }
-                self.warned_nulls.extend(note.contains("--null").then_some(*note));
+                if note.contains("--null") {
+                    self.warned_nulls.extend([*note]);
+                }
                 warn(&format!("column {}: {note}", column.name));
             }
         }
+
         if mapping.flags.value_column.is_none() {
             let mut members = self
                 .columns
                 .iter()
                 .zip(cells)
-                .filter(|(it, _)| matches!(it.role, Role::Member(..)) && !it.is_key && !it.is_timestamp)
+                .filter(|(column, _)| matches!(column.role, Role::Member(..)) && !column.is_key && !column.is_timestamp)
                 .peekable();
             if record.key.is_some()
                 && members.peek().is_some()
@@ -496,6 +504,7 @@ impl Columns {
             object.push_str(if object.is_empty() { "{}" } else { "}" });
             record.value = Some(object.into_bytes());
         }
+
         if errors.is_empty() { Ok(record) } else { Err(errors.join(". Also ")) }
     }
 }

@@ -327,7 +327,9 @@ impl Consume {
             _ => false,
         };
         for (key, value) in flags.into_iter().filter(|(key, _)| !is_overridden(key)) {
-            value.iter().for_each(|value| set(&mut pairs, key, value));
+            if let Some(value) = &value {
+                set(&mut pairs, key, value);
+            }
         }
         let (config, warnings) =
             ConsumerConfig::from_properties(pairs).map_err(|error| self.connect.explain(&error))?;
@@ -360,6 +362,7 @@ impl Consume {
     ) -> Result<(Consumer, Ends), Failure> {
         let partitions = self.partitions(consumer.admin()).await?;
         let mut ends = Ends { count: self.count, ..Ends::default() };
+
         // Timestamps need not be in order, so a lookup tests each. A group would commit the records that are left out.
         let tests_times = self.is_lookup() && !self.follow && self.group_to_join(&config).is_none();
         let [from_ms, to_ms] = [self.from, self.to].map(|point| match point {
@@ -367,6 +370,7 @@ impl Consume {
             _ => None,
         });
         ends.times_ms = from_ms.or(to_ms).map(|_| from_ms.unwrap_or(i64::MIN)..to_ms.unwrap_or(i64::MAX));
+
         if let Some(group) = self.group_to_join(&config) {
             if self.selects_records() {
                 let words = "--from: a group resumes from its committed offsets; only earliest and latest are \
@@ -386,6 +390,7 @@ impl Consume {
             consumer.assign(partitions.clone())?;
             self.seek(&mut consumer, &partitions).await?;
         }
+
         match self.to {
             Some(Point::Spec(OffsetSpec::Timestamp(before_ms))) => {
                 // Timestamps need not be in order, so reading ends at the first record that is too new or at the
@@ -399,6 +404,7 @@ impl Consume {
             }
             Some(Point::Spec(_) | Point::Last(_)) | None => ends.at_present_end = !self.follow,
         }
+
         Ok((consumer, ends))
     }
 
@@ -467,8 +473,10 @@ impl Consume {
                 found.into_iter().map(place).collect()
             }
             Some(Point::Spec(spec)) => {
-                let listed =
-                    consumer.admin().list_offsets(all().map(|it| (it, spec)), IsolationLevel::ReadUncommitted).await;
+                let listed = consumer
+                    .admin()
+                    .list_offsets(all().map(|partition| (partition, spec)), IsolationLevel::ReadUncommitted)
+                    .await;
                 let listed = listed.into_iter().map(|(partition, outcome)| Ok((partition, outcome?.offset)));
                 let listed: Result<Vec<_>, Failure> = listed.collect();
                 listed?.into_iter().filter_map(|(partition, offset)| Some((partition, offset?))).collect()

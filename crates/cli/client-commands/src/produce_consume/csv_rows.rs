@@ -101,7 +101,7 @@ impl<'a> CsvRows<'a> {
             cells.iter().map(|cell| if is_exact(&cell.text) { &cell.text } else { cell.text.trim() }).collect();
         if names
             .iter()
-            .any(|name| !name.is_empty() && name.bytes().all(|it| it.is_ascii_digit() || b"-.:".contains(&it)))
+            .any(|name| !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_digit() || b"-.:".contains(&byte)))
         {
             warn(
                 line,
@@ -137,6 +137,7 @@ impl<'a> CsvRows<'a> {
                     Ok(cells) => break self.unguarded(line, cells),
                 }
             };
+
             // Spreadsheets write empty rows without quotes.
             let is_null = cells.len() == 1 && self.columns.as_ref().is_some_and(Columns::takes_empty_line);
             let is_blank = |cell: &Cell<'_>| if is_dump { cell.text.is_empty() } else { cell.text.trim().is_empty() };
@@ -148,6 +149,7 @@ impl<'a> CsvRows<'a> {
                 }
                 continue;
             }
+
             self.warn_of_layout(line, &cells);
             let checked =
                 self.check_repeated_header(line, &cells).and_then(|()| self.check_signs_of_dump(line, &cells));
@@ -155,7 +157,9 @@ impl<'a> CsvRows<'a> {
                 return Ok(Some((line, Err(reason))));
             }
             if self.notation.marks_every_null() {
-                cells.iter_mut().for_each(|cell| cell.is_quoted |= cell.text.is_empty());
+                for cell in cells.iter_mut() {
+                    cell.is_quoted |= cell.text.is_empty();
+                }
             }
             return Ok(Some((line, self.record(line, &cells))));
         }
@@ -258,7 +262,8 @@ impl<'a> CsvRows<'a> {
         let warn = self.lines.warn;
         self.rows += 1;
         if self.rows == 1 {
-            let is_word = |cell: &Cell<'_>| cell.text.len() > 1 && !cell.text.contains(|it: char| it.is_ascii_digit());
+            let is_word =
+                |cell: &Cell<'_>| cell.text.len() > 1 && !cell.text.contains(|letter: char| letter.is_ascii_digit());
             let is_name = |cell: &Cell<'_>| is_word(cell) && !["NA", "NULL", "NaN"].contains(&&*cell.text);
             self.possible_header = cells.iter().all(is_name).then_some(line);
         } else if let Some(first) = self.possible_header.take()

@@ -24,7 +24,7 @@ pub(super) fn split(row: &str, delimiter: char, notation: &Notation) -> Option<V
             if letter == '\n' && characters.as_str().is_empty() {
                 return None;
             }
-            text.push(ESCAPES.iter().find(|it| it.0 == letter).map_or(letter, |it| it.1));
+            text.push(ESCAPES.iter().find(|(escape, _)| *escape == letter).map_or(letter, |(_, meaning)| *meaning));
             continue;
         }
         if character != delimiter && !matches!(character, '\n' | '\r') {

@@ -88,8 +88,9 @@ pub(super) async fn start_offsets(
     }
     while !searches.is_empty() {
         read_windows(&mut consumer, &mut searches, selector, timeout).await?;
-        searches
-            .retain(|partition, search| search.end_round().map(|it| starts.insert(partition.clone(), it)).is_none());
+        searches.retain(|partition, search| {
+            search.end_round().map(|start| starts.insert(partition.clone(), start)).is_none()
+        });
     }
     Ok(starts)
 }
@@ -104,12 +105,14 @@ async fn read_windows(
     consumer.assign(unread.clone())?;
     consumer.resume(&unread)?;
     searches.iter().try_for_each(|(partition, search)| consumer.seek(partition, search.window.start))?;
+
     let mut positions = BTreeMap::new();
     let mut progressed = Instant::now();
     while let Some(waiting) = unread.first() {
         if progressed.elapsed() > timeout {
             return Err(Failure::new(format!("cannot read {waiting} within {timeout:?}; check that it has a leader")));
         }
+
         for record in &consumer.poll(WAIT).await? {
             if let Some(search) =
                 searches.get_mut(&record.partition).filter(|search| search.window.contains(&record.offset))
@@ -118,12 +121,15 @@ async fn read_windows(
                 search.note(record.offset);
             }
         }
+
         let before = std::mem::replace(&mut positions, consumer.positions());
         if positions != before {
             progressed = Instant::now();
         }
-        let is_read =
-            |it: &mut TopicPartition| positions.get(it).is_some_and(|at| at.offset >= searches[it].window.end);
+
+        let is_read = |partition: &mut TopicPartition| {
+            positions.get(partition).is_some_and(|at| at.offset >= searches[partition].window.end)
+        };
         consumer.pause(&unread.extract_if(.., is_read).collect::<Vec<_>>())?;
     }
     Ok(())

@@ -302,7 +302,9 @@ impl Reader {
             let line = match lines.next_line() {
                 Ok(None) => break,
                 Ok(Some(bytes)) if is_text && bytes.trim_ascii().is_empty() => {
-                    self.blank_warning.into_iter().for_each(warn);
+                    if let Some(warning) = self.blank_warning {
+                        warn(warning);
+                    }
                     None
                 }
                 Ok(Some(bytes)) if is_text => Some(Ok(match self.charset.text(bytes, &warn) {

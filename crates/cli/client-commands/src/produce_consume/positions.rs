@@ -34,7 +34,9 @@ impl Positions {
     }
 
     pub(super) fn add_all(&mut self, other: &Positions) {
-        other.0.iter().for_each(|range| self.add(range.clone()));
+        for range in other.0.iter() {
+            self.add(range.clone());
+        }
     }
 
     pub(super) fn add(&mut self, new: RangeInclusive<u64>) {
@@ -43,15 +45,18 @@ impl Positions {
             *last = *last.start()..=*new.end();
             return;
         }
-        let from = self.0.partition_point(|it| it.end().saturating_add(1) < *new.start());
-        let to = self.0.partition_point(|it| *it.start() <= new.end().saturating_add(1));
-        let merged =
-            self.0[from..to].iter().fold(new, |all, it| *all.start().min(it.start())..=*all.end().max(it.end()));
+        let from = self.0.partition_point(|range| range.end().saturating_add(1) < *new.start());
+        let to = self.0.partition_point(|range| *range.start() <= new.end().saturating_add(1));
+        let merged = self.0[from..to]
+            .iter()
+            .fold(new, |all, range| *all.start().min(range.start())..=*all.end().max(range.end()));
         self.0.splice(from..to, [merged]);
     }
 
     pub(super) fn contains(&self, position: u64) -> bool {
-        self.0.get(self.0.partition_point(|it| *it.end() < position)).is_some_and(|it| it.contains(&position))
+        self.0
+            .get(self.0.partition_point(|range| *range.end() < position))
+            .is_some_and(|range| range.contains(&position))
     }
 
     pub(super) fn ranges(&self) -> &[RangeInclusive<u64>] {
@@ -64,9 +69,9 @@ impl fmt::Display for Positions {
         match &self.0[..] {
             [] => f.write_str("0"),
             [only] if *only.start() == 1 => write!(f, "{}", only.end()),
-            all => {
-                f.write_str(&all.iter().map(|it| format!("{}-{}", it.start(), it.end())).collect::<Vec<_>>().join(","))
-            }
+            all => f.write_str(
+                &all.iter().map(|range| format!("{}-{}", range.start(), range.end())).collect::<Vec<_>>().join(","),
+            ),
         }
     }
 }

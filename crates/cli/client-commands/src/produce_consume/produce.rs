@@ -192,12 +192,16 @@ impl Produce {
         let done = self.done(&outcome);
         report.set("skip_records", done.as_ref().map(Positions::to_string));
         report.set("uncertain", outcome.written.is_uncertain);
-        outcome.failure.iter().for_each(|failure| report.set("error", failure.to_string()));
+        if let Some(failure) = &outcome.failure {
+            report.set("error", failure.to_string());
+        }
 
         let advice = done.map(|done| resume::advice(&self, &outcome, &done));
         let printed = report.print(self.connect.json)?;
         let code = outcome.failure.map_or(printed, Failure::report);
-        advice.iter().for_each(|advice| terminal::note(advice));
+        for advice in advice.iter() {
+            terminal::note(advice);
+        }
         Ok(code)
     }
 
@@ -217,6 +221,7 @@ impl Produce {
         overrides.extend(settings.timeout_ms.map(|ms| ("max.block.ms".to_owned(), ms.to_string())));
         overrides.retain(|(key, _)| !is_set(key));
         settings::overlay(&mut pairs, overrides);
+
         default(&mut pairs, "max.block.ms", &DEFAULT_TIMEOUT_MS.to_string());
         // The library rejects a delivery timeout below the request timeout, so both are set after its check.
         let given_ms = pairs::value(&pairs, "delivery.timeout.ms").and_then(|ms| ms.parse().ok());
@@ -224,6 +229,7 @@ impl Produce {
         if delivery_ms.is_some() {
             set(&mut pairs, "delivery.timeout.ms", &i32::MAX.to_string());
         }
+
         let (mut config, warnings) =
             ProducerConfig::from_properties(pairs).map_err(|error| self.connect.explain(&error))?;
         settings.warn(&warnings);
@@ -238,6 +244,7 @@ impl Produce {
         let settings = self.registry.settings(&self.connect, &self.set)?;
         let config = self.config(&settings)?;
         let mut sending = Sending::new(config.clone(), self.topic.clone(), settings.is_patient)?;
+
         // Without acknowledgements, no record is known to be written.
         let can_resume = !self.has_stream() && config.acks != Acks::None;
         let brokers = &config.client.bootstrap_servers;
@@ -246,9 +253,10 @@ impl Produce {
         if let Some(progress) = &progress {
             schemas = resume::earlier_schemas(self, &sending.admin(), progress).await;
         }
-        if progress.take_if(|_| self.dry_run).is_some_and(|it| it.is_saved()) {
+        if progress.take_if(|_| self.dry_run).is_some_and(|progress| progress.is_saved()) {
             terminal::note("an earlier run with these files did not finish; its command continues it");
         }
+
         let mut encoding = self.schemas.encoding(&settings, &self.topic, schemas.unwrap_or_default()).await?;
         let reader = self.reader(&encoding, config.max_request_size);
 
@@ -257,6 +265,7 @@ impl Produce {
         if self.dry_run || !self.files.is_empty() {
             limits = Some(Limits::of(&sending.admin(), &self.topic, &config).await);
         }
+
         let mut stop = (!self.dry_run).then(|| Stop::new()?.with_hangup()).transpose()?;
         if let Some(limits) = &limits {
             limits.warn_if_unknown(self.dry_run);
@@ -268,6 +277,7 @@ impl Produce {
                 return Ok(outcome);
             }
         }
+
         let Some(mut stop) = stop else { return encoding.register(&self.topic, true).await.map(|()| outcome) };
         stop.finish(encoding.register(&self.topic, false)).await.unwrap_or_else(|| Err(interrupted()))?;
 
@@ -294,6 +304,7 @@ impl Produce {
         let Run { progress, has_begun, .. } = run;
         let (written, settled) = sending.finish(&mut stop).await;
         terminal::end_progress();
+
         outcome.is_unfinished = !matches!(sent, Ok(true)) || settled.is_err();
         if let Some(mut progress) = progress {
             if !outcome.is_unfinished {
@@ -309,6 +320,7 @@ impl Produce {
             }
             outcome.has_progress = has_begun && progress.is_saved();
         }
+
         outcome.written = written;
         // Ctrl-C is the usual end of a pipe, but it leaves a file incomplete.
         let is_redirected = self.files.is_empty() && Path::new("/dev/stdin").is_file();

@@ -85,6 +85,7 @@ pub(super) async fn run_selected(
     let mut stop = Stop::new()?;
     let mut has_partitions = Instant::now();
     let mut uncommitted: BTreeMap<TopicPartition, CommittedOffset> = BTreeMap::new();
+
     let result = loop {
         let next = async {
             if ends.at_present_end {
@@ -100,16 +101,19 @@ pub(super) async fn run_selected(
             }
             records = next => records,
         };
+
         // The consumer handles retriable errors internally.
         let records = match records {
             Ok(records) => records,
             Err(failure) => break Err(failure),
         };
+
         silence.after_poll(&consumer, records.is_empty());
         touched.extend(records.partitions());
         for record in &records {
             ends.note(record);
         }
+
         let mut buffer = Vec::new();
         let mut printed: BTreeMap<TopicPartition, CommittedOffset> = BTreeMap::new();
         let mut result = Ok(());
@@ -118,6 +122,7 @@ pub(super) async fn run_selected(
             if ends.count.is_some_and(|count| outcome.printed >= count) {
                 break;
             }
+
             // Printing waits only to fetch a schema.
             let is_printed = tokio::select! {
                 biased;
@@ -135,6 +140,7 @@ pub(super) async fn run_selected(
                     break;
                 }
             }
+
             if let Some(pipe) = pipe.as_mut().filter(|pipe| pipe.takes_one()) {
                 let written = stop.finish(write(std::mem::take(&mut buffer))).await.unwrap_or(Ok(false));
                 if !matches!(written, Ok(true)) {
@@ -144,6 +150,7 @@ pub(super) async fn run_selected(
                 }
                 has_reader_left = pipe.is_closed_after_write().await;
             }
+
             // The epoch lets the next consumer detect a truncated log or a deposed leader.
             let next = CommittedOffset { leader_epoch: record.leader_epoch, ..CommittedOffset::new(record.offset + 1) };
             printed.insert(record.partition.clone(), next);
@@ -151,6 +158,7 @@ pub(super) async fn run_selected(
                 break;
             }
         }
+
         let is_batch = !buffer.is_empty();
         match stop.finish(write(buffer)).await {
             Some(Ok(is_read)) => outcome.unread = !is_read,
@@ -160,6 +168,7 @@ pub(super) async fn run_selected(
                 outcome.is_interrupted = true;
             }
         }
+
         if let Some(pipe) = pipe.as_mut().filter(|_| is_batch)
             && pipe.is_closed_after_write().await
         {
@@ -172,6 +181,7 @@ pub(super) async fn run_selected(
         if outcome.unread {
             break Ok(());
         }
+
         if !printed.is_empty() {
             last = Instant::now();
         }
@@ -200,6 +210,7 @@ pub(super) async fn run_selected(
                 }
             }
         }
+
         if result.is_err() || has_reader_left {
             outcome.unread = has_reader_left;
             break result;
@@ -211,6 +222,7 @@ pub(super) async fn run_selected(
         if ends.are_reached(&consumer, &assigned, outcome.printed) {
             break Ok(());
         }
+
         if !assigned.is_empty() || !is_member(&consumer) {
             has_partitions = Instant::now();
         }
@@ -222,6 +234,7 @@ pub(super) async fn run_selected(
             break Ok(());
         }
     };
+
     let keeps = commits && result.is_ok();
     let ended = async {
         let kept = if keeps { commit_positions(&mut consumer, &touched, uncommitted).await } else { Ok(()) };

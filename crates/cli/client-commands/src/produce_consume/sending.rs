@@ -108,7 +108,9 @@ impl Sending {
     }
 
     async fn hand_over(&mut self, record: &Outgoing) -> Result<(), Failure> {
-        let is_missing = |count: usize| record.partition.filter(|it| !usize::try_from(*it).is_ok_and(|it| it < count));
+        let is_missing = |count: usize| {
+            record.partition.filter(|partition| !usize::try_from(*partition).is_ok_and(|index| index < count))
+        };
         if self.partitions == 0 || is_missing(self.partitions).is_some() {
             self.find_topic().await?;
         }
@@ -164,9 +166,9 @@ impl Sending {
     async fn is_never_created(&self) -> bool {
         let admin = self.producer.admin();
         let described = admin.describe_topics([self.topic.as_str()]).await;
-        let is_missing = described
-            .values()
-            .any(|it| it.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition)));
+        let is_missing = described.values().any(|outcome| {
+            outcome.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition))
+        });
         if !is_missing {
             return false;
         }

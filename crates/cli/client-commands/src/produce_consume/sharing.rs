@@ -35,6 +35,7 @@ pub async fn run(
     let mut stop = Stop::new()?;
     let mut last = Instant::now();
     let mut partitions = 0;
+
     let work = async {
         while !outcome.idle && !outcome.unread && count.is_none_or(|count| outcome.printed < count) {
             let left = count.and_then(|count| usize::try_from(count - outcome.printed).ok()).unwrap_or(usize::MAX);
@@ -53,11 +54,13 @@ pub async fn run(
                 }
                 Ok::<(), Failure>(())
             };
+
             let result = tokio::select! {
                 biased;
                 () = stop.asked() => break,
                 result = next => result,
             };
+
             outcome.unread = !stop.finish(write(text)).await.unwrap_or(Ok(false))?;
             if !outcome.unread && !printed.is_empty() {
                 outcome.printed += printed.len() as u64;
@@ -71,6 +74,7 @@ pub async fn run(
         }
         Ok::<(), Failure>(())
     };
+
     let result = work.await;
     match stop.finish(consumer.close()).await {
         Some(Ok(())) => {}

@@ -79,7 +79,9 @@ impl Check {
         };
         let mut report = Report::new();
         report.line(format!("{} {verdict}", self.schema.file.display()));
-        messages.iter().for_each(|message| report.line(format!("  {message}")));
+        for message in messages.iter() {
+            report.line(format!("  {message}"));
+        }
         report.set("subject", subject);
         report.set("new_subject", is_new);
         report.set("valid", is_valid);
@@ -120,6 +122,7 @@ impl Config {
         if let Some(mode) = mode.as_deref().filter(|mode| *mode != "READONLY") {
             client.set_mode(subject, mode, false).await?;
         }
+
         let changes = [("compatibility", self.compatibility), ("compatibilityPolicy", self.policy)].into_iter();
         let config: Map<_, _> =
             changes.filter_map(|(key, value)| Some((key.to_owned(), value?.to_uppercase().into()))).collect();
@@ -129,15 +132,18 @@ impl Config {
         if let Some(mode) = mode.as_deref().filter(|mode| *mode == "READONLY") {
             client.set_mode(subject, mode, false).await?;
         }
+
         if self.reset && client.mode(subject, false).await?.is_some() {
             client.delete_mode(subject.unwrap_or_default()).await?;
         }
         if self.reset && client.config(subject, false).await?.is_some() {
             client.delete_config(subject).await?;
         }
+
         let config = client.config(subject, true).await?;
         let mode = client.mode(subject, true).await?;
         let level = config.as_ref().and_then(|config| config.get("compatibilityLevel")?.as_str());
+
         let mut report = Report::new();
         let policy = config.as_ref().and_then(|config| config.get("compatibilityPolicy")?.as_str());
         let policy = policy.map(|policy| format!(", policy {policy}")).unwrap_or_default();

@@ -55,13 +55,19 @@ impl Diff {
         let new = self.load(&self.new, client).await.map_err(|failure| failure.about(&self.new))?;
         let old = old.schema();
         let new = new.schema();
-        let [old_text, new_text] = [old, new].map(|it| file::readable(it.schema_type(), &it.stored_text(false)));
+
+        let [old_text, new_text] =
+            [old, new].map(|schema| file::readable(schema.schema_type(), &schema.stored_text(false)));
         let lines = hunks(&edits(&old_text, &new_text));
+
         let mut report = Report::new();
         let mut has_passed = true;
-        lines.iter().for_each(|line| report.line(line));
+        for line in lines.iter() {
+            report.line(line);
+        }
         report.line(if lines.is_empty() { "the texts are the same" } else { "" });
         report.set("lines", lines);
+
         for (name, level, direction) in
             [("backward", Level::Backward, Direction::Backward), ("forward", Level::Forward, Direction::Forward)]
         {
@@ -69,9 +75,11 @@ impl Diff {
             has_passed &=
                 found.is_empty() || self.require.is_none_or(|require| require != level && require != Level::Full);
             report.line(format!("{name}: {}", if found.is_empty() { "compatible" } else { "not compatible" }));
-            found.iter().for_each(|difference| report.line(format!("  {difference}")));
-            let differences = found.iter().map(|it| {
-                json!({ "rule": it.rule, "path": it.path, "old": it.old, "new": it.new, "explanation": it.explanation })
+            for difference in found.iter() {
+                report.line(format!("  {difference}"));
+            }
+            let differences = found.iter().map(|difference| {
+                json!({ "rule": difference.rule, "path": difference.path, "old": difference.old, "new": difference.new, "explanation": difference.explanation })
             });
             report.set(name, json!({ "compatible": found.is_empty(), "differences": differences.collect::<Value>() }));
         }

@@ -48,7 +48,7 @@ pub(crate) fn read(file: &Path, schema_type: Option<SchemaType>) -> Result<Defin
 }
 
 fn detect(file: &Path, text: &str) -> SchemaType {
-    let has_extension = |name: &str| file.extension().is_some_and(|it| it.eq_ignore_ascii_case(name));
+    let has_extension = |name: &str| file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case(name));
     let text = input::without_comments(text);
     match serde_json::from_str::<Value>(&text) {
         _ if has_extension("avsc") => SchemaType::Avro,

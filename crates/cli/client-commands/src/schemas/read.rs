@@ -32,10 +32,13 @@ impl List {
         let mut report = Report::new();
         if self.subjects.is_empty() {
             let subjects = client.subjects(self.prefix.as_deref(), self.deleted).await?;
-            subjects.iter().for_each(|subject| report.line(subject));
+            for subject in subjects.iter() {
+                report.line(subject);
+            }
             report.set("subjects", subjects);
             return Ok(report);
         }
+
         let mut table = Table::new(&["SUBJECT", "VERSION", "ID", "TYPE", "STATE"]);
         let mut versions = Vec::new();
         for subject in &self.subjects {
@@ -47,6 +50,7 @@ impl List {
                 versions.push(json!(found));
             }
         }
+
         report.table(&table, "no versions");
         report.set("versions", versions);
         Ok(report)
@@ -88,7 +92,9 @@ impl Get {
         let mut report = Report::new();
         report.data(terminal::data(&readable(definition.schema_type, &definition.schema)));
         if let Value::Object(fields) = document {
-            fields.into_iter().for_each(|(key, value)| report.set(&key, value));
+            for (key, value) in fields {
+                report.set(&key, value);
+            }
         }
         Ok(report)
     }

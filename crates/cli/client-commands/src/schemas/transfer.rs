@@ -48,12 +48,14 @@ impl Export {
                 versions.push(json!(version));
             }
         }
+
         let mut scopes: Vec<Option<String>> = subjects.into_iter().map(Some).collect();
         if self.prefix.is_none() {
             let contexts = found(client.contexts().await)?.unwrap_or_default();
             scopes.extend(contexts.iter().filter(|name| *name != ".").map(|name| Some(format!(":{name}:"))));
             scopes.extend([None, Some(GLOBAL.to_owned())]);
         }
+
         let mut settings = Vec::new();
         for scope in scopes.iter().map(Option::as_deref) {
             let config = client.config(scope, false).await?;
@@ -62,6 +64,7 @@ impl Export {
                 settings.push(json!({ "subject": scope, "config": config, "mode": mode }));
             }
         }
+
         let mut report = Report::new();
         report.set("format", FORMAT);
         report.set("versions", versions);
@@ -94,6 +97,7 @@ impl Import {
                 missing.push(version);
             }
         }
+
         let missing = in_reference_order(missing);
         if !self.dry_run {
             let mut previous_modes = BTreeMap::new();
@@ -102,6 +106,7 @@ impl Import {
             imported.and(restored)?;
             apply(client, settings).await?;
         }
+
         let count = missing.len();
         let existing = total - missing.len();
         let verb = if self.dry_run { "would be imported" } else { "imported" };

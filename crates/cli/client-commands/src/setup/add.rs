@@ -104,6 +104,7 @@ impl Add {
             if own_files.remove(PUBLIC).is_some() {
                 terminal::warn(&format!("{} has a {PUBLIC}; give {} one too", model.name, self.host));
             }
+
             if *part == Part::Node {
                 properties::make_broker(own, highest_id.saturating_add(1));
                 let workers = host::list(own, CONSOLE_CONNECT_URL);
@@ -116,7 +117,9 @@ impl Add {
                     return Err(Failure::usage(format!("the brokers have racks; pass --set {RACK}=RACK")));
                 }
                 own_files.extend(properties::apply(own, settings)?);
-                properties::validate(own, settings)?.iter().for_each(|warning| terminal::warn(warning));
+                for warning in properties::validate(own, settings)?.iter() {
+                    terminal::warn(warning);
+                }
             }
         }
 
@@ -125,6 +128,7 @@ impl Add {
         if let Some(other) = hosts.iter().find(|other| other.node_id().ok() == Some(id)) {
             return Err(Failure::usage(format!("{} has the node.id {id} already", other.name)));
         }
+
         let signer = Signer::open(site)?;
         write_host(site, &host, bundle, |identity| signer.issue(&host.name, identity))
     }

@@ -150,7 +150,9 @@ impl Init {
             warnings.extend(properties::validate(&node, settings)?);
             hosts.push(Host { parts: [(Part::Node, node)].into(), ..empty_host(name) });
         }
-        warnings.iter().for_each(|warning| terminal::warn(warning));
+        for warning in warnings.iter() {
+            terminal::warn(warning);
+        }
 
         hosts.extend(workers.iter().filter(|name| !self.hosts.contains(name)).map(empty_host));
         for index in 0..hosts.len() {

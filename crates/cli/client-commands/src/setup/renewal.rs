@@ -111,6 +111,7 @@ impl Renew {
         let period = signer.early_end().map_or_else(|| "for a year".to_owned(), |day| format!("until {day}"));
         report.line(format!("renewed the certificates of {} and of admin {period}", counted(hosts.len(), "host")));
         report.set("renewed", hosts.iter().map(|host| host.name.as_str()).collect::<Vec<_>>());
+
         let mut options = Options::default();
         if self.revoke_old {
             deploy::run(&site, &Options::default())?;
@@ -127,6 +128,7 @@ impl Renew {
                 remove_from_profile(&site, &name, &[]);
             }
         }
+
         deploy_or_advise(&site, self.deploy.then_some(options), &mut report)?;
         Ok(report)
     }

@@ -96,7 +96,9 @@ impl Sql {
                      `vltava sql` gives them; setting that key can change the columns and the types of its rows",
                 );
             }
-            let had_longer_window = existing.get("window.ms").is_some_and(|it| Some(it) != existing.get("every.ms"));
+
+            let had_longer_window =
+                existing.get("window.ms").is_some_and(|window_ms| Some(window_ms) != existing.get("every.ms"));
             if had_longer_window && schedule.window_ms == schedule.every_ms {
                 terminal::warn("the connector's window is now one step long; --window sets it");
             }
@@ -122,6 +124,7 @@ impl Sql {
         if let Some(warning) = validation.map_err(|error| Failure::new(error.message))? {
             terminal::warn(&warning);
         }
+
         let backfill = Backfill::of(&admin, &check, schedule, runtime::Clock::system().now_ms()).await;
         self.set_registry(settings, &mut config);
         worker.put_config(name, &config).await.map_err(explain_denial)?;
@@ -145,6 +148,7 @@ impl Sql {
         if !acls.is_err_and(|error| error.code() == Some(ErrorCode::SecurityDisabled)) {
             report.line(needed_grants(&Vec::from_iter(check.inputs), topic));
         }
+
         let expects_new_start = existing.is_none() || schedule.from_ms.is_some();
         if expects_new_start && !matches!(worker.has_offsets(name).await, Ok(false)) {
             report.line(format!(
@@ -152,6 +156,7 @@ impl Sql {
                  run `vltava connect offsets {name} --reset`."
             ));
         }
+
         report.set("connector", name);
         report.set("config", serde_json::json!(config));
         Ok(report.print(self.connect.json)?)

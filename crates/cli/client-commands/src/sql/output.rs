@@ -192,12 +192,17 @@ impl Output {
         };
         let rows: Vec<Vec<String>> = self.buffered.drain(..).map(cells).collect();
         let mut table = Table::new(&self.header);
-        rows.iter().for_each(|row| table.row(row));
+        for row in rows.iter() {
+            table.row(row);
+        }
 
         // A number that is cut would be another number.
         if self.header.len() > 1 && terminal::width().is_some_and(|width| table.width() > width) {
             self.last_header.clear();
-            return rows.iter().for_each(|row| self.add_lines(row));
+            for row in rows.iter() {
+                self.add_lines(row);
+            }
+            return;
         }
         let text = table.text(None);
         let (header, rows) = text.split_once('\n').unwrap_or_default();

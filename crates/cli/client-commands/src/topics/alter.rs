@@ -41,7 +41,9 @@ impl Alter {
         for (name, outcome) in admin.create_partitions(BTreeMap::from([(self.topic, new)]), execution).await {
             match outcome {
                 Ok(()) => {
-                    health::doubts::partitions(self.partitions).iter().for_each(|doubt| terminal::warn(doubt));
+                    for doubt in health::doubts::partitions(self.partitions).iter() {
+                        terminal::warn(doubt);
+                    }
                     let remedy = "its document has the new number of partitions";
                     crate::ownership::warn_of_conflict(admin, crate::ownership::TOPIC, &name, remedy).await;
                     let said = if self.validate_only { "would have" } else { "has" };

@@ -51,13 +51,17 @@ pub(crate) struct Create {
 
 impl Create {
     pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
-        self.config.iter().for_each(|(key, _)| warn_of_unknown(key));
+        for (key, _) in self.config.iter() {
+            warn_of_unknown(key);
+        }
+
         let execution = if self.validate_only { Execution::ValidateOnly } else { Execution::Apply };
         let model = match &self.like {
             Some(topic) => Some(Layout::of(admin, topic).await?),
             None => None,
         };
         let topics: Vec<NewTopic> = self.topics.iter().map(|name| self.new_topic(name, model.as_ref())).collect();
+
         let mut doubts = Vec::new();
         let mut report = Report::new();
         let mut created = Vec::new();
@@ -88,7 +92,10 @@ impl Create {
                 Err(error) => report.fail("topic", name, &error),
             }
         }
-        doubts.iter().for_each(|doubt| terminal::warn(doubt));
+
+        for doubt in doubts.iter() {
+            terminal::warn(doubt);
+        }
         if !created.is_empty() {
             super::table_service::warn_if_missing(admin, &self.config).await;
         }

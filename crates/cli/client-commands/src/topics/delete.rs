@@ -113,12 +113,16 @@ async fn list(admin: &Admin, names: &[String]) -> Report {
             Some(topic) if topic.is_protected => report.line(format!("{name}: is protected from deletion")),
             Some(topic) if is_at_risk(topic) => {
                 let lines = question::section(format!("{name}: would be deleted, and {}", state(topic)), &topic.users);
-                lines.iter().for_each(|line| report.line(line));
+                for line in lines.iter() {
+                    report.line(line);
+                }
             }
             _ => report.line(format!("{name}: would be deleted")),
         }
     }
-    preview.notes.iter().for_each(|note| report.line(note));
+    for note in preview.notes.iter() {
+        report.line(note);
+    }
     report.line("nothing was deleted: add --execute to delete these topics");
     report.set("topics", names.iter().map(|name| json!({ "name": name, "deleted": false })).collect::<Value>());
     report

@@ -202,14 +202,16 @@ impl Describe {
             under_min_isr: self.under_min_isr,
             at_min_isr: self.at_min_isr,
         };
+
         let names = named_or_all(admin, &self.topics, self.internal).await?;
         if self.topics.is_empty() {
             crate::hidden::note(admin, security::ResourceType::Topic).await;
         }
+
         let mut report = Report::new();
         let mut topics = Vec::new();
         let gathered = gather_with(admin, &names, Moves::Optional).await?;
-        let found: Vec<&TopicDescription> = gathered.values().flatten().map(|it| &it.topic).collect();
+        let found: Vec<&TopicDescription> = gathered.values().flatten().map(|described| &described.topic).collect();
         let (extents, usage) = match self.detail.timeout(admin, as_json) {
             Some(timeout) => {
                 let admin = admin.within(timeout);
@@ -219,9 +221,11 @@ impl Describe {
             }
             None => (None, None),
         };
+
         // The filters are for an incident, in which the owners' log may be unavailable too.
         let owners =
             if unwell.asked() || found.is_empty() { Ok(Owners::default()) } else { Owners::unless_denied(admin).await };
+
         for (name, outcome) in gathered {
             match outcome {
                 Ok(described) if !described.has_configs() && (unwell.under_min_isr || unwell.at_min_isr) => {
@@ -240,6 +244,7 @@ impl Describe {
                     if !topics.is_empty() {
                         report.line("");
                     }
+
                     let tiers = read_tiers(admin, &described, &chosen).await;
                     let claim = owners.as_ref().ok().and_then(|owners| owners.claim_on(owners::TOPIC, &name));
                     let owner = match owners {
@@ -260,10 +265,12 @@ impl Describe {
                 Err(error) => report.fail("topic", name, &error),
             }
         }
+
         if unwell.asked() && topics.is_empty() && !report.has_failures() {
             report.line("no matching partitions");
         }
         report.set("topics", Value::Array(topics));
+
         let mut unknown = usage.map(|usage| usage.notes);
         if let Some(notes) = &unknown {
             crate::usage::print_unknown(&mut report, notes.clone());
@@ -274,6 +281,7 @@ impl Describe {
             notes.push(sentence);
             report.set("unknown", notes.clone());
         }
+
         let subjects: Vec<_> =
             names.into_iter().map(|name| Subject { topic: Some(name), ..Subject::default() }).collect();
         crate::conditions::describe(admin, &mut report, &subjects).await;
@@ -286,9 +294,10 @@ async fn read_tiers(admin: &Admin, described: &DescribedTopic, chosen: &[&Partit
     if tiers::kind(&described.configs).is_none() {
         return Vec::new();
     }
-    let online: Vec<i32> = chosen.iter().filter(|it| it.leader.is_some()).map(|it| it.partition).collect();
+    let online: Vec<i32> =
+        chosen.iter().filter(|partition| partition.leader.is_some()).map(|partition| partition.partition).collect();
     let found = tiers::read(&admin.within(TIERS_TIMEOUT), &described.topic.name, &online).await;
-    chosen.iter().map(|it| found.get(&it.partition).copied().unwrap_or_default()).collect()
+    chosen.iter().map(|partition| found.get(&partition.partition).copied().unwrap_or_default()).collect()
 }
 
 fn add_to_report(
@@ -316,6 +325,7 @@ fn add_to_report(
     for entry in described.overrides() {
         report.line(format!("  {}={}", entry.name, entry.value.as_deref().unwrap_or_default()));
     }
+
     let mut header = vec!["PARTITION", "LEADER", "REPLICAS", "IN SYNC", "OFFLINE", "ELIGIBLE"];
     if !tiers.is_empty() {
         header.extend(["FIRST LOCAL", "LAST TIERED"]);
@@ -323,21 +333,24 @@ fn add_to_report(
     if extents.is_some() {
         header.extend(["START", "END", "SIZE"]);
     }
+
     let mut table = Table::new(&header);
-    for (index, it) in chosen.iter().enumerate() {
+    for (index, partition) in chosen.iter().enumerate() {
         let cells = [
-            it.partition.to_string(),
-            dash(it.leader),
-            list(&it.replicas),
-            list(&it.isr),
-            list(&it.offline),
-            it.eligible_leader_replicas.as_deref().map(list).unwrap_or_default(),
+            partition.partition.to_string(),
+            dash(partition.leader),
+            list(&partition.replicas),
+            list(&partition.isr),
+            list(&partition.offline),
+            partition.eligible_leader_replicas.as_deref().map(list).unwrap_or_default(),
         ];
         let offsets = tiers.get(index).into_iter().flat_map(|tier| [dash(tier.local_start), dash(tier.last_tiered)]);
         let mut cells: Vec<String> = cells.into_iter().chain(offsets).collect();
-        if let Some(extent) = extents.map(|extents| extents.of(topic, it.partition)) {
+        if let Some(extent) = extents.map(|extents| extents.of(topic, partition.partition)) {
             // Beside an empty cell, a broker's id could be taken for one of the next column.
-            cells.iter_mut().filter(|cell| cell.is_empty()).for_each(|cell| cell.push('-'));
+            for cell in cells.iter_mut().filter(|cell| cell.is_empty()) {
+                cell.push('-');
+            }
             cells.extend([dash(extent.start), dash(extent.end), size_cell(extent.bytes)]);
         }
         table.row(cells);
@@ -354,11 +367,11 @@ fn document(
     let topic = &described.topic;
     let mut partitions: Vec<Value> = chosen
         .iter()
-        .map(|it| {
+        .map(|partition| {
             json!({
-                "partition": it.partition, "leader": it.leader, "replicas": it.replicas, "isr": it.isr,
-                "offline": it.offline, "eligible_leader_replicas": it.eligible_leader_replicas,
-                "last_known_elr": it.last_known_elr,
+                "partition": partition.partition, "leader": partition.leader, "replicas": partition.replicas, "isr": partition.isr,
+                "offline": partition.offline, "eligible_leader_replicas": partition.eligible_leader_replicas,
+                "last_known_elr": partition.last_known_elr,
             })
         })
         .collect();
@@ -366,8 +379,8 @@ fn document(
         partition["local_start_offset"] = tiers.local_start.into();
         partition["last_tiered_offset"] = tiers.last_tiered.into();
     }
-    for (partition, it) in partitions.iter_mut().zip(chosen) {
-        let Some(extent) = extents.map(|extents| extents.of(topic, it.partition)) else { break };
+    for (partition, chosen_partition) in partitions.iter_mut().zip(chosen) {
+        let Some(extent) = extents.map(|extents| extents.of(topic, chosen_partition.partition)) else { break };
         partition["start_offset"] = extent.start.into();
         partition["end_offset"] = extent.end.into();
         partition["bytes"] = extent.bytes.into();

@@ -29,10 +29,13 @@ impl Extents {
     pub(super) async fn read(admin: &Admin, topics: &[&TopicDescription]) -> Extents {
         let mut leaders = BTreeMap::new();
         for topic in topics {
-            for it in &topic.partitions {
-                leaders.extend(it.leader.map(|id| (TopicPartition::new(topic.name.as_str(), it.partition), id)));
+            for described in &topic.partitions {
+                leaders.extend(
+                    described.leader.map(|id| (TopicPartition::new(topic.name.as_str(), described.partition), id)),
+                );
             }
         }
+
         let keys: Vec<TopicPartition> = leaders.keys().cloned().collect();
         let brokers: BTreeSet<i32> = leaders.values().copied().collect();
         let list = |spec: OffsetSpec| {
@@ -42,12 +45,15 @@ impl Extents {
         let directories = admin.describe_log_dirs_of(brokers.into_iter().collect(), Some(&keys));
         let (starts, ends, directories) =
             tokio::join!(list(OffsetSpec::Earliest), list(OffsetSpec::Latest), directories);
+
         let mut extents = BTreeMap::new();
         for (key, leader) in leaders {
             let [start, end] = [&starts, &ends].map(|offsets| offsets.get(&key)?.as_ref().ok()?.offset);
-            let of_leader = directories.get(&leader).into_iter().flatten().flat_map(|it| it.values().flatten());
-            let replica = of_leader.filter_map(|directory| directory.replicas.get(&key)).find(|it| !it.is_future);
-            let bytes = replica.map(|it| it.size);
+            let of_leader =
+                directories.get(&leader).into_iter().flatten().flat_map(|by_path| by_path.values().flatten());
+            let replica =
+                of_leader.filter_map(|directory| directory.replicas.get(&key)).find(|replica| !replica.is_future);
+            let bytes = replica.map(|replica| replica.size);
             extents.insert(key, Extent { start, end, bytes });
         }
         Extents(extents)
@@ -59,7 +65,10 @@ impl Extents {
 
     /// The sum over a topic's partitions, if all of them are known.
     pub(super) fn sum(&self, topic: &TopicDescription, value: impl Fn(Extent) -> Option<i64>) -> Option<i64> {
-        topic.partitions.iter().try_fold(0_i64, |sum, it| sum.checked_add(value(self.of(topic, it.partition))?))
+        topic
+            .partitions
+            .iter()
+            .try_fold(0_i64, |sum, partition| sum.checked_add(value(self.of(topic, partition.partition))?))
     }
 }
 

@@ -90,14 +90,18 @@ impl List {
             details = read_details(&admin.within(long_timeout.unwrap_or(admin.timeout())), &topics).await;
         }
         topics.shared_sort_by(|a, b| {
-            let [a, b] = [a, b].map(|it| self.sort.weight(details.get(&it.name), usage.topics.get(&it.name)));
+            let [a, b] = [a, b].map(|topic| self.sort.weight(details.get(&topic.name), usage.topics.get(&topic.name)));
             b.total_cmp(&a)
         });
 
         let mut report = Report::new();
         match long_timeout {
             Some(_) => report.table(&self.table(&mut topics, &details, &usage), "no topics"),
-            None => topics.iter().for_each(|topic| report.line(&topic.name)),
+            None => {
+                for topic in &topics {
+                    report.line(&topic.name);
+                }
+            }
         }
         report.set("topics", topics.into_iter().map(|topic| topic.document).collect::<Vec<_>>());
         if needs_usage {
@@ -111,7 +115,7 @@ impl List {
         // The brokers use the internal topics themselves.
         let has_internal = !self.exclude_internal && self.unused.is_none();
         let mut topics = Vec::new();
-        for topic in admin.list_topics().await?.into_iter().filter(|it| has_internal || !it.is_internal) {
+        for topic in admin.list_topics().await?.into_iter().filter(|topic| has_internal || !topic.is_internal) {
             let document = json!({ "name": topic.name, "id": topic.id.to_string(), "internal": topic.is_internal });
             topics.push(Listed { name: topic.name, document, used: None });
         }
@@ -137,9 +141,12 @@ impl List {
             document["bytes"] = bytes.into();
 
             let topic = usage.topics.get(name);
-            topic.iter().for_each(|topic| add_to_document(document, topic));
+            if let Some(topic) = topic {
+                add_to_document(document, topic);
+            }
             let growth = dash(topic.and_then(|topic| topic.growth_per_day).map(bytes_cell));
-            let [bytes_in, bytes_out] = [0, 1].map(|index| dash(topic.map(|it| bytes_cell(it.rates[index] as i64))));
+            let [bytes_in, bytes_out] =
+                [0, 1].map(|index| dash(topic.map(|topic| bytes_cell(topic.rates[index] as i64))));
             let last_use = if types::is_internal(name) { "-".to_owned() } else { last_use(topic, *used, usage.now_ms) };
 
             let sizes = [dash(partitions), dash(replicas), dash(records), size_cell(bytes)];
@@ -155,8 +162,8 @@ impl Order {
     fn weight(self, details: Option<&Details>, usage: Option<&TopicUsage>) -> f64 {
         let weight = match self {
             Order::Name => None,
-            Order::Size => details.and_then(|it| it.bytes).map(|bytes| bytes as f64),
-            Order::Rate => usage.map(|it| f64::from(it.rates[0] + it.rates[1])),
+            Order::Size => details.and_then(|details| details.bytes).map(|bytes| bytes as f64),
+            Order::Rate => usage.map(|usage| f64::from(usage.rates[0] + usage.rates[1])),
             Order::Growth => usage.and_then(|usage| usage.growth_per_day).map(|bytes| bytes as f64),
         };
         weight.unwrap_or(f64::MIN)

@@ -48,7 +48,9 @@ impl Offsets {
             crate::hidden::note(admin, security::ResourceType::Topic).await;
         }
         let mut selections: BTreeMap<&str, Vec<&Option<Vec<i32>>>> = BTreeMap::new();
-        self.topics.iter().for_each(|(topic, numbers)| selections.entry(topic).or_default().push(numbers));
+        for (topic, numbers) in self.topics.iter() {
+            selections.entry(topic).or_default().push(numbers);
+        }
         let mut partitions = Vec::new();
         for (name, outcome) in admin.describe_topics(names).await {
             let asked = selections.remove(name.as_str()).unwrap_or_default();
@@ -59,7 +61,7 @@ impl Offsets {
                         true => asked.into_iter().flat_map(|some| some.clone().unwrap_or_default()).collect(),
                         false => all.collect(),
                     };
-                    partitions.extend(chosen.into_iter().map(|it| TopicPartition::new(name.as_str(), it)));
+                    partitions.extend(chosen.into_iter().map(|index| TopicPartition::new(name.as_str(), index)));
                 }
                 Err(error) => report.fail("topic", name, &error),
             }

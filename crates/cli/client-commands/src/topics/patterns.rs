@@ -11,7 +11,7 @@ pub(crate) fn is_pattern(argument: &str) -> bool {
 /// The topics that a pattern matches. Only a pattern that starts with `^_` matches internal topics.
 pub(crate) fn matching(pattern: &str, existing: &[TopicListing]) -> Result<Vec<String>, Failure> {
     let regex = Regex::new(pattern).map_err(Failure::usage)?;
-    let candidates = existing.iter().filter(|it| !it.is_internal || pattern.starts_with("^_"));
+    let candidates = existing.iter().filter(|topic| !topic.is_internal || pattern.starts_with("^_"));
     Ok(candidates.filter(|candidate| regex.is_match(&candidate.name)).map(|candidate| candidate.name.clone()).collect())
 }
 

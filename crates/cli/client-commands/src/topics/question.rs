@@ -28,7 +28,9 @@ pub(crate) fn section(heading: String, lines: &[String]) -> Vec<String> {
 
 /// Prints lines that can contain names of a client's choice to standard error.
 pub(crate) fn show(lines: &[String]) {
-    lines.iter().for_each(|line| terminal::note(&terminal::visible(line)));
+    for line in lines.iter() {
+        terminal::note(&terminal::visible(line));
+    }
 }
 
 /// Fails with `outcome` unless the reply is yes.

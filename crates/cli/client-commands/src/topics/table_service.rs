@@ -32,7 +32,7 @@ async fn has_service(admin: &Admin) -> Option<bool> {
         if entries
             .ok()?
             .iter()
-            .any(|it| it.name == LISTENER_KEY && it.value.as_deref().is_some_and(|value| !value.is_empty()))
+            .any(|entry| entry.name == LISTENER_KEY && entry.value.as_deref().is_some_and(|value| !value.is_empty()))
         {
             return Some(true);
         }

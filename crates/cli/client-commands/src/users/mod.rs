@@ -283,7 +283,9 @@ impl Delete {
             terminal::note(&terminal::visible(&line));
             document[leftover.kind] = leftover.names.clone().into();
         }
-        leftovers.notes.iter().for_each(|note| terminal::note(&terminal::visible(note)));
+        for note in leftovers.notes.iter() {
+            terminal::note(&terminal::visible(note));
+        }
         report.set("leftovers", document);
         report.set("unknown", leftovers.notes);
     }
@@ -320,7 +322,9 @@ impl Delete {
 fn report_closed(report: &mut Report, user: &str, result: &Disconnected) {
     report.line(format!("user {user}: closed {}", counted(result.closed, "connection")));
     report.set("closed_connections", result.closed);
-    result.remaining.iter().for_each(|reason| report.refuse("connections of", user, reason));
+    for reason in result.remaining.iter() {
+        report.refuse("connections of", user, reason);
+    }
 }
 
 async fn alter(admin: &Admin, changes: Vec<(String, ScramChange)>, said: &str) -> Result<Report, Failure> {

@@ -18,10 +18,12 @@ pub(super) async fn run(tool: &ConsumerGroups, admin: &Admin, printed: &mut Prin
     for outcome in admin.describe_groups(names).await.into_values() {
         groups.push(outcome.and_then(unless_share)?);
     }
+
     let nodes = match tool.state.is_some() {
         true => admin.nodes().await?,
         false => Vec::new(),
     };
+
     for group in groups {
         let stored = &group;
         let group = displayed(&group);
@@ -49,7 +51,9 @@ fn displayed(group: &GroupDescription) -> GroupDescription {
     let members = group.members.iter_mut();
     let names = members
         .flat_map(|member| [&mut member.member_id, &mut member.client_id].into_iter().chain(&mut member.instance_id));
-    names.chain([&mut group.group_id, &mut group.assignor]).for_each(|name| *name = terminal::name(name));
+    for name in names.chain([&mut group.group_id, &mut group.assignor]) {
+        *name = terminal::name(name);
+    }
     group
 }
 
@@ -137,7 +141,7 @@ fn offsets(group: &GroupDescription, rows: &[Row<'_>], verbose: bool, printed: &
             &row.key.topic,
             &row.key.partition.to_string(),
             &dash(committed.and_then(|committed| committed.leader_epoch)),
-            &dash(committed.map(|it| it.offset)),
+            &dash(committed.map(|committed| committed.offset)),
             &dash(row.lag.end),
             &dash(row.lag.lag()),
             text(|member| &member.member_id),
@@ -157,12 +161,14 @@ fn members(group: &GroupDescription, verbose: bool, goes_on: bool, printed: &mut
     let instance = widest(17, |member| member.instance_id.as_ref().map_or(0, String::len));
     let host = widest(MIN_COLUMN_WIDTH, |member| member.host.len());
     let client = widest(MIN_COLUMN_WIDTH, |member| member.client_id.len());
+
     let with_instances = shown.iter().any(|member| member.instance_id.is_some());
     let current = shown.iter().map(|member| partitions(&member.assignment).len()).max().unwrap_or(0).max(20);
     let wanted = |member: &GroupMember| partitions(member.target.as_deref().unwrap_or_default()).len();
     let target = shown.iter().map(wanted).max().unwrap_or(0).max(20);
     let speaks = |new: bool| shown.iter().any(|member| member.upgraded == Some(new));
     let is_migrating = speaks(true) && speaks(false);
+
     let line = |cells: [&str; 6], more: [&str; 5]| {
         let [group, member, instance_id, host_name, client_id, count] = cells;
         let instance_id = if with_instances { format!(" {instance_id:<instance$}") } else { String::new() };
@@ -175,6 +181,7 @@ fn members(group: &GroupDescription, verbose: bool, goes_on: bool, printed: &mut
             "{group:<id$} {member:<consumer$}{instance_id} {host_name:<host$} {client_id:<client$} {count:<15} {more}"
         )
     };
+
     printed.text("\n");
     printed.line(line(
         ["GROUP", "CONSUMER-ID", "GROUP-INSTANCE-ID", "HOST", "CLIENT-ID", "#PARTITIONS"],

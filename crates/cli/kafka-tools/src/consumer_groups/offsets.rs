@@ -38,6 +38,7 @@ pub(super) async fn reset(tool: &ConsumerGroups, admin: &Admin, printed: &mut Pr
             plans.push((group, Vec::new()));
             continue;
         }
+
         let targets = targets(tool, admin, &group, file.as_ref(), printed).await?;
         let planned = new_offsets(admin.plan_group_offsets(&group, targets).await?, printed)?;
         if tool.execute {
@@ -48,6 +49,7 @@ pub(super) async fn reset(tool: &ConsumerGroups, admin: &Admin, printed: &mut Pr
         let keys = java::partitions(planned.keys().cloned().collect());
         plans.push((group, keys.into_iter().map(|key| (key.clone(), planned[&key])).collect()));
     }
+
     if !tool.execute && !tool.dry_run {
         printed.error("Nothing was changed: use --execute to apply these offsets, or --dry-run to only show them.");
     }
@@ -185,10 +187,12 @@ pub(super) async fn delete(tool: &ConsumerGroups, admin: &Admin, printed: &mut P
     if tool.topic.is_empty() {
         return Err(Trouble::Call("Option [delete-offsets] takes the following options: [group], [topic]".to_owned()));
     }
+
     let mut missing = Vec::new();
     let keys = partitions(tool, admin, &mut missing).await?;
     let mut rows: Vec<(String, String, String)> =
         missing.into_iter().map(|(topic, words)| (topic, "-".to_owned(), format!("Error: {words}"))).collect();
+
     let mut all_well = true;
     match admin.delete_group_offsets(group, keys.clone()).await {
         Ok(outcomes) => {
@@ -218,13 +222,16 @@ pub(super) async fn delete(tool: &ConsumerGroups, admin: &Admin, printed: &mut P
             rows.extend(keys.iter().map(|key| (key.topic.to_string(), key.partition.to_string(), status.clone())));
         }
     }
+
     rows.sort_by_cached_key(|(topic, partition, _)| format!("{topic}{partition}"));
     let width = rows.iter().map(|(topic, ..)| topic.len()).max().unwrap_or(0).max(15);
     let mut line = |topic: &str, partition: &str, status: &str| {
         printed.text(format!("\n{topic:<width$} {partition:<10} {status:<15}"));
     };
     line("TOPIC", "PARTITION", "STATUS");
-    rows.iter().for_each(|(topic, partition, status)| line(topic, partition, status));
+    for (topic, partition, status) in rows.iter() {
+        line(topic, partition, status);
+    }
     printed.line("");
     Ok(())
 }

@@ -33,16 +33,19 @@ pub(super) async fn run(
     if !tool.additional && !moving.is_empty() {
         return Err(Failure::new(BUSY));
     }
+
     let live: BTreeSet<i32> = admin.nodes().await?.into_iter().map(|node| node.id).collect();
     if let Some(unknown) = plan.values().flatten().find(|id| !live.contains(id)) {
         return Err(Failure::new(format!("Error: Unknown broker id {unknown}")));
     }
+
     let mut current = assignment_of(admin, plan.keys().map(|key| key.topic.to_string()).collect()).await?;
     current.retain(|key, _| plan.contains_key(key));
     let missing: Vec<&TopicPartition> = plan.keys().filter(|key| !current.contains_key(key)).collect();
     if !missing.is_empty() {
         return Err(Failure::new(format!("Error: Unable to find partition: {}", names(missing))));
     }
+
     if let Some((key, _)) =
         plan.iter().find(|(key, nodes)| tool.disallow_replication_factor_change && current[key].len() != nodes.len())
     {
@@ -50,6 +53,7 @@ pub(super) async fn run(
             "Error reassigning partition(s):\n{key}: the replication factor would change"
         )));
     }
+
     printed.line(format!(
         "Current partition replica assignment\n\n{}\n\nSave this to use as the --reassignment-json-file option during rollback",
         plan_text(&current, &directories_of(admin, &current).await)
@@ -58,9 +62,13 @@ pub(super) async fn run(
         printed.line(RUN_VERIFY);
         throttles::set(tool, admin, &moving, plan, &current, directories, printed).await?;
     }
+
     let targets = plan.iter().map(|(key, nodes)| (key.clone(), Some(nodes.clone())));
     let outcomes = admin.alter_partition_reassignments(targets).await;
-    refused("Error reassigning partition(s)", outcomes.iter().filter_map(|(key, it)| Some((key, it.as_ref().err()?))))?;
+    refused(
+        "Error reassigning partition(s)",
+        outcomes.iter().filter_map(|(key, outcome)| Some((key, outcome.as_ref().err()?))),
+    )?;
     let plural = if plan.len() == 1 { "" } else { "s" };
     printed.line(format!("Successfully started partition reassignment{plural} for {}", names(plan.keys())));
     move_directories(tool, admin, directories.clone(), printed).await
@@ -134,7 +142,7 @@ pub(super) async fn cancel(
     } else {
         let outcomes = admin.alter_partition_reassignments(active.iter().map(|key| (key.clone(), None))).await;
         let title = format!("Error cancelling partition reassignment{plural} for");
-        refused(&title, outcomes.iter().filter_map(|(key, it)| Some((key, it.as_ref().err()?))))?;
+        refused(&title, outcomes.iter().filter_map(|(key, outcome)| Some((key, outcome.as_ref().err()?))))?;
         printed.line(format!("Successfully cancelled partition reassignment{plural} for: {}", names(&active)));
     }
     let moves = directory_moves(admin, directories).await.into_iter();

@@ -60,9 +60,9 @@ fn routes(
     current: &Plan,
 ) -> BTreeMap<TopicPartition, Route> {
     let mut routes: BTreeMap<TopicPartition, Route> = BTreeMap::new();
-    for (key, it) in moving {
-        let sources = it.replicas.iter().filter(|id| !it.adding.contains(id)).copied().collect();
-        routes.insert(key.clone(), Route { sources, destinations: it.adding.iter().copied().collect() });
+    for (key, running) in moving {
+        let sources = running.replicas.iter().filter(|id| !running.adding.contains(id)).copied().collect();
+        routes.insert(key.clone(), Route { sources, destinations: running.adding.iter().copied().collect() });
     }
     for (key, target) in plan {
         let route = routes.entry(key.clone()).or_default();

@@ -43,7 +43,7 @@ async fn partitions(admin: &Admin, plan: &Plan, printed: &mut Printed) -> Result
         }
         let replicas = match described.get(&*key.topic) {
             Some(Ok(topic)) => {
-                let index = topic.partitions.binary_search_by_key(&key.partition, |it| it.partition);
+                let index = topic.partitions.binary_search_by_key(&key.partition, |partition| partition.partition);
                 index.ok().map(|index| topic.partitions[index].replicas.clone())
             }
             Some(Err(error)) if error.code() != Some(ErrorCode::UnknownTopicOrPartition) => {

@@ -36,7 +36,9 @@ pub(super) async fn run(
         (OFFSET_COLUMNS, offsets(admin, group).await?)
     };
     let is_shown = |column: &str| tool.verbose || !VERBOSE_COLUMNS.contains(&column);
-    let shown = |row: Vec<String>| row.into_iter().zip(columns).filter(|(_, it)| is_shown(it)).map(|it| it.0).collect();
+    let shown = |row: Vec<String>| {
+        row.into_iter().zip(columns).filter(|(_, column)| is_shown(column)).map(|(cell, _)| cell).collect()
+    };
     let header: Vec<&str> = columns.iter().copied().filter(|column| is_shown(column)).collect();
     printed.table(&header, &rows.into_iter().map(shown).collect::<Vec<_>>());
     Ok(())
@@ -124,7 +126,7 @@ async fn offsets(admin: &Admin, group: &StreamsGroupDescription) -> Result<Vec<V
                 group.group_id.clone(),
                 key.topic.to_string(),
                 key.partition.to_string(),
-                dash(committed.map(|it| it.offset)),
+                dash(committed.map(|committed| committed.offset)),
                 dash(committed.and_then(|committed| committed.leader_epoch)),
                 dash(lag.end),
                 dash(lag.lag()),

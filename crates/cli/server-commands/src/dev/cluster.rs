@@ -104,6 +104,7 @@ fn report(layout: &Layout, nodes: &Nodes<'_>) -> Report {
         }));
         table.row([id.to_string(), pid.to_string(), address, metrics, log]);
     }
+
     let bootstrap = layout.ids().map(|id| layout.address(id)).collect::<Vec<_>>().join(",");
     let mut report = Report::new();
     report.line(format!("Vltava {}, cluster {}", env!("CARGO_PKG_VERSION"), layout.cluster_id()));
@@ -111,6 +112,7 @@ fn report(layout: &Layout, nodes: &Nodes<'_>) -> Report {
     report.lines(format!("bootstrap.servers={bootstrap}\n{}", registry.unwrap_or_default()));
     // Not fitted to the terminal: a truncated path cannot be copied.
     report.data(table.text(None));
+
     if let Some(url) = layout.ids().find_map(|id| layout.console_url(id)) {
         report.line(format!("Open the console: {url}"));
     }
@@ -118,6 +120,7 @@ fn report(layout: &Layout, nodes: &Nodes<'_>) -> Report {
         report.line(format!("REST proxy: {url}"));
     }
     report.line("Stop with Ctrl-C.");
+
     report.set("cluster_id", layout.cluster_id());
     report.set("bootstrap_servers", bootstrap);
     report.set("schema_registry_url", layout.registry_url());

@@ -115,7 +115,7 @@ impl Layout {
         if !services::is_built("proxy") || self.set.iter().any(|(key, _)| key == PROXY_KEY) {
             return;
         }
-        let Some(port) = self.port.checked_sub(PROXY_DISTANCE).filter(|it| *it > 0) else { return };
+        let Some(port) = self.port.checked_sub(PROXY_DISTANCE).filter(|port| *port > 0) else { return };
         match Port::open("localhost", port, 1).await {
             Ok(_) => self.proxy = Some(format!("localhost:{port}")),
             Err(error) => terminal::warn(&format!("the cluster runs without a REST proxy: port {port}: {error}")),
@@ -128,7 +128,9 @@ impl Layout {
             return;
         }
         for id in self.ids() {
-            let Some(port) = self.port_of(id, 0).checked_sub(CONSOLE_DISTANCE).filter(|it| *it > 0) else { continue };
+            let Some(port) = self.port_of(id, 0).checked_sub(CONSOLE_DISTANCE).filter(|port| *port > 0) else {
+                continue;
+            };
             match Port::open("localhost", port, 1).await {
                 Ok(_) => _ = self.consoles.insert(id, format!("localhost:{port}")),
                 Err(error) => terminal::warn(&format!("node {id} runs without a console: port {port}: {error}")),
@@ -189,7 +191,9 @@ impl Layout {
         warnings.extend(roles::replication_warning(&settings, self.nodes));
         services::check_features(&settings)?;
         let of_user = warnings.iter().filter(|warning| id == 1 && self.set.iter().any(|(key, _)| key == warning.key()));
-        of_user.for_each(|warning| terminal::warn(&warning.to_string()));
+        for warning in of_user {
+            terminal::warn(&warning.to_string());
+        }
         Ok(settings)
     }
 
@@ -211,8 +215,12 @@ impl Layout {
             ("group.streams.assignment.interval.ms", "0"),
         ];
         let mut pairs = Vec::new();
-        self.identity(id).iter().for_each(|(key, value)| pairs::set(&mut pairs, key, value));
-        defaults.iter().for_each(|(key, value)| pairs::set(&mut pairs, key, value));
+        for (key, value) in self.identity(id).iter() {
+            pairs::set(&mut pairs, key, value);
+        }
+        for (key, value) in defaults.iter() {
+            pairs::set(&mut pairs, key, value);
+        }
         if let Some(address) = self.registry.as_ref().filter(|_| id == 1) {
             pairs::set(&mut pairs, REGISTRY_KEY, address);
         }
@@ -226,7 +234,9 @@ impl Layout {
             pairs::set(&mut pairs, CONSOLE_KEY, address);
             self.registry_url().inspect(|url| pairs::set(&mut pairs, "vltava.console.registry.url", url));
         }
-        self.set.iter().for_each(|(key, value)| pairs::set(&mut pairs, key, value));
+        for (key, value) in self.set.iter() {
+            pairs::set(&mut pairs, key, value);
+        }
         pairs
     }
 

@@ -129,7 +129,9 @@ impl<'a> Nodes<'a> {
     /// Stops all nodes, and kills those still running at the timeout or when `abort` completes. Returns true if all
     /// stopped cleanly.
     pub(super) async fn stop(&mut self, abort: impl Future<Output = ()>) -> bool {
-        self.children.values_mut().for_each(|child| drop(child.stdin.take()));
+        for child in self.children.values_mut() {
+            drop(child.stdin.take());
+        }
         let mut is_clean = true;
         tokio::select! {
             () = self.wait_for_all(&mut is_clean) => {}

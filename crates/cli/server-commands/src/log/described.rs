@@ -52,7 +52,8 @@ impl Decoder {
             Decoder::Text | Decoder::ClusterMetadata | Decoder::ClusterMetadataWithSecrets
                 if key.is_none() && value.is_some_and(is_mirror_setting) =>
             {
-                let hidden = |value: &Bytes| describe_metadata(value.clone()).map(|it| hide(it, &["value"]));
+                let hidden =
+                    |value: &Bytes| describe_metadata(value.clone()).map(|described| hide(described, &["value"]));
                 (None, value.map(|value| metadata(hidden(value))))
             }
             Decoder::Text => (key.map(plain), value.map(plain)),
@@ -80,7 +81,7 @@ fn is_mirror_setting(value: &Bytes) -> bool {
     };
     value.starts_with(&START)
         && describe_metadata(value.clone())
-            .is_ok_and(|it| matches!(&it.fields, Described::Fields(fields) if fields.iter().any(names_mirror)))
+            .is_ok_and(|record| matches!(&record.fields, Described::Fields(fields) if fields.iter().any(names_mirror)))
 }
 
 /// Hides values of sensitive keys, and the keys of SCRAM credentials: passwords can be guessed from them.

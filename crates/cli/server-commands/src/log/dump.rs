@@ -148,6 +148,7 @@ impl Dump {
 fn small(disk: &Disk, path: &Path, kind: FileKind, printer: &mut Printer<impl Write>) -> io::Result<()> {
     let (content, damages) = read_small(disk, path, kind)?;
     printer.file(path, kind)?;
+
     match content {
         SmallFile::OffsetIndex(entries) => {
             for (offset, position) in entries {
@@ -164,39 +165,39 @@ fn small(disk: &Disk, path: &Path, kind: FileKind, printer: &mut Printer<impl Wr
             }
         }
         SmallFile::TxnIndex(entries) => {
-            for it in entries {
+            for entry in entries {
                 let text = format!(
                     "producer {} aborted {} to {}, last stable {}",
-                    it.producer_id, it.first_offset, it.last_offset, it.last_stable_offset
+                    entry.producer_id, entry.first_offset, entry.last_offset, entry.last_stable_offset
                 );
                 printer.entry(
                     &text,
                     &json!({
-                        "producer_id": it.producer_id, "first_offset": it.first_offset, "last_offset": it.last_offset,
-                        "last_stable_offset": it.last_stable_offset,
+                        "producer_id": entry.producer_id, "first_offset": entry.first_offset, "last_offset": entry.last_offset,
+                        "last_stable_offset": entry.last_stable_offset,
                     }),
                 )?;
             }
         }
         SmallFile::ProducerSnapshot(entries) => {
-            for it in entries {
-                let open = Some(it.transaction_first_offset).filter(|offset| *offset >= 0);
+            for entry in entries {
+                let open = Some(entry.transaction_first_offset).filter(|offset| *offset >= 0);
                 let text = format!(
                     "producer {} epoch {} last sequence {} last offset {} coordinator epoch {} transaction from {} at {}",
-                    it.producer_id,
-                    it.epoch,
-                    it.last_sequence,
-                    it.last_offset,
-                    it.coordinator_epoch,
+                    entry.producer_id,
+                    entry.epoch,
+                    entry.last_sequence,
+                    entry.last_offset,
+                    entry.coordinator_epoch,
                     dash(open),
-                    it.timestamp_ms
+                    entry.timestamp_ms
                 );
                 printer.entry(
                     &text,
                     &json!({
-                        "producer_id": it.producer_id, "epoch": it.epoch, "last_sequence": it.last_sequence,
-                        "last_offset": it.last_offset, "offset_delta": it.offset_delta, "timestamp_ms": it.timestamp_ms,
-                        "coordinator_epoch": it.coordinator_epoch, "transaction_first_offset": open,
+                        "producer_id": entry.producer_id, "epoch": entry.epoch, "last_sequence": entry.last_sequence,
+                        "last_offset": entry.last_offset, "offset_delta": entry.offset_delta, "timestamp_ms": entry.timestamp_ms,
+                        "coordinator_epoch": entry.coordinator_epoch, "transaction_first_offset": open,
                     }),
                 )?;
             }
@@ -224,6 +225,7 @@ fn small(disk: &Disk, path: &Path, kind: FileKind, printer: &mut Printer<impl Wr
             }
         }
     }
+
     for damage in damages {
         printer.damage(path, damage)?;
     }
@@ -331,7 +333,7 @@ impl<W: Write> Printer<W> {
     }
 
     fn exact_record(&mut self, record: &batch::Record) -> io::Result<()> {
-        let encode = |bytes: Option<&Bytes>| bytes.map(|it| STANDARD.encode(it));
+        let encode = |bytes: Option<&Bytes>| bytes.map(|bytes| STANDARD.encode(bytes));
         let headers = record.headers.iter().map(|header| {
             json!({ "key": String::from_utf8_lossy(&header.key), "key_base64": encode(Some(&header.key)), "value_base64": encode(header.value.as_ref()) })
         });
@@ -355,7 +357,9 @@ impl<W: Write> Printer<W> {
         if !headers.is_empty() {
             text.push_str(&format!(" headers {}", headers.join(",")));
         }
-        key.iter().for_each(|key| text.push_str(&format!(" key {key}")));
+        if let Some(key) = &key {
+            text.push_str(&format!(" key {key}"));
+        }
         match &value {
             Some(value) => text.push_str(&format!(" value {value}")),
             None if key.is_some() && record.value.is_none() => text.push_str(" (deleted)"),

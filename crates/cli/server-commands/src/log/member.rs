@@ -18,7 +18,9 @@ pub(super) fn with_members(fields: Described) -> Described {
     if fields.iter().any(consumers) {
         let members = fields.iter_mut().find(|(name, _)| name == "members");
         if let Some((_, Described::List(members))) = members {
-            members.iter_mut().for_each(member);
+            for entry in members.iter_mut() {
+                member(entry);
+            }
         }
     }
     Described::Fields(fields)

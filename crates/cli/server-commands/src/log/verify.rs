@@ -90,6 +90,7 @@ impl Verify {
         let mut corruptions: Vec<(PathBuf, Corruption)> = Vec::new();
         let mut outlines = Outlines::default();
         let mut notes = Vec::new();
+
         let segments: BTreeSet<&PathBuf> =
             files.iter().filter(|(_, kind)| *kind == FileKind::Log).map(|(path, _)| path).collect();
         for (number, (path, kind)) in files.iter().enumerate() {
@@ -98,11 +99,13 @@ impl Verify {
             if is_index && segments.contains(&path.with_extension("log")) {
                 continue;
             }
+
             let of_all = format!("{} of {} files", number + 1, files.len());
             let (counted, found) = check(&disk, path, *kind, &of_all, &mut outlines);
             notes.extend(describe_unconfirmed(path, &counted.unconfirmed));
             let unconfirmed = counted.unconfirmed.iter().map(|gap| [gap.offsets.start, gap.offsets.end - 1]);
             let unconfirmed: Vec<_> = unconfirmed.collect();
+
             if matches!(kind, FileKind::Log | FileKind::Checkpoint) || !found.is_empty() {
                 let is_batches = matches!(kind, FileKind::Log | FileKind::Checkpoint);
                 let number = |count: u64| if is_batches { count.to_string() } else { "-".to_owned() };
@@ -124,8 +127,10 @@ impl Verify {
             }));
             corruptions.extend(found);
         }
+
         let journals = journals(&disk, &files);
         terminal::end_progress();
+
         let mut report = Report::new();
         report.table(&table, "no segments");
         for note in notes {
@@ -136,6 +141,7 @@ impl Verify {
             0 => format!("{} files, no corruption", files.len()),
             count => format!("{} files, {count} corrupt positions", files.len()),
         });
+
         report.set("files", Value::Array(rows));
         for (path, damage) in corruptions {
             let place = format!("{} at {}", path.display(), damage.position);
@@ -224,6 +230,7 @@ fn snapshot(disk: &Disk, path: &Path) -> std::io::Result<(Counted, Vec<(PathBuf,
     let mut corruptions = Vec::new();
     let mut is_complete = false;
     let mut file = BatchFile::open(disk, path)?;
+
     while let Some(found) = file.next_found()? {
         match found {
             Found::Corruption(damage) => corruptions.push((path.to_owned(), damage)),
@@ -244,6 +251,7 @@ fn snapshot(disk: &Disk, path: &Path) -> std::io::Result<(Counted, Vec<(PathBuf,
             }
         }
     }
+
     if !is_complete && corruptions.is_empty() {
         let reason = "the snapshot has no footer".to_owned();
         corruptions.push((path.to_owned(), Corruption { position: file.len(), reason }));

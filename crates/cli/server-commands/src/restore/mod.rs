@@ -102,11 +102,11 @@ impl Restore {
         }
 
         // A configuration that is valid only with the URL has no store of its own.
-        let configured = self.settings().ok().and_then(|it| it.store());
+        let configured = self.settings().ok().and_then(|settings| settings.store());
         self.set.push(format!("vltava.store.url={}", self.url.as_deref().unwrap_or_default()));
         let settings = self.settings()?;
         let store = Store::open(&settings.store().ok_or_else(|| Failure::usage("the URL is empty"))?)?;
-        if let Some(other) = configured.filter(|it| !self.dry_run && it.url != store.url())
+        if let Some(other) = configured.filter(|other| !self.dry_run && other.url != store.url())
             && Store::open(&other)?.location() != store.location()
         {
             return Err(Failure::usage(format!(
@@ -116,6 +116,7 @@ impl Restore {
                 store.url()
             )));
         }
+
         let has_peers = settings.quorum_voters().len() > 1
             || !(settings.is_broker() && settings.is_controller())
             || broker::names_other_controllers(&settings);
@@ -125,6 +126,7 @@ impl Restore {
                 "the configuration is for a cluster of several nodes: add --cluster-id with the same new id on each; `vltava kafka-storage random-uuid` prints one",
             ));
         }
+
         let mut restore = broker::Restore::default();
         restore.dry_run = self.dry_run;
         restore.accept_loss = self.accept_loss;
@@ -139,6 +141,7 @@ impl Restore {
             no_initial_controllers: self.no_initial_controllers,
             ..broker::Format::default()
         };
+
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         if !(self.dry_run || self.read_only || self.take_over) {
             runtime.block_on(crate::silent_owner::check_stopped(&store, &restore.format.cluster_id))?;
@@ -152,6 +155,7 @@ impl Restore {
             }
             result => result?,
         };
+
         let mut report = describe(&restored, false);
         let cluster_id = restore.format.cluster_id;
         if restored.is_formatted {
@@ -193,25 +197,26 @@ fn describe(restored: &Restored, is_rehearsal: bool) -> Report {
     let mut partitions = Vec::new();
     let mut table = Table::new(&["TOPIC", "PARTITION", "KIND", "START", "END", "GAPS"]);
     let mut of_connect: BTreeMap<(&str, &str), usize> = BTreeMap::new();
-    for it in &restored.partitions {
-        let start = it.offsets.start;
-        let end = it.offsets.end;
-        let gaps: Vec<String> = it.gaps.iter().map(|gap| format!("{}-{}", gap.start, gap.end - 1)).collect();
-        if gaps.is_empty() && is_connect_bookkeeping(&it.topic) {
-            *of_connect.entry((it.topic.as_str(), it.kind)).or_default() += 1;
+    for partition in &restored.partitions {
+        let start = partition.offsets.start;
+        let end = partition.offsets.end;
+        let gaps: Vec<String> = partition.gaps.iter().map(|gap| format!("{}-{}", gap.start, gap.end - 1)).collect();
+        if gaps.is_empty() && is_connect_bookkeeping(&partition.topic) {
+            *of_connect.entry((partition.topic.as_str(), partition.kind)).or_default() += 1;
         } else {
             table.row([
-                it.topic.clone(),
-                it.partition.to_string(),
-                it.kind.to_owned(),
+                partition.topic.clone(),
+                partition.partition.to_string(),
+                partition.kind.to_owned(),
                 start.to_string(),
                 end.to_string(),
                 list(&gaps),
             ]);
         }
-        let gaps: Vec<Value> = it.gaps.iter().map(|gap| json!({ "start": gap.start, "end": gap.end })).collect();
-        partitions.push(json!({ "topic": it.topic, "partition": it.partition, "kind": it.kind, "start": start, "end": end, "gaps": gaps }));
+        let gaps: Vec<Value> = partition.gaps.iter().map(|gap| json!({ "start": gap.start, "end": gap.end })).collect();
+        partitions.push(json!({ "topic": partition.topic, "partition": partition.partition, "kind": partition.kind, "start": start, "end": end, "gaps": gaps }));
     }
+
     if !restored.partitions.is_empty() {
         report.table(&table, "");
         for ((topic, kind), count) in of_connect {
@@ -223,6 +228,7 @@ fn describe(restored: &Restored, is_rehearsal: bool) -> Report {
             report.line(format!("{offsets} of share groups; records from there on are delivered again"));
         }
     }
+
     let brokers: Vec<NodeId> = restored.brokers.iter().copied().collect();
     let at = time::format(restored.metadata_ms);
     report.line(match restored.joins {
@@ -235,6 +241,7 @@ fn describe(restored: &Restored, is_rehearsal: bool) -> Report {
     if !is_rehearsal {
         advise_on_replicas(restored, &mut report);
     }
+
     let mut verified = Vec::new();
     for (broker, until) in &restored.verified_until_ms {
         report.line(match until.map(time::format) {
@@ -248,14 +255,20 @@ fn describe(restored: &Restored, is_rehearsal: bool) -> Report {
         verified.push(json!({ "broker": broker, "timestamp": until }));
     }
     report.set("verified_until", verified);
+
     if restored.partitions.iter().any(|partition| partition.kind == "classic") {
         report.line("classic topics have no records in the bucket, so they return empty");
     }
-    restored.not_carried.iter().for_each(|line| report.line(format!("not carried: {line}")));
+
+    for line in restored.not_carried.iter() {
+        report.line(format!("not carried: {line}"));
+    }
     report.set("not_carried", restored.not_carried.clone());
     describe_sources(restored, &mut report);
     report.set("share_group_offsets", restored.share_offsets);
-    restored.unreadable.iter().for_each(|name| report.line(format!("corrupt or missing: {name}")));
+    for name in restored.unreadable.iter() {
+        report.line(format!("corrupt or missing: {name}"));
+    }
     if restored.partitions.iter().any(|partition| !partition.gaps.is_empty()) {
         report.line("an accepted gap is final; in a compacted topic, the values that it replaced or deleted return");
     }
@@ -265,10 +278,12 @@ fn describe(restored: &Restored, is_rehearsal: bool) -> Report {
              of its corrupt 4 MiB fail",
         );
     }
+
     if restored.unverified_segments > 0 {
         let segments = counted(restored.unverified_segments, "tiered segment");
         report.line(format!("the content of {segments} was not checked; raise --verify-gib to check more"));
     }
+
     report.set("unverified_segments", restored.unverified_segments);
     report.set("partitions", partitions);
     report.set("metadata_timestamp", restored.metadata_ms);

@@ -185,7 +185,7 @@ fn node_properties(
     password: &str,
 ) -> Result<Pairs, Failure> {
     let data = directory.join("data");
-    let Some(data) = data.to_str().filter(|it| !it.contains(',') && !config::has_variable(it)) else {
+    let Some(data) = data.to_str().filter(|path| !path.contains(',') && !config::has_variable(path)) else {
         let directory = directory.display();
         return Err(Failure::usage(format!("{directory} cannot be a log directory; choose a plainer --dir")));
     };
@@ -266,11 +266,11 @@ fn resolved(path: &Path) -> io::Result<PathBuf> {
 /// Fails if the directory overlaps a protected one. A formatted log directory is protected too, because the file can
 /// name it by a relative path or a variable.
 fn check_separate(directory: &Path, protected: &[PathBuf]) -> Result<(), Failure> {
-    let mut all = protected.iter().map(|it| resolved(it)).collect::<io::Result<Vec<_>>>()?;
-    let formatted = directory.ancestors().filter(|it| Disk::os().exists(&it.join("meta.properties")));
+    let mut all = protected.iter().map(|path| resolved(path)).collect::<io::Result<Vec<_>>>()?;
+    let formatted = directory.ancestors().filter(|ancestor| Disk::os().exists(&ancestor.join("meta.properties")));
     all.extend(formatted.map(Path::to_path_buf));
 
-    match all.iter().find(|it| directory.starts_with(it) || it.starts_with(directory)) {
+    match all.iter().find(|other| directory.starts_with(other) || other.starts_with(directory)) {
         Some(other) => Err(Failure::usage(format!(
             "the rehearsal's directory {} overlaps {}, which is a log directory or the store; choose another --dir",
             directory.display(),

@@ -51,13 +51,17 @@ async fn check(
     told.extend(java_warnings(settings.store().as_ref()));
     told.extend(checked.warnings);
     told.extend(ownership::problems(settings));
-    told.iter().for_each(|warning| terminal::warn(warning));
+    for warning in told.iter() {
+        terminal::warn(warning);
+    }
     settings.store().as_ref().map(bucket_client::Store::open).transpose()?;
 
     let mut in_use = Vec::new();
     let preview = preview_beside(options, &mut in_use).await;
     let preview = preview.map_err(|error| Failure::all(in_use.iter().chain([&error])))?;
-    preview.warnings.iter().for_each(|warning| terminal::warn(warning));
+    for warning in preview.warnings.iter() {
+        terminal::warn(warning);
+    }
     told.extend(preview.warnings.iter().cloned());
 
     let attempts = if flags.is_offline {
@@ -83,13 +87,17 @@ async fn check(
             findings.add_error(format!("the {} service", service.http.service().name()), problem);
         }
     }
-    findings.warnings.iter().for_each(|warning| terminal::warn(warning));
+    for warning in findings.warnings.iter() {
+        terminal::warn(warning);
+    }
 
     // Without a locked directory, the ports belong to some other process.
     let is_running = in_use.iter().any(|error| matches!(error, StartError::Directory(DirectoryError::Locked(_))));
     let is_expected = flags.may_be_running && is_running;
     if !in_use.is_empty() && !is_expected {
-        findings.lines().for_each(|line| terminal::note(line.trim()));
+        for line in findings.lines() {
+            terminal::note(line.trim());
+        }
         let errors = findings.errors.iter().map(|(subject, message)| format!("{subject}: {message}"));
         let conclusion = findings.is_valid().then(|| ONLY_IN_USE.to_owned());
         return Err(Failure::all(in_use.iter().map(ToString::to_string).chain(errors).chain(conclusion)));
@@ -107,6 +115,7 @@ async fn check(
 fn describe(preview: &Preview, options: &ServerOptions, findings: &Findings, report: &mut Report) {
     let settings = &options.settings;
     report.line(format!("{} `vltava serve` would", findings.summary()));
+
     let mut listeners = Vec::new();
     for (name, address) in &preview.listeners {
         report.line(format!("  listen       {address} ({name})"));
@@ -115,6 +124,7 @@ fn describe(preview: &Preview, options: &ServerOptions, findings: &Findings, rep
     if let Some(metrics) = preview.metrics {
         report.line(format!("  metrics      http://{metrics}/metrics"));
     }
+
     let mut directories = Vec::new();
     for (path, found) in &preview.directories {
         let (state, space, failure) = match found {
@@ -133,10 +143,12 @@ fn describe(preview: &Preview, options: &ServerOptions, findings: &Findings, rep
             "offline": failure,
         }));
     }
+
     if let Some(store) = settings.store() {
         report.line(format!("  store        {}; `vltava store check` tests it in depth", store.url));
         report.set("store", store.url);
     }
+
     let node = settings.node_id();
     match (&preview.cluster_id, &options.initial_format) {
         (Some(cluster), _) => report.line(format!("  cluster      {cluster} (node {node})")),
@@ -157,6 +169,7 @@ fn describe(preview: &Preview, options: &ServerOptions, findings: &Findings, rep
     if settings.is_broker() {
         report.line(format!("  durability   {mode}: {}", super::start_page::durability(mode)));
     }
+
     report.set("listeners", Value::Array(listeners));
     report.set("metrics", preview.metrics.map(|metrics| metrics.to_string()));
     report.set("directories", Value::Array(directories));

@@ -66,9 +66,11 @@ pub(super) fn in_node(setup: Setup) -> Result<Configured, Failure> {
         // The console presents no certificate, so it admits no user and is not open.
         set(&mut pairs, "http.authentication", "required");
     }
+
     let topics = TOPIC_KEYS.iter().chain(&["vltava.console.internal.topics"]);
     let topics: Vec<&str> = topics.filter_map(|key| setup.node.explicit(key)).collect();
     set(&mut pairs, "internal.topics", &topics.join(","));
+
     let (config, _) = ConsoleConfig::from_properties(pairs.clone()).map_err(Failure::new)?;
     let requires_authentication = config.requires_authentication();
     let mut warnings = Vec::new();
@@ -83,6 +85,7 @@ pub(super) fn in_node(setup: Setup) -> Result<Configured, Failure> {
             set(&mut pairs, &key, &url);
         }
     }
+
     let (mut config, of_keys) = ConsoleConfig::from_properties(pairs).map_err(Failure::new)?;
     if setup.file.is_none() && is_unset("connect.url") {
         config.look_for_connect_at(DEFAULT_CONNECT_URL);
@@ -93,12 +96,14 @@ pub(super) fn in_node(setup: Setup) -> Result<Configured, Failure> {
 
 /// Whether the console's own `bootstrap.servers` have the port of this node's listener that requires certificates.
 fn needs_certificate(settings: &Settings, keys: &Pairs) -> bool {
-    let uses_tls = pairs::value(keys, "security.protocol").is_some_and(|it| it.trim().eq_ignore_ascii_case("SSL"));
+    let uses_tls =
+        pairs::value(keys, "security.protocol").is_some_and(|protocol| protocol.trim().eq_ignore_ascii_case("SSL"));
     let servers = pairs::value(keys, "bootstrap.servers").unwrap_or_default();
-    let is_target = |it: &&config::Listener| servers.split(',').all(|to| to.trim().ends_with(&format!(":{}", it.port)));
-    let requires_certificate = |it: &config::Listener| {
-        it.security_protocol == SecurityProtocol::Ssl
-            && settings.listener_value(&it.name, None, "ssl.client.auth").text() == Some("required")
+    let is_target =
+        |listener: &&config::Listener| servers.split(',').all(|to| to.trim().ends_with(&format!(":{}", listener.port)));
+    let requires_certificate = |listener: &config::Listener| {
+        listener.security_protocol == SecurityProtocol::Ssl
+            && settings.listener_value(&listener.name, None, "ssl.client.auth").text() == Some("required")
     };
     uses_tls && settings.listeners().all.iter().filter(is_target).any(requires_certificate)
 }
@@ -116,22 +121,25 @@ fn url_of(name: &str, urls: &str) -> Option<(String, String)> {
 /// too: an open listener beside it may be one that only other nodes can reach.
 fn connection(settings: &Settings, addresses: &[(String, SocketAddr)]) -> Pairs {
     let listeners = settings.listeners();
-    let of_brokers = || listeners.all.iter().filter(|it| !listeners.is_controller(&it.name));
+    let of_brokers = || listeners.all.iter().filter(|listener| !listeners.is_controller(&listener.name));
     let value = |listener: &config::Listener, key| settings.listener_value(&listener.name, None, key);
-    let with_sasl = of_brokers().filter(|it| it.security_protocol.has_sasl());
-    let with_sasl = with_sasl.min_by_key(|it| it.name == listeners.inter_broker_name);
+    let with_sasl = of_brokers().filter(|listener| listener.security_protocol.has_sasl());
+    let with_sasl = with_sasl.min_by_key(|listener| listener.name == listeners.inter_broker_name);
     let Some(listener) = with_sasl.or(of_brokers().next()) else { return Vec::new() };
+
     let mut pairs = Vec::new();
     set(&mut pairs, "security.protocol", &listener.security_protocol.to_string());
     if with_sasl.is_some() {
         set(&mut pairs, "sasl.enabled.mechanisms", &value(listener, "sasl.enabled.mechanisms").items().join(","));
     }
-    let wants_certificate = |it: &config::Listener| {
-        it.security_protocol == SecurityProtocol::Ssl && value(it, "ssl.client.auth").text() != Some("none")
+
+    let wants_certificate = |listener: &config::Listener| {
+        listener.security_protocol == SecurityProtocol::Ssl && value(listener, "ssl.client.auth").text() != Some("none")
     };
     if of_brokers().any(wants_certificate) {
         set(&mut pairs, "http.authentication", "required");
     }
+
     if listener.security_protocol.has_tls() {
         let prefix = format!("listener.name.{}.", listener.name.to_lowercase());
         for key in TRUST_KEYS {

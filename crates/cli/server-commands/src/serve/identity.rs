@@ -20,7 +20,9 @@ pub(super) fn identity_of(node: &Settings) -> Option<Identity> {
 pub(super) fn add_to_node(node: &mut Settings) -> Result<Properties, Failure> {
     let Some(identity) = identity_of(node) else { return Ok(Properties::new()) };
     let (added, warning) = identity.expand_for_node(node);
-    warning.iter().for_each(|warning| terminal::warn(warning));
+    if let Some(warning) = &warning {
+        terminal::warn(warning);
+    }
     *node = node.overlaid(&added, &Properties::new()).map_err(Failure::all)?;
     Ok(added)
 }
@@ -55,7 +57,9 @@ pub(super) fn add_to_service(service: Service, setup: &mut Setup) -> Result<Expa
         let is_default = |key: &str| matches!(key, "bootstrap.servers" | "security.protocol") && !own.contains_key(key);
         setup.properties.retain(|(key, _)| !is_default(key));
     }
-    expansion.keys.iter().for_each(|(key, value)| pairs::set(&mut setup.properties, key, value));
+    for (key, value) in expansion.keys.iter() {
+        pairs::set(&mut setup.properties, key, value);
+    }
     Ok(expansion)
 }
 
@@ -90,10 +94,10 @@ pub(super) fn inherited_keys(mut keys: Properties, node: &Settings, file: Option
 /// The advertised address of a listener, which its certificate names, or else the bound one.
 pub(super) fn address_of(settings: &Settings, addresses: &[(String, SocketAddr)], name: &str) -> Option<String> {
     let (_, bound) = addresses.iter().find(|(listener, _)| listener == name)?;
-    let advertised = settings.listeners().advertised.iter().find(|it| it.name == name);
-    Some(match advertised.filter(|it| !it.host.is_empty() && it.port != 0) {
-        Some(it) if it.host.contains(':') => format!("[{}]:{}", it.host, it.port),
-        Some(it) => format!("{}:{}", it.host, it.port),
+    let advertised = settings.listeners().advertised.iter().find(|listener| listener.name == name);
+    Some(match advertised.filter(|listener| !listener.host.is_empty() && listener.port != 0) {
+        Some(listener) if listener.host.contains(':') => format!("[{}]:{}", listener.host, listener.port),
+        Some(listener) => format!("{}:{}", listener.host, listener.port),
         None if bound.ip().is_unspecified() => format!("localhost:{}", bound.port()),
         None => bound.to_string(),
     })

@@ -68,11 +68,15 @@ impl Local {
         pairs::set(&mut keys, "vltava.history.enable", "true");
         if let Some(directory) = directory {
             pairs::set(&mut keys, "log.dirs", &directory.display().to_string());
-            TEMPORARY_KEYS.iter().for_each(|(key, value)| pairs::set(&mut keys, key, value));
+            for (key, value) in TEMPORARY_KEYS.iter() {
+                pairs::set(&mut keys, key, value);
+            }
         }
 
-        set.iter().for_each(|(key, value)| pairs::set(&mut keys, key, value));
-        if let Some(listeners) = pairs::value(set, "listeners").filter(|it| lacks_controller(it, set)) {
+        for (key, value) in set.iter() {
+            pairs::set(&mut keys, key, value);
+        }
+        if let Some(listeners) = pairs::value(set, "listeners").filter(|listeners| lacks_controller(listeners, set)) {
             pairs::set(&mut keys, "listeners", &format!("{listeners},CONTROLLER://localhost:0"));
         }
         keys
@@ -141,7 +145,7 @@ fn host_name(text: &str) -> Result<String, String> {
         return Err("expected a host name or an IPv4 address, without a port, such as host.docker.internal".to_owned());
     }
 
-    let is_own_address = text.parse::<IpAddr>().is_ok_and(|it| it.is_loopback() || it.is_unspecified());
+    let is_own_address = text.parse::<IpAddr>().is_ok_and(|address| address.is_loopback() || address.is_unspecified());
     if is_own_address || text.eq_ignore_ascii_case("localhost") {
         return Err("in a container, that is the container itself; use a name such as host.docker.internal".to_owned());
     }

@@ -32,7 +32,7 @@ pub(super) fn attempts(settings: &Settings, preview: &Preview, services: &[Confi
             attempts.add_login(http, http.cluster().bootstrap_servers.clone());
         } else if is_running && is_secured {
             let listeners = settings.listeners();
-            let first = listeners.all.iter().find(|it| !listeners.is_controller(&it.name));
+            let first = listeners.all.iter().find(|listener| !listeners.is_controller(&listener.name));
             if let Some(address) = first.and_then(|first| own_address(settings, &first.name)) {
                 attempts.add_login(http, vec![address]);
             }
@@ -63,13 +63,13 @@ fn add_listeners(attempts: &mut Attempts, preview: &Preview) {
             attempts.add(format!("the token keys of {} at {}", security.listener(), keys.source()), async move {
                 keys.try_read()
                     .await
-                    .map_or_else(|it| Verdict::failure(it.message, it.is_retriable), |()| Verdict::Passed)
+                    .map_or_else(|error| Verdict::failure(error.message, error.is_retriable), |()| Verdict::Passed)
             });
         }
         if let Some(acceptor) = security.acceptor() {
             attempts.add(format!("a Kerberos ticket for {}", security.listener()), async move {
                 let result = acceptor.verify_own_ticket().await;
-                result.map_or_else(|it| Verdict::failure(it.message, it.is_retriable), |()| Verdict::Passed)
+                result.map_or_else(|error| Verdict::failure(error.message, error.is_retriable), |()| Verdict::Passed)
             });
         }
     }
@@ -116,8 +116,12 @@ fn add_brokers(attempts: &mut Attempts, settings: &Settings, preview: &Preview, 
 /// Where others reach a listener of this node. `None` if the system chooses the port.
 fn own_address(settings: &Settings, name: &str) -> Option<String> {
     let listeners = settings.listeners();
-    let listener =
-        listeners.advertised.iter().chain(&listeners.all).find(|it| it.name == name).filter(|it| it.port != 0)?;
+    let listener = listeners
+        .advertised
+        .iter()
+        .chain(&listeners.all)
+        .find(|listener| listener.name == name)
+        .filter(|listener| listener.port != 0)?;
     Some(match listener.host.as_str() {
         "" | "0.0.0.0" | "::" => format!("{}:{}", runtime::host_name()?, listener.port),
         host if host.contains(':') => format!("[{host}]:{}", listener.port),

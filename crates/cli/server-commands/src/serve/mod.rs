@@ -186,9 +186,11 @@ impl Serve {
         let on_registry_start = broker_registry::add_to_node(&mut options, &mut warnings);
         #[cfg(not(feature = "registry"))]
         let on_registry_start = None;
+
         warnings.extend(settings.held_down());
         warnings.extend(settings.internal_topics_warning());
         warnings.extend(roles::replication_warning(&settings, 1).filter(|_| !self.has_file() && is_alone(&settings)));
+
         if self.check {
             let inherited = identity::inherited_keys(inherited, &settings, self.file.as_deref());
             let flags = check::Flags { is_offline: self.offline, may_be_running: self.running };
@@ -197,15 +199,22 @@ impl Serve {
             crate::service::identity::describe(&inherited, &mut report);
             return Ok(report.print(self.json)?);
         }
+
         // These may explain a start that fails or never ends, so they do not wait for the start page.
         let doubts = warnings.extract_if(.., |warning| matches!(warning, Warning::Doubtful { .. }));
-        doubts.for_each(|warning| terminal::warn(&warning.to_string()));
-        java_warnings(settings.store().as_ref()).iter().for_each(|warning| terminal::warn(warning));
+        for warning in doubts {
+            terminal::warn(&warning.to_string());
+        }
+        for warning in java_warnings(settings.store().as_ref()).iter() {
+            terminal::warn(warning);
+        }
+
         let filter = self.log.as_deref().or(self.local.temporary.then_some("warn"));
         let loggers = Loggers::start(log_filter::choose(filter, self.has_file()))?;
         let poll = Duration::from_micros(settings.get_long("vltava.idle.poll.us").unsigned_abs());
         let per_runtime = settings.get_long("vltava.runtime.min.workers").unsigned_abs() as usize;
         let runtimes = runtime::Runtimes::start("vltava", settings.most_threads(), per_runtime, poll)?;
+
         let result = runtimes.block_on(async {
             let options = ServerOptions { loggers, ..options };
             // Listen before the node reports that it is up, because a caller may send a signal right after that.
@@ -216,6 +225,7 @@ impl Serve {
             if self.local.temporary {
                 tokio::spawn(parent::stop_without(parent));
             }
+
             // On a task of its own, because a long recovery must not keep a signal waiting.
             let (cancel, cancelled) = tokio::sync::oneshot::channel::<()>();
             let mut starting = tokio::spawn(Server::start_unless(options, async { drop(cancelled.await) }));
@@ -238,6 +248,7 @@ impl Serve {
                 }
             };
             let Some(server) = server else { return Ok(()) };
+
             if self.from_env {
                 terminal::tell(environment::STARTED_LINE);
             }
@@ -246,9 +257,12 @@ impl Serve {
             let services =
                 services::Services::start(&server, &settings, self.file.as_deref(), is_requested, on_registry_start);
             self.announce(&server, &settings, &warnings, &services.addresses);
-            if let Some(store) = server.store().filter(|_| settings.store().is_some_and(|it| !it.uses_environment)) {
+            if let Some(store) =
+                server.store().filter(|_| settings.store().is_some_and(|config| !config.uses_environment))
+            {
                 tokio::spawn(store_keys::keep_renewed(self.clone(), store.clone()));
             }
+
             let stopped = until_stopped(&server, &mut signals, self.local.temporary).await;
             services.stop().await;
             // After a fatal error the logs often cannot be closed either, which must not hide the cause.
@@ -257,6 +271,7 @@ impl Serve {
                 (stopped, closed) => stopped.and(closed.map_err(Failure::new)),
             }
         });
+
         runtimes.shutdown_timeout(Duration::from_secs(2));
         result.map(|()| ExitCode::SUCCESS).map_err(|failure| {
             // The failure names only the first file that the node could not use.

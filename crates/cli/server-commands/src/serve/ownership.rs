@@ -29,6 +29,7 @@ pub(super) fn problems(settings: &Settings) -> Vec<String> {
 fn problem(directory: &Path, (user, group): (u32, u32), is_foreign: &dyn Fn(&Path, u32) -> bool) -> Option<String> {
     // `chown -R` does not follow a link that it is given.
     let directory = directory.canonicalize().ok()?;
+
     let mut named = Vec::new();
     let mut count = 0_usize;
     let mut is_only_root = true;
@@ -63,7 +64,8 @@ fn problem(directory: &Path, (user, group): (u32, u32), is_foreign: &dyn Fn(&Pat
 /// The sorted entries of a directory, without `lost+found`, which always belongs to root.
 fn entries(directory: &Path) -> Vec<PathBuf> {
     let listed = std::fs::read_dir(directory).into_iter().flatten().flatten();
-    let mut paths: Vec<PathBuf> = listed.map(|entry| entry.path()).filter(|it| !it.ends_with("lost+found")).collect();
+    let mut paths: Vec<PathBuf> =
+        listed.map(|entry| entry.path()).filter(|path| !path.ends_with("lost+found")).collect();
     paths.sort();
     paths
 }

@@ -187,6 +187,7 @@ impl Services {
         let mut services = Services { addresses: Vec::new(), stops: Vec::new(), ends: Vec::new(), raiser };
         let node =
             Node { settings, file, addresses: server.addresses().to_vec(), advertised: server.advertised_address() };
+
         let mut started = Vec::new();
         for (name, configure) in SERVICES {
             let Some(setup) = node.setup(name, &started) else { continue };
@@ -345,7 +346,9 @@ fn run_on_own_threads(
 ) -> Result<(), Failure> {
     let node = setup.node.clone();
     let configured = configure_with_identity(name, configure, setup)?;
-    configured.warnings.iter().for_each(|warning| terminal::warn(warning));
+    for warning in configured.warnings.iter() {
+        terminal::warn(warning);
+    }
     let runtime = runtime::serving_threads(name, MAX_THREADS, Duration::ZERO)?;
 
     let http = configured.http;
@@ -396,7 +399,8 @@ impl Node<'_> {
 
     /// A service's keys. The first is `listeners`.
     fn properties(&self, name: &str) -> Option<Pairs> {
-        let listener = Some(self.settings.get_str(&format!("vltava.{name}.listener"))).filter(|it| !it.is_empty())?;
+        let listener =
+            Some(self.settings.get_str(&format!("vltava.{name}.listener"))).filter(|listener| !listener.is_empty())?;
         let url = if listener.contains("://") { listener.to_owned() } else { format!("http://{listener}") };
         let mut own = self.settings.with_prefix(&format!("vltava.{name}."));
         own.retain(|(key, _)| key != "listener");

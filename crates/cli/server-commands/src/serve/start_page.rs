@@ -23,9 +23,13 @@ pub(super) fn warn(server: &Server, settings: &Settings, warnings: &[Warning]) {
         terminal::warn(&format!("log directory {} is offline, and so are its partitions: {reason}", path.display()));
     }
     if !server.offline_directories().is_empty() {
-        ownership::problems(settings).iter().for_each(|problem| terminal::warn(problem));
+        for problem in ownership::problems(settings).iter() {
+            terminal::warn(problem);
+        }
     }
-    server.overridden_keys().iter().for_each(|warning| terminal::warn(warning));
+    for warning in server.overridden_keys().iter() {
+        terminal::warn(warning);
+    }
     for feature in server.unserved_features() {
         terminal::warn(&format!("the cluster has finalized {feature}, which this version does not support yet"));
     }
@@ -34,6 +38,7 @@ pub(super) fn warn(server: &Server, settings: &Settings, warnings: &[Warning]) {
 pub(super) fn print(server: &Server, settings: &Settings, services: &[(&str, String)], container_host: Option<&str>) {
     let width = server.addresses().iter().map(|(name, _)| name.len()).fold("durability".len(), usize::max);
     let row = |name: &str, value: &dyn Display| format!("  {name:<width$} {value}");
+
     let mut page = vec![format!("Vltava {}", env!("CARGO_PKG_VERSION"))];
     page.extend(server.addresses().iter().map(|(name, address)| row(&name.to_lowercase(), address)));
     if let Some(metrics) = server.metrics_address() {
@@ -49,6 +54,7 @@ pub(super) fn print(server: &Server, settings: &Settings, services: &[(&str, Str
     if settings.is_broker() {
         page.push(row("durability", &durability(settings.get_str("vltava.durability"))));
     }
+
     page.push(String::new());
     if let Some(host) = container_host {
         page.push("From a container:".to_owned());
@@ -56,6 +62,7 @@ pub(super) fn print(server: &Server, settings: &Settings, services: &[(&str, Str
         page.extend(services.iter().filter_map(|(name, url)| Some(row(name, &addresses::with_host(url, host)?))));
         page.push(String::new());
     }
+
     if let Some(lines) = first_record(server, settings) {
         page.extend(["Send a first record:".to_owned(), lines]);
     } else if let Some(line) = describe_quorum(server, settings) {
@@ -88,8 +95,8 @@ pub(super) fn durability(mode: &str) -> &'static str {
 /// How to write and read a record over the first listener for clients.
 fn first_record(server: &Server, settings: &Settings) -> Option<String> {
     let address = server.address()?;
-    let (name, _) = server.addresses().iter().find(|(_, it)| *it == address)?;
-    let protocol = settings.listeners().all.iter().find(|it| it.name == *name)?.security_protocol;
+    let (name, _) = server.addresses().iter().find(|(_, bound)| *bound == address)?;
+    let protocol = settings.listeners().all.iter().find(|listener| listener.name == *name)?.security_protocol;
     // The bound address may be one that clients cannot connect to, such as [::].
     Some(example(&server.advertised_address().unwrap_or_else(|| address.to_string()), protocol))
 }
@@ -97,7 +104,7 @@ fn first_record(server: &Server, settings: &Settings) -> Option<String> {
 /// How to query a controller-only node.
 fn describe_quorum(server: &Server, settings: &Settings) -> Option<String> {
     let (name, address) = server.addresses().first()?;
-    let listener = settings.listeners().all.iter().find(|it| it.name == *name)?;
+    let listener = settings.listeners().all.iter().find(|listener| listener.name == *name)?;
     let address =
         if address.ip().is_unspecified() { format!("localhost:{}", address.port()) } else { address.to_string() };
     let is_plain = listener.security_protocol == SecurityProtocol::Plaintext;

@@ -74,7 +74,7 @@ fn remove_abandoned(parent: &Path) {
     for entry in std::fs::read_dir(parent).into_iter().flatten().flatten() {
         // The metadata is that of a link itself, so no link is followed.
         let is_candidate = entry.file_name().to_string_lossy().starts_with(PREFIX)
-            && entry.metadata().is_ok_and(|it| it.is_dir() && it.uid() == user);
+            && entry.metadata().is_ok_and(|metadata| metadata.is_dir() && metadata.uid() == user);
         let path = entry.path();
         let has_files = || [OWNER, DATA].iter().all(|name| disk.exists(&path.join(name)));
         if is_candidate

@@ -166,10 +166,14 @@ impl Findings {
 
     /// `warnings` are the others of the check.
     pub(crate) fn add_to(self, report: &mut Report, warnings: Vec<String>) {
-        self.lines().for_each(|line| report.line(line));
+        for line in self.lines() {
+            report.line(line);
+        }
         let attempts = self.results.iter().map(|(subject, result)| json!({ "name": subject, "result": result }));
         report.set("attempts", attempts.collect::<Value>());
         report.set("warnings", [warnings, self.warnings].concat());
-        self.errors.into_iter().for_each(|(subject, message)| report.refuse("check", subject, message));
+        for (subject, message) in self.errors {
+            report.refuse("check", subject, message);
+        }
     }
 }

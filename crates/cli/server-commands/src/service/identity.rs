@@ -18,7 +18,9 @@ pub(super) fn expand(service: Service, pairs: &mut Pairs) -> Result<Expansion, F
     let given = Properties::from_iter(pairs.iter().cloned());
     let Some(identity) = Identity::of(&given) else { return Ok(Expansion::default()) };
     let expansion = identity.expand(service, &given, None).map_err(Failure::new)?;
-    expansion.keys.iter().for_each(|(key, value)| pairs::set(pairs, key, value));
+    for (key, value) in expansion.keys.iter() {
+        pairs::set(pairs, key, value);
+    }
     Ok(expansion)
 }
 
@@ -65,5 +67,7 @@ pub(crate) fn describe(inherited: &Properties, report: &mut Report) {
 
 /// Prints them if there is no report, as beside a running node.
 pub(crate) fn note(inherited: &Properties) {
-    inherited.iter().for_each(|(key, value)| terminal::note(&format!("inherit      {key}={value}")));
+    for (key, value) in inherited.iter() {
+        terminal::note(&format!("inherit      {key}={value}"));
+    }
 }

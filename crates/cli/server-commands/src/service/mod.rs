@@ -164,7 +164,9 @@ pub(crate) fn read_properties(
     }
     warnings.extend(config::comments_behind_values(&pairs));
     warnings.extend(pairs::look_up(&mut pairs)?);
-    warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
+    for warning in warnings.iter() {
+        terminal::warn(&warning.to_string());
+    }
     pairs.retain(|(key, _)| !config::is_about_providers(key));
     login_file::add_to_prefixed_client(&mut pairs, service.client_prefix(), false)?;
     let mut pairs = config::units::all_plain(pairs);
@@ -191,7 +193,9 @@ pub(crate) fn check(
     // A host name that is still being looked up must not keep the program.
     runtime.shutdown_background();
 
-    findings.warnings.iter().for_each(|warning| terminal::warn(warning));
+    for warning in findings.warnings.iter() {
+        terminal::warn(warning);
+    }
     let mut report = Report::new();
     report.line(findings.summary());
     findings.add_to(&mut report, warnings);
@@ -220,7 +224,9 @@ impl OwnProcess<'_> {
     pub(crate) fn run<S: HttpService>(self, config: S::Config, warnings: &[impl Display]) -> Result<ExitCode, Failure> {
         let store = S::store(&config);
         let warnings = [labeled::<S>(warnings), java_warnings(store.as_ref())].concat();
-        warnings.iter().for_each(|warning| terminal::warn(warning));
+        for warning in warnings.iter() {
+            terminal::warn(warning);
+        }
         if self.only_checks {
             if let Some(problem) = S::directory(&config).as_deref().and_then(store_access::unwritable) {
                 return Err(Failure::new(problem));

@@ -80,7 +80,9 @@ impl Endpoint {
             .ok()
             .filter(is_valid);
         let mut url = url.ok_or_else(|| Failure::usage("--url must be an http or https URL without a user"))?;
-        url.path_segments_mut().iter_mut().for_each(|segments| _ = segments.pop_if_empty().push("tables").extend(path));
+        if let Ok(mut segments) = url.path_segments_mut() {
+            segments.pop_if_empty().push("tables").extend(path);
+        }
         url.set_query(query);
 
         let Access { tls, credential } = self.login.access(settings, TABLES_URL_KEY, &[url.as_str()])?;

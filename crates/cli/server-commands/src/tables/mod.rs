@@ -88,6 +88,7 @@ impl Tables {
         let flags = [discards_rows.then_some("discard-rows=true"), undoes_edits.then_some("undo-edits=true")];
         let query = flags.into_iter().flatten().collect::<Vec<_>>().join("&");
         let query = Some(query.as_str()).filter(|query| !query.is_empty());
+
         let (named, method, suffix, show): (_, _, _, fn(&Value, &mut Report)) = match self.verb {
             Verb::Serve(serve) => return serve.run(),
             Verb::List(request) => {
@@ -106,11 +107,14 @@ impl Tables {
             Verb::Empty(named) => (named, Method::POST, Some("empty"), show_emptied),
             Verb::Drop { named, .. } => (named, Method::DELETE, None, show_dropped),
         };
+
         let path: Vec<&str> = [named.topic.as_str()].into_iter().chain(suffix).collect();
         let response = named.request.endpoint.call(method, &path, query)?;
         show(&response, &mut report);
         warn_of_unknowns(std::iter::once(&response));
-        response.as_object().into_iter().flatten().for_each(|(key, value)| report.set(key, value.clone()));
+        for (key, value) in response.as_object().into_iter().flatten() {
+            report.set(key, value.clone());
+        }
         Ok(report.print(named.request.json)?)
     }
 }
@@ -171,6 +175,7 @@ fn show_table(table: &Value, report: &mut Report) {
     ] {
         report.line(format_args!("{label:<11}{text}"));
     }
+
     if let Some(rows) = table["last_read"]["rows"].as_u64() {
         let count = |name: &str| table["last_read"][name].as_u64().map_or("-".to_owned(), |count| count.to_string());
         report.line(format_args!(
@@ -185,12 +190,16 @@ fn show_table(table: &Value, report: &mut Report) {
     for key in items(&table["ignored_keys"]) {
         report.line(format_args!("Ignored    {}, which applies only when the table is created", cell(key)));
     }
+
     let mut columns = Table::new(&["COLUMN", "TYPE"]);
-    items(&table["columns"]).for_each(|column| columns.row([cell(&column["name"]), cell(&column["type"])]));
+    for column in items(&table["columns"]) {
+        columns.row([cell(&column["name"]), cell(&column["type"])]);
+    }
     if !columns.is_empty() {
         report.line("");
         report.table(&columns, "");
     }
+
     report.line("");
     for (label, key) in [("DuckDB", "duckdb"), ("PyIceberg", "pyiceberg"), ("Spark", "spark")] {
         report.line(format_args!("{label:<11}{}", cell(&table["connect"][key])));
@@ -199,7 +208,9 @@ fn show_table(table: &Value, report: &mut Report) {
 
 fn show_resumed(response: &Value, report: &mut Report) {
     let topic = cell(&response["topic"]);
-    items(&response["accepted"]).for_each(|cause| report.line(format_args!("Accepted: {}.", cell(cause))));
+    for cause in items(&response["accepted"]) {
+        report.line(format_args!("Accepted: {}.", cell(cause)));
+    }
     match items(&response["accepted"]).next() {
         Some(_) => report.line(format_args!("Resumed the table of {topic}.")),
         None => report.line(format_args!("The table of {topic} has not stopped.")),

@@ -48,8 +48,10 @@ impl Check {
                 Err(failure) => report.refuse("file", file.display(), failure),
             }
         }
+
         let assessments =
             block_on_workers(async { Ok(assess_connectors(&worker, super::plugins(), &configurations).await?) })?;
+
         let mut table = Table::new(&["FILE", "RESULT", "CLASS"]);
         let mut documents = Vec::new();
         for ((file, properties), assessment) in files.iter().zip(&configurations).zip(&assessments) {
@@ -58,6 +60,7 @@ impl Check {
             documents.push(document(file, class, assessment));
         }
         report.table(&table, "no connectors");
+
         for (file, assessment) in files.iter().zip(&assessments) {
             for error in assessment.unsupported.iter().chain(&assessment.invalid) {
                 report.line(format_args!("{file}: {error}"));
@@ -69,6 +72,7 @@ impl Check {
         if assessments.iter().any(|assessment| !assessment.unsupported.is_empty()) {
             report.line("Apache Kafka's worker runs Java plug-ins against Vltava: see docs/how-to/apache-worker.md");
         }
+
         report.set("connectors", documents);
         let is_failed = !report.has_failures() && assessments.iter().any(|assessment| result(assessment) != "native");
         let code = report.print(as_json)?;
@@ -77,7 +81,7 @@ impl Check {
 }
 
 fn read(file: &Path) -> Result<BTreeMap<String, String>, Failure> {
-    if file.extension().is_some_and(|it| it == "yaml" || it == "yml") {
+    if file.extension().is_some_and(|extension| extension == "yaml" || extension == "yml") {
         return Err(Failure::new("YAML is not read; convert the connector's keys to JSON or properties"));
     }
     trial::properties(&connector_file::read(file)?)

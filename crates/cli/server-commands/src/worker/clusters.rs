@@ -21,7 +21,7 @@ impl Cluster {
             let cluster = Cluster::parse(item.trim()).ok_or_else(|| {
                 Failure::usage(format!("--url must look like {DEFAULT_URL} or NAME=URL,NAME=URL, without a password"))
             })?;
-            if clusters.iter().any(|it| it.name == cluster.name) {
+            if clusters.iter().any(|other| other.name == cluster.name) {
                 return Err(Failure::usage(format!("--url has {} twice", cluster.name)));
             }
             clusters.push(cluster);

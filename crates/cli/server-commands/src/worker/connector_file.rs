@@ -38,14 +38,16 @@ pub(super) fn read(file: &Path) -> Result<Value, Failure> {
 }
 
 fn parse(file: &Path, bytes: &[u8]) -> Result<Value, Failure> {
-    let is_json = file.extension().is_some_and(|it| it.eq_ignore_ascii_case("json"))
+    let is_json = file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("json"))
         || config::text::decode(bytes).is_ok_and(|text| input::without_comments(&text).trim_start().starts_with('{'));
     let document = if is_json {
         input::json(bytes).map_err(|why| Failure::new(why).about(file.display()))?
     } else {
         let (pairs, mut warnings) = config::Properties::parse(&file.display().to_string(), bytes)?.configuration();
         warnings.extend(config::comments_behind_values(&pairs));
-        warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
+        for warning in warnings.iter() {
+            terminal::warn(&warning.to_string());
+        }
         pairs.into_iter().collect()
     };
     if !document.is_object() {

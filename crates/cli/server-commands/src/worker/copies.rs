@@ -81,7 +81,9 @@ async fn find(rest: &Rest, topics: &[String], unknown: &mut Vec<String>) -> Vec<
             None
         });
         let is_upsert = table.is_some_and(|table| table["mode"] == "upsert" && table["state"] == "running");
-        copies.extend(is_upsert.then(|| Copy::Table(topic.clone())));
+        if is_upsert {
+            copies.push(Copy::Table(topic.clone()));
+        }
     }
 
     let connectors = rest.get(&["connectors"], "expand=info&expand=status").await.unwrap_or_else(|failure| {
@@ -102,8 +104,9 @@ async fn find(rest: &Rest, topics: &[String], unknown: &mut Vec<String>) -> Vec<
                 unknown.push(format!("cannot check the sink {name}, because its topics cannot be listed: {failure}"));
                 Value::Null
             });
-            let is_read =
-                |topic: &&String| active[name]["topics"].as_array().is_some_and(|it| it.contains(&json!(topic)));
+            let is_read = |topic: &&String| {
+                active[name]["topics"].as_array().is_some_and(|topics| topics.contains(&json!(topic)))
+            };
             copies.extend(topics.iter().filter(is_read).map(|topic| Copy::Sink(name.clone(), topic.clone())));
         }
     }
@@ -114,7 +117,9 @@ async fn find(rest: &Rest, topics: &[String], unknown: &mut Vec<String>) -> Vec<
 pub(super) async fn report(rest: &Rest, topics: &[String], signal: &Value, report: &mut Report) -> Result<(), Failure> {
     let mut unknown = Vec::new();
     let copies = find(rest, topics, &mut unknown).await;
-    unknown.iter().for_each(|sentence| terminal::warn(&terminal::visible(sentence)));
+    for sentence in unknown.iter() {
+        terminal::warn(&terminal::visible(sentence));
+    }
     if !copies.is_empty() {
         terminal::note("waiting for the copies");
     }

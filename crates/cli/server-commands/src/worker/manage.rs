@@ -38,7 +38,7 @@ impl Create {
             .ok_or_else(|| Failure::usage("the connector has no name; add the key `name`, or use --set name=NAME"))?;
         self.endpoint.run(async |rest, report| {
             let exists = self.replace
-                && rest.get(&["connectors"], "").await?.as_array().is_some_and(|it| it.contains(&name.into()));
+                && rest.get(&["connectors"], "").await?.as_array().is_some_and(|names| names.contains(&name.into()));
             let info = match exists {
                 true => rest.call(Method::PUT, &["connectors", name, "config"], "", Some(&connector["config"])).await?,
                 false => rest.call(Method::POST, &["connectors"], "", Some(&connector)).await?,
@@ -151,7 +151,9 @@ impl Dismiss {
         self.endpoint.run(async |rest, report| {
             let response = rest.call(Method::DELETE, &path, &query.unwrap_or_default(), None).await?;
             let keys = response["dismissed"].as_array().cloned().unwrap_or_default();
-            keys.iter().for_each(|key| report.line(format_args!("Dismissed {}.", cell(key))));
+            for key in keys.iter() {
+                report.line(format_args!("Dismissed {}.", cell(key)));
+            }
             if keys.is_empty() {
                 report.line(format_args!("Connector {} has no stored differences.", self.name));
             }

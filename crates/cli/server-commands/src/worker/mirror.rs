@@ -27,7 +27,9 @@ pub fn run(file: &Path, targets: &[String]) -> Result<ExitCode, Failure> {
     if flows.is_empty() {
         return Err(Failure::new(format!("no flow writes to {}; change --clusters", targets.join(" or "))));
     }
-    java_warnings(None).iter().for_each(|warning| terminal::warn(warning));
+    for warning in java_warnings(None).iter() {
+        terminal::warn(warning);
+    }
     let loggers = Loggers::start("info")?;
     let flows = flows.into_iter().map(|flow| Ok((configure(file, &flow, &loggers)?, flow)));
     let flows = flows.collect::<Result<Vec<_>, Failure>>()?;

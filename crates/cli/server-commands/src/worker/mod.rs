@@ -83,6 +83,8 @@ impl Connect {
 /// The plug-ins of this build.
 fn plugins() -> Plugins {
     let mut plugins = Plugins::new(connectors::all());
-    connectors::left_out().iter().for_each(|connector| plugins.add_left_out(connector.names, connector.feature));
+    for connector in connectors::left_out().iter() {
+        plugins.add_left_out(connector.names, connector.feature);
+    }
     plugins
 }

@@ -18,7 +18,9 @@ pub(super) async fn warn(rest: &Rest, names: &[&str]) {
     let claims = names.iter().filter_map(|name| owners.claim_on(CONNECTOR, name)?.warning(CONNECTOR, name));
     let warnings: Vec<String> = claims.collect();
     if !warnings.is_empty() && is_used_by_workers(&admin, rest).await {
-        warnings.iter().for_each(|warning| terminal::warn(&terminal::visible(warning)));
+        for warning in warnings.iter() {
+            terminal::warn(&terminal::visible(warning));
+        }
     }
 }
 

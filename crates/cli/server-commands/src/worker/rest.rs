@@ -134,7 +134,9 @@ impl Rest {
         for cluster in &self.clusters {
             let listed = self.call_at(&cluster.url, Method::GET, &["connectors"], "", None).await;
             let listed = listed.map_err(|failure| Failure::new(format!("{failure}; --cluster skips the others")))?;
-            owners.extend(listed.as_array().is_some_and(|it| it.contains(&connector.into())).then_some(cluster));
+            if listed.as_array().is_some_and(|names| names.contains(&connector.into())) {
+                owners.push(cluster);
+            }
         }
         match owners[..] {
             [owner] => Ok(owner),
@@ -156,9 +158,13 @@ impl Rest {
         if let Some(name) = path.iter().find(|segment| matches!(**segment, "" | "." | "..")) {
             return Err(Failure::usage(format!("`{name}` is not a valid name")));
         }
+
         let mut url = base.clone();
-        url.path_segments_mut().iter_mut().for_each(|segments| _ = segments.pop_if_empty().extend(path));
+        if let Ok(mut segments) = url.path_segments_mut() {
+            segments.pop_if_empty().extend(path);
+        }
         url.set_query(Some(query).filter(|query| !query.is_empty()));
+
         let deadline = Instant::now() + self.timeout;
         let mut is_waiting = false;
         loop {

@@ -61,7 +61,9 @@ impl Serve {
         let connectors = self.connectors.iter().map(|file| Ok((file.as_path(), connector_file::read(file)?)));
         let connectors = connectors.collect::<Result<Vec<_>, Failure>>()?;
         let warnings = service::java_warnings(None);
-        warnings.iter().for_each(|warning| terminal::warn(warning));
+        for warning in warnings.iter() {
+            terminal::warn(warning);
+        }
         if self.check {
             return Ok(service::check(config.http(), config.expansion(), None, warnings)?.print(as_json)?);
         }
@@ -117,7 +119,9 @@ pub(super) fn load(mode: Mode, file: Option<PathBuf>, overrides: &[String]) -> R
 
 pub(super) fn parse(mode: Mode, pairs: Pairs) -> Result<WorkerConfig, Failure> {
     let (config, warnings) = WorkerConfig::from_properties(mode, config::units::all_plain(pairs))?;
-    warnings.iter().for_each(|warning| terminal::warn(warning));
+    for warning in warnings.iter() {
+        terminal::warn(warning);
+    }
     Ok(config)
 }
 
@@ -185,7 +189,9 @@ fn with_task_security(mut pairs: Pairs) -> Pairs {
     let security: Pairs = pairs.iter().filter(|(key, _)| is_security_key(key)).cloned().collect();
     for client in ["producer", "consumer"] {
         if value(&pairs, &format!("{client}.security.protocol")).is_none() {
-            security.iter().for_each(|(key, value)| default(&mut pairs, &format!("{client}.{key}"), value));
+            for (key, value) in security.iter() {
+                default(&mut pairs, &format!("{client}.{key}"), value);
+            }
         }
     }
     pairs
@@ -196,7 +202,8 @@ fn token_files(node: &config::Settings) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for (key, value) in node.with_prefix("").into_iter().filter(|(key, _)| !key.starts_with("vltava.connect.")) {
         if key.ends_with("sasl.jaas.config") {
-            let options = security::jaas::LoginModule::parse(&value).into_iter().flatten().flat_map(|it| it.options);
+            let options =
+                security::jaas::LoginModule::parse(&value).into_iter().flatten().flat_map(|module| module.options);
             let own = options.filter(|(name, _)| name.ends_with(".location") && !name.contains("truststore"));
             files.extend(own.map(|(_, file)| PathBuf::from(file)));
         } else if key.ends_with("token.endpoint.url")
@@ -223,6 +230,7 @@ fn files_of_node(setup: &Setup) -> Vec<PathBuf> {
     let mut files: Vec<PathBuf> = node.log_dirs().iter().map(PathBuf::from).collect();
     files.push(node.metadata_log_dir().into());
     files.push(node.get_str(config::key!("vltava.identity.dir")).trim().into());
+
     let is_file_key = |key: &str| key.ends_with(".location") || key.ends_with(".file");
     let named =
         node.with_prefix("").into_iter().filter(|(key, _)| is_file_key(key) && !key.starts_with("vltava.connect."));
@@ -230,12 +238,14 @@ fn files_of_node(setup: &Setup) -> Vec<PathBuf> {
     files.extend(token_files(node));
     files.extend(kerberos_files(node));
     files.extend(terminal::login_file::path());
+
     if let Some(file) = &setup.file {
         files.push(file.clone());
         let written = terminal::pairs::with_warnings(file).map(|(pairs, _)| pairs).unwrap_or_default();
         let own = written.iter().filter(|(key, _)| !key.starts_with("vltava.connect."));
         files.extend(own.flat_map(|(_, value)| provided_files(value)));
     }
+
     files.retain(|file| !file.as_os_str().is_empty());
     files
 }

@@ -42,6 +42,7 @@ impl List {
             let mut table = Table::new(&columns[usize::from(is_single)..]);
             let mut statuses = Vec::new();
             let mut stalled = Vec::new();
+
             for cluster in &rest.clusters {
                 let query = "expand=status&expand=info";
                 let connectors = match rest.call_at(&cluster.url, Method::GET, &["connectors"], query, None).await {
@@ -64,6 +65,7 @@ impl List {
                     statuses.push(status);
                 }
             }
+
             report.table(&table, "There are no connectors, or none that you may describe.");
             for name in stalled {
                 report.line(format_args!("tasks of {name} make no progress; `vltava connect status` shows the cause"));
@@ -112,6 +114,7 @@ impl Status {
             let status = rest.get(&["connectors", &self.name, "status"], "").await?;
             let tasks = items(&status["tasks"]).iter().map(|task| (format!("task {}", task["id"]), task));
             let parts: Vec<_> = [("connector".to_owned(), &status["connector"])].into_iter().chain(tasks).collect();
+
             let mut table = Table::new(&["PART", "STATE", "WORKER", "RESTARTS", "NEXT-RESTART"]);
             for (name, part) in &parts {
                 let restarts = part["restart_count"].as_u64().unwrap_or(0).to_string();
@@ -119,6 +122,7 @@ impl Status {
                 table.row([name.clone(), cell(&part["state"]), cell(&part["worker_id"]), restarts, next]);
             }
             report.table(&table, "");
+
             for (name, part) in &parts {
                 for line in part["trace"].as_str().into_iter().flat_map(str::lines) {
                     report.line(format_args!("{name}: {}", line.trim()));
@@ -128,6 +132,7 @@ impl Status {
                     report.line(format_args!("{name}: {key}: {}", cell(value)));
                 }
             }
+
             let conditions = parts.iter().flat_map(|(_, part)| items(&part["conditions"]));
             let conditions: Vec<_> =
                 conditions.filter_map(|condition| serde_json::from_value(condition.clone()).ok()).collect();
@@ -158,7 +163,9 @@ impl Plugins {
             let Some(name) = &self.name else {
                 let plugins = rest.get(&["connector-plugins"], "connectorsOnly=false").await?;
                 let mut table = Table::new(&["TYPE", "CLASS"]);
-                items(&plugins).iter().for_each(|plugin| table.row([cell(&plugin["type"]), cell(&plugin["class"])]));
+                for plugin in items(&plugins).iter() {
+                    table.row([cell(&plugin["type"]), cell(&plugin["class"])]);
+                }
                 report.table(&table, "The worker has no plug-ins.");
                 report.set("plugins", plugins);
                 return Ok(());

@@ -57,6 +57,7 @@ impl Snapshot {
     pub(super) fn run(self) -> Result<Report, Failure> {
         let controls = [(self.stop, "stop"), (self.pause, "pause"), (self.resume, "resume")];
         let action = controls.into_iter().find(|(is_set, _)| *is_set).map_or("execute", |(_, action)| action);
+
         let mut data = json!({"type": "incremental", "data-collections": self.tables});
         if let Some(filter) = &self.filter {
             data["additional-conditions"] = json!([{"data-collection": ".*", "filter": filter}]);
@@ -67,6 +68,7 @@ impl Snapshot {
         if self.replace {
             data["replace"] = json!(true);
         }
+
         let name = self.name.as_str();
         let signal = json!({"type": format!("{action}-snapshot"), "data": data});
         self.endpoint.run(async |rest, report| {
@@ -102,11 +104,13 @@ async fn wait(rest: &Rest, name: &str, signal: &Value) -> Result<(u64, Vec<Strin
                 return Ok((rows, connectors::replaced_topics(offset, signal)));
             }
         }
+
         let status = rest.get(&["connectors", name, "status"], "").await?;
         let task = status["tasks"].get(0).unwrap_or(&status["connector"]);
         if task["state"] == "FAILED" && task["next_restart_ms"].is_null() {
             return Err(Failure::new(format!("the snapshot cannot continue: {}", cell(&task["trace"]))));
         }
+
         let progress = &task["details"]["incremental_snapshot"];
         let [table, state, rows] = ["table", "state", "table_rows_read"].map(|field| cell(&progress[field]));
         let line = match progress["table_rows_estimated"].as_i64().filter(|_| task["state"] == "RUNNING") {

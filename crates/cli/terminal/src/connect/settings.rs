@@ -170,6 +170,7 @@ impl Settings {
             more.to_vec(),
         ]
         .map(with_java_names);
+
         let names_cluster = sources.iter().flatten().any(|(key, _)| key == SERVERS || key == CONTROLLERS);
         let is_named = flags.profile.is_some() || environment.profile.is_some();
         let profile = match flags.profile.clone().or(environment.profile) {
@@ -177,6 +178,7 @@ impl Settings {
             None => Store::find().map_or(Ok(None), |store| store.current())?,
             named => named,
         };
+
         let saved = profile.as_ref().map(|name| resolved(Store::find()?.read(name)?)).transpose()?;
         let mut pairs = with_java_names(saved.unwrap_or_default());
         let origins = Origins::of(&pairs, &sources[0], &sources[1], &sources[2..].concat());
@@ -185,14 +187,19 @@ impl Settings {
         if !sources.iter().filter_map(|source| value(source, URL_KEY)).flat_map(split).all(is_saved) {
             pairs.retain(|(key, _)| !is_registry_key(key));
         }
+
         let shared_keys = pairs.iter().chain(&sources[0]).map(|(key, _)| key.clone()).collect();
-        sources.into_iter().for_each(|source| overlay(&mut pairs, source));
+        for source in sources {
+            overlay(&mut pairs, source);
+        }
+
         let timeout_ms = flags.timeout_ms.or(environment.timeout_ms);
         let is_patient =
             timeout_ms.is_some() || [API_TIMEOUT, "max.block.ms"].iter().any(|key| value(&pairs, key).is_some());
         let (registry, pairs): (Pairs, Pairs) =
             pairs.into_iter().partition(|(key, _)| !flags.is_kafka_tool && is_registry_key(key));
         let (services, pairs) = pairs.into_iter().partition(|(key, _)| !flags.is_kafka_tool && is_service_key(key));
+
         let mut settings = Settings { pairs, registry, services, origins, timeout_ms, is_patient, shared_keys };
         settings.add_defaults(flags.is_kafka_tool);
         if let Some(name) = profile.filter(|_| flags.is_destructive && !is_named) {
@@ -214,7 +221,8 @@ impl Settings {
         if !self.is_patient {
             default(pairs, "bootstrap.connect.timeout.ms", CONNECT_TIMEOUT_MS);
         }
-        let has_sasl = value(pairs, "security.protocol").is_some_and(|it| it.to_uppercase().starts_with("SASL_"));
+        let has_sasl =
+            value(pairs, "security.protocol").is_some_and(|protocol| protocol.to_uppercase().starts_with("SASL_"));
         if value(pairs, "sasl.username").is_some() && !has_sasl {
             screen::warn("`sasl.username` has no effect unless `security.protocol` is SASL_SSL or SASL_PLAINTEXT");
         }

@@ -43,7 +43,7 @@ impl Trouble {
 
     /// One failure that names the first few of `alike`, which is not empty.
     fn merged(alike: &[Trouble]) -> Trouble {
-        let names: Vec<&str> = alike.iter().take(MAX_NAMED).map(|it| it.name.as_str()).collect();
+        let names: Vec<&str> = alike.iter().take(MAX_NAMED).map(|failure| failure.name.as_str()).collect();
         let name = match alike.len() - names.len() {
             0 => names.join(", "),
             more => format!("{} and {more} more", names.join(", ")),
@@ -80,7 +80,9 @@ impl Report {
 
     /// Several lines that contain no name of a client's choice.
     pub fn lines(&mut self, lines: impl Display) {
-        lines.to_string().split('\n').for_each(|line| self.line(line));
+        for line in lines.to_string().split('\n') {
+            self.line(line);
+        }
     }
 
     /// A line for another program, as it is.
@@ -114,7 +116,9 @@ impl Report {
 
     /// Prints the report, and returns the exit code.
     pub fn print(mut self, as_json: bool) -> io::Result<ExitCode> {
-        self.failures.iter().for_each(|failure| crate::denials::notice(&failure.text()));
+        for failure in self.failures.iter() {
+            crate::denials::notice(&failure.text());
+        }
         if as_json {
             self.add_unknowns(as_json);
             let errors = self

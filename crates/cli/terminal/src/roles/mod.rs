@@ -341,7 +341,9 @@ fn resources(template: &str, definition: &Definition, scope: &Scope) -> Vec<Patt
         _ => exact(name),
     };
     match scope.names(placeholder) {
-        [] => definition.defaults.iter().filter(|it| it.0 == placeholder).map(|it| exact(it.1)).collect(),
+        [] => {
+            definition.defaults.iter().filter(|(name, _)| *name == placeholder).map(|(_, value)| exact(value)).collect()
+        }
         names => names.iter().map(given).collect(),
     }
 }

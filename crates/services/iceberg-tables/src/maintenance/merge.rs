@@ -50,7 +50,10 @@ pub(crate) async fn merge_and_trim(
         let retention_ms = retention_ms.filter(|_| Mode::of(&table) == Some(Mode::Append));
         let cutoff =
             retention_ms.map(|retention_ms| lake.clock.now_ms().saturating_sub(retention_ms).saturating_mul(1000));
-        let old = live.data.iter().filter(|data| data.upper_bound.zip(cutoff).is_some_and(|(newest, it)| newest < it));
+        let old = live
+            .data
+            .iter()
+            .filter(|data| data.upper_bound.zip(cutoff).is_some_and(|(newest, cutoff_micros)| newest < cutoff_micros));
         let old: Vec<String> = old.map(|data| data.file.path.clone()).collect();
         if !old.is_empty() {
             commit(lake, state, name, Work::Trim(&old)).await?;

@@ -163,10 +163,10 @@ impl Inventory {
         }
 
         for chunk in listed.found.chunks(RESOURCES_PER_REQUEST) {
-            let with_members = chunk.iter().filter(|it| it.state != "Empty").map(|it| it.group_id.as_str());
+            let with_members = chunk.iter().filter(|group| group.state != "Empty").map(|group| group.group_id.as_str());
             self.measure_groups(admin, with_members.collect()).await;
 
-            let ids: Vec<String> = chunk.iter().map(|it| it.group_id.clone()).collect();
+            let ids: Vec<String> = chunk.iter().map(|group| group.group_id.clone()).collect();
             for (id, offsets) in admin.list_offsets_of_groups(&ids).await {
                 let offsets = self.take("groups", offsets).unwrap_or_default();
                 self.usage.add_offsets(&id, offsets.keys());
@@ -180,7 +180,7 @@ impl Inventory {
             tokio::time::sleep(REBALANCE_BACKOFF).await;
             let groups = std::mem::take(&mut self.rebalancing);
             for chunk in groups.chunks(RESOURCES_PER_REQUEST) {
-                self.measure_groups(admin, chunk.iter().map(|it| it.group_id.as_str()).collect()).await;
+                self.measure_groups(admin, chunk.iter().map(|group| group.group_id.as_str()).collect()).await;
             }
         }
 

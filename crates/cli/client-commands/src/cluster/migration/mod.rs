@@ -95,7 +95,7 @@ async fn examine_brokers(admin: &Admin, report: &mut Report) -> Result<Vec<Findi
 async fn examine_contents(admin: &Admin, snapshot: &Snapshot, report: &mut Report) -> Vec<Finding> {
     let inventory = Inventory::read(admin, snapshot).await;
     let brokers: Vec<_> =
-        snapshot.brokers.iter().map(|(id, it)| (ConfigResource::broker(*id), &it.configs[..])).collect();
+        snapshot.brokers.iter().map(|(id, broker)| (ConfigResource::broker(*id), &broker.configs[..])).collect();
     let others = inventory.configs.iter().map(|(resource, entries)| (resource, &entries[..]));
     let mut findings = stored::keys(brokers.iter().map(|(resource, entries)| (resource, *entries)).chain(others));
     findings.extend(stored::host_quotas(inventory.quotas.iter()));
@@ -108,7 +108,7 @@ async fn examine_contents(admin: &Admin, snapshot: &Snapshot, report: &mut Repor
         findings.extend(inventory.group_record_limit.and_then(|limit| group.finding(limit)));
     }
 
-    let configs = brokers.iter().map(|it| it.1).find(|it| !it.is_empty()).unwrap_or_default();
+    let configs = brokers.iter().map(|(_, configs)| *configs).find(|configs| !configs.is_empty()).unwrap_or_default();
     let value = |key: &str| configs.iter().find(|config| config.name == key).and_then(|config| config.value.as_deref());
     let has_store = value("remote.log.storage.system.enable") == Some("true")
         || value("vltava.store.url").is_some_and(|url| !url.is_empty());

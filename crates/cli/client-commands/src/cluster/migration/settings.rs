@@ -162,7 +162,9 @@ pub(super) fn findings<'a>(nodes: impl Iterator<Item = (NodeId, &'a [ConfigEntry
             }
         }
     }
-    merged.iter_mut().for_each(|it| it.problem.push_str(&format!(" (nodes: {})", some_of(&it.nodes))));
+    for finding in merged.iter_mut() {
+        finding.problem.push_str(&format!(" (nodes: {})", some_of(&finding.nodes)));
+    }
     merged
 }
 
@@ -202,10 +204,11 @@ fn plug_in(key: &str, value: Option<&str>) -> Option<Finding> {
         return config_provider(key, value);
     }
     let applies = |name: &str| key == name || (key.starts_with("listener.name.") && key.ends_with(&format!(".{name}")));
-    let plug_in = PLUG_INS.iter().find(|it| applies(it.key))?;
+    let plug_in = PLUG_INS.iter().find(|plug_in| applies(plug_in.key))?;
     let is_assignor =
         |class: &str| key.ends_with(".assignors") && ["uniform", "range", "simple", "sticky"].contains(&class);
-    let classes: Vec<&str> = items(value).filter(|it| !is_built_in(it, plug_in.built_in) && !is_assignor(it)).collect();
+    let classes: Vec<&str> =
+        items(value).filter(|class| !is_built_in(class, plug_in.built_in) && !is_assignor(class)).collect();
     let finding = Finding::new(plug_in.severity, "java-plug-in", format!("{key} names {}", classes.join(", ")))
         .cause(format!("Vltava cannot load Java classes, so {}", plug_in.effect))
         .remedy(plug_in.remedy);

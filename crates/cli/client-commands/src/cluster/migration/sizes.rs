@@ -163,7 +163,7 @@ impl Needs {
     fn budget(&self, has_store: bool) -> (i64, &'static str) {
         let budgets = self.0.iter().map(|&(key, amount)| (config::budget_for(key, amount, has_store), key));
         // Among equal ones, `max_by_key` takes the last.
-        budgets.rev().max_by_key(|it| it.0).unwrap_or_default()
+        budgets.rev().max_by_key(|budget| budget.0).unwrap_or_default()
     }
 
     pub(super) fn add_to(&self, report: &mut Report, has_store: bool) {

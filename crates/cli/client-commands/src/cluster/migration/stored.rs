@@ -52,7 +52,7 @@ fn check(name: &str, entry: &ConfigEntry) -> Option<(String, ConfigError)> {
         _ => return None,
     };
     // Apache Kafka hides passwords, and the values of keys that it does not know.
-    let error = checked.err().filter(|it| entry.value.is_some() || matches!(it, ConfigError::Unknown { .. }))?;
+    let error = checked.err().filter(|error| entry.value.is_some() || matches!(error, ConfigError::Unknown { .. }))?;
     Some((owner, error))
 }
 

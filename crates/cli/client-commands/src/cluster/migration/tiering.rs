@@ -11,7 +11,8 @@ use crate::cluster::snapshot::{REMOTE_STORAGE, Snapshot};
 pub(super) fn tiered_topics(snapshot: &Snapshot) -> Option<Finding> {
     let is_tiered =
         |configs: &BTreeMap<String, String>| configs.get(REMOTE_STORAGE).is_some_and(|config| config == "true");
-    let topics: Vec<&String> = snapshot.topic_configs.iter().filter(|it| is_tiered(it.1)).map(|it| it.0).collect();
+    let topics: Vec<&String> =
+        snapshot.topic_configs.iter().filter(|(_, configs)| is_tiered(configs)).map(|(name, _)| name).collect();
     let obstacle = snapshot.brokers.values().find_map(|broker| obstacle(&broker.configs))?;
     let finding = Finding::error("tiered-topics", format!("topics use tiered storage: {}", some_of(&topics)))
         .cause(obstacle.to_string())
@@ -25,7 +26,8 @@ pub(super) fn tiered_topics(snapshot: &Snapshot) -> Option<Finding> {
 /// Applies the node's own rules to the values that are visible, and to those that the hidden keys imply.
 fn obstacle(configs: &[ConfigEntry]) -> Option<ConfigError> {
     let visible = configs.iter().filter(|entry| entry.name.starts_with("remote.log."));
-    let mut pairs: BTreeMap<_, _> = visible.filter_map(|it| Some((it.name.clone(), it.value.clone()?))).collect();
+    let mut pairs: BTreeMap<_, _> =
+        visible.filter_map(|entry| Some((entry.name.clone(), entry.value.clone()?))).collect();
     let implications = [
         ("encryption.key.pair.id", "encryption.enabled", "true"),
         ("iceberg.catalog.class", "segment.format", "iceberg"),

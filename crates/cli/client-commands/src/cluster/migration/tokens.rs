@@ -40,7 +40,7 @@ fn strimzi_options(nodes: Vec<NodeId>) -> Option<Finding> {
 
 /// `ignoring` are the brokers that ignore groups already.
 fn group_acls(acls: &[Acl], ignoring: Vec<NodeId>) -> Option<Finding> {
-    let count = acls.iter().filter(|acl| acl.principal().is_some_and(|it| it.is_group())).count();
+    let count = acls.iter().filter(|acl| acl.principal().is_some_and(|principal| principal.is_group())).count();
     let denials = acls.iter().filter(|acl| acl.denied_group().is_some()).count();
     let severity = if denials > 0 && !ignoring.is_empty() { Severity::Error } else { Severity::Warning };
     let who = if ignoring.is_empty() { "Apache Kafka".to_owned() } else { named("broker", &ignoring) };

@@ -185,7 +185,7 @@ impl Notes {
 impl Table {
     pub(super) fn fields(&self) -> &[Field] {
         let record =
-            self.whole.types.iter().find_map(|it| if let Type::Record(fields) = it { Some(fields) } else { None });
+            self.whole.types.iter().find_map(|kind| if let Type::Record(fields) = kind { Some(fields) } else { None });
         record.map_or(&[], Vec::as_slice)
     }
 
@@ -225,7 +225,7 @@ impl Field {
 
     /// The branch that takes any text.
     pub(super) fn text_type(&self) -> Option<&Type> {
-        self.types.iter().find(|it| matches!(it, Type::Text | Type::Bytes { .. }))
+        self.types.iter().find(|kind| matches!(kind, Type::Text | Type::Bytes { .. }))
     }
 
     /// The JSON of a cell, or `None` to leave the field out.
@@ -242,6 +242,7 @@ impl Field {
             notes.add("an empty cell without quotes gets the field's default");
             return Ok(None);
         }
+
         if self.is_null(cell, text_type.is_some(), notation) {
             return match self.null {
                 Null::Allowed | Null::Marked => Ok(Some("null".into())),
@@ -257,7 +258,7 @@ impl Field {
             |json: &str| json == cell.text || (notation.decimal_comma && json == cell.text.replace(',', "."));
         let mut converted = None;
         let mut first_error = None;
-        for kind in self.types.iter().filter(|it| !matches!(it, Type::Text | Type::Bytes { .. })) {
+        for kind in self.types.iter().filter(|kind| !matches!(kind, Type::Text | Type::Bytes { .. })) {
             match kind.json(cell.text.trim(), notation, notes) {
                 // Beside text, only JSON is a structure.
                 Ok(json) if json.starts_with(['{', '[']) && text_type.is_some() => {
@@ -280,6 +281,7 @@ impl Field {
                 Err(error) => first_error = first_error.or(Some(error)),
             }
         }
+
         if let Some(kind) = text_type {
             notes.add_if_not_available(cell, notation);
             return Ok(Some(kind.text_json(cell).into()));
@@ -294,8 +296,9 @@ impl Field {
             return !cell.is_quoted && (marker == Some(&*cell.text) || (cell.text.is_empty() && self.is_optional()));
         }
         let text = cell.text.trim();
-        let is_symbol =
-            || self.types.iter().any(|it| matches!(it, Type::Symbol(all) if all.iter().any(|it| it == text)));
+        let is_symbol = || {
+            self.types.iter().any(|kind| matches!(kind, Type::Symbol(all) if all.iter().any(|symbol| symbol == text)))
+        };
         match marker {
             _ if text.is_empty() => true,
             Some(marker) if marker == text => !cell.is_quoted || !is_symbol(),

@@ -135,7 +135,7 @@ impl TimeType {
         let parsed = if is_count { None } else { self.parse(text, &notation.date_format) };
         let seconds = self.declared_seconds(text, notation);
         // The parser of `%s` ends a day before the year 9999 does, and that day often stands for no end.
-        let Some(time) = parsed.or_else(|| seconds.filter(|it| it.to_iso().is_some())) else {
+        let Some(time) = parsed.or_else(|| seconds.filter(|time| time.to_iso().is_some())) else {
             let time = self.read_count(text, notation, notes)?;
             if seconds.is_some() {
                 notes.add("a number that is too large for seconds is read in the field's unit");

@@ -46,9 +46,9 @@ impl Chosen {
             unseen: Unseen::new(
                 typed.iter().filter(|column| !column.is_spread() && column.source() != "timestamp").cloned().collect(),
             ),
-            quotes_numbers: typed
-                .iter()
-                .all(|it| !it.is_spread() && it.name() == it.source() && !it.source().starts_with("integer(")),
+            quotes_numbers: typed.iter().all(|column| {
+                !column.is_spread() && column.name() == column.source() && !column.source().starts_with("integer(")
+            }),
             typed,
             declared: BTreeMap::new(),
             has_header: false,
@@ -161,7 +161,11 @@ impl Chosen {
             return Ok(row + &cells.join(",") + "\n");
         }
         // `""` would be loaded as empty text. PostgreSQL also writes an empty line.
-        if self.declared.get(self.columns[0].source()).is_some_and(|it| it.text_type().is_some() && it.is_optional()) {
+        if self
+            .declared
+            .get(self.columns[0].source())
+            .is_some_and(|field| field.text_type().is_some() && field.is_optional())
+        {
             self.warn("nulls", &self.columns[0].clone(), record, &|| {
                 "has null, which is an empty line that many programs skip; add a field such as offset".to_owned()
             });
@@ -179,13 +183,14 @@ impl Chosen {
         let cell = fields.typed_cell(column);
         let Some(field) = self.declared.get(column.source()) else { return cell };
         let is_union =
-            field.types.iter().any(|it| matches!(it, Type::Branch(all) if all.iter().any(|it| it == "string")));
+            field.types.iter().any(|kind| matches!(kind, Type::Branch(all) if all.iter().any(|name| name == "string")));
         let is_string = || {
             let object = fields.json(std::slice::from_ref(column));
             record_filter::members(object.as_bytes())
                 .is_some_and(|all| all.iter().all(|(_, json)| json.starts_with(b"\"")))
         };
-        let has_members = || self.typed.iter().any(|it| it.source() == "value.*" && fields.member_names(it).is_some());
+        let has_members =
+            || self.typed.iter().any(|column| column.source() == "value.*" && fields.member_names(column).is_some());
         match (cell, &field.default) {
             // An empty cell would be null, and readers get the default for a record that is older than the field.
             (Cell::Missing, Some(default)) if field.is_optional() && has_members() => {
@@ -213,7 +218,7 @@ impl Chosen {
         let (written, text, is_changed) = match cell {
             Cell::Missing | Cell::Null => return String::new(),
             Cell::Binary(bytes) => return csv::quoted(&content::as_base64(bytes).to_string()),
-            Cell::Text(text) if let Some(time) = self.time_digits(column).and_then(|it| padded(&text, it)) => {
+            Cell::Text(text) if let Some(time) = self.time_digits(column).and_then(|digits| padded(&text, digits)) => {
                 return csv::quoted(&time);
             }
             // `produce` would decode it.
@@ -277,7 +282,7 @@ impl Chosen {
 
     fn warn(&mut self, kind: &'static str, column: &Column, record: &ConsumerRecord, message: &dyn Fn() -> String) {
         if self.warned.insert((kind, column.name().to_owned()))
-            && self.warned.iter().filter(|it| it.0 == kind).count() <= MAX_WARNED_COLUMNS
+            && self.warned.iter().filter(|(warned, _)| *warned == kind).count() <= MAX_WARNED_COLUMNS
         {
             let place = format!("first at offset {} of {}", record.offset, record.partition);
             terminal::warn(&terminal::visible(&format!("{} {} ({place})", column.name(), message())));
@@ -287,8 +292,9 @@ impl Chosen {
     /// Warns of the fields that no record had, and names the columns whose warnings were left out.
     pub(super) fn finish(&self) {
         self.unseen.warn("printed record");
-        for kind in self.warned.iter().map(|it| it.0).collect::<BTreeSet<_>>() {
-            let names: Vec<&str> = self.warned.iter().filter(|it| it.0 == kind).map(|it| it.1.as_str()).collect();
+        for kind in self.warned.iter().map(|(kind, _)| *kind).collect::<BTreeSet<_>>() {
+            let names: Vec<&str> =
+                self.warned.iter().filter(|(warned, _)| *warned == kind).map(|(_, name)| name.as_str()).collect();
             if names.len() > MAX_WARNED_COLUMNS {
                 terminal::warn(&terminal::visible(&format!("these columns all have {kind}: {}", names.join(", "))));
             }
@@ -301,7 +307,7 @@ fn padded(text: &str, digits: usize) -> Option<String> {
     let time = text.trim_end_matches('Z');
     let (whole, fraction) = time.split_once('.').unwrap_or((time, ""));
     let is_time =
-        whole.matches(':').count() == 2 && time.bytes().all(|it| it.is_ascii_digit() || b"-T:.".contains(&it));
+        whole.matches(':').count() == 2 && time.bytes().all(|byte| byte.is_ascii_digit() || b"-T:.".contains(&byte));
     (is_time && !time.starts_with('-')).then(|| format!("{whole}.{fraction:0<digits$}{}", &text[time.len()..]))
 }
 

@@ -76,6 +76,7 @@ impl Held {
         if self.without_key > 0 {
             terminal::warn(&format!("--current leaves out {} without a key", counted(self.without_key, "record")));
         }
+
         let is_tie = |all: &Vec<Last>| {
             let latest = all.iter().map(|last| last.timestamp_ms).max();
             all.iter().filter(|last| Some(last.timestamp_ms) == latest).count() > 1
@@ -83,21 +84,25 @@ impl Held {
         if self.keys.values().any(is_tie) {
             terminal::warn("a key's newest records in two partitions have the same time; the higher partition counts");
         }
+
         let newest = |all: Vec<Last>| all.into_iter().max_by_key(|last| (last.timestamp_ms, last.partition))?.record;
         let mut records: Vec<ConsumerRecord> = self.keys.into_values().filter_map(newest).collect();
         match self.newest {
             None => records.extend(self.partitions.into_values().flatten()),
             Some(count) => {
                 let mut taken: BTreeMap<Arc<str>, usize> = BTreeMap::new();
-                let last_time = |it: &&mut Vec<ConsumerRecord>| it.last().map(|record| record.timestamp_ms);
+                let last_time = |records: &&mut Vec<ConsumerRecord>| records.last().map(|record| record.timestamp_ms);
                 while let Some(record) = self.partitions.values_mut().max_by_key(last_time).and_then(Vec::pop) {
                     let taken = taken.entry(record.partition.topic.clone()).or_default();
                     *taken += 1;
-                    records.extend((*taken <= count).then_some(record));
+                    if *taken <= count {
+                        records.push(record);
+                    }
                 }
                 records.reverse();
             }
         }
+
         if self.is_sorted {
             records.shared_sort_by_key(|record| record.timestamp_ms);
         }

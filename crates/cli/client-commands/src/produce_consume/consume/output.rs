@@ -49,7 +49,9 @@ impl Printer {
     pub(super) async fn survey(&mut self, record: &ConsumerRecord) -> Result<(), Failure> {
         let Form::Csv(chosen) = &mut self.form else { return Ok(()) };
         let [key, value] = self.decoding.decode(record).await?;
-        value.new_table().iter().for_each(|table| chosen.declare(table));
+        if let Some(table) = value.new_table() {
+            chosen.declare(&table);
+        }
         chosen.learn(record, &Fields::new(record, [key.or(record.key.as_deref()), value.or(record.value.as_deref())]))
     }
 
@@ -89,7 +91,9 @@ impl Printer {
                 output.extend_from_slice(terminal::json(chosen.json(record, &Fields::new(record, parts))).as_bytes());
             }
             Form::Csv(chosen) => {
-                value.new_table().iter().for_each(|table| chosen.declare(table));
+                if let Some(table) = value.new_table() {
+                    chosen.declare(&table);
+                }
                 output.extend_from_slice(terminal::data(&chosen.row(record, &Fields::new(record, parts))?).as_bytes());
             }
             Form::Long => long(record, parts, output),
@@ -105,7 +109,7 @@ fn long(record: &ConsumerRecord, [key, value]: [Option<&[u8]>; 2], output: &mut 
     output.extend_from_slice(start.as_bytes());
     for (part, null) in [(key, "(no key)"), (value, "(tombstone)")] {
         output.extend_from_slice(b"  ");
-        append(output, part.map_or(null.as_bytes(), |it| if it.is_empty() { b"(empty)" } else { it }));
+        append(output, part.map_or(null.as_bytes(), |bytes| if bytes.is_empty() { b"(empty)" } else { bytes }));
     }
 
     for (index, header) in record.headers.iter().enumerate() {

@@ -29,11 +29,13 @@ pub(super) fn expand(settings: &Settings, arguments: &[String]) -> Result<Vec<St
     if !arguments.iter().any(|argument| is_pattern(argument)) {
         return Ok(arguments.to_vec());
     }
+
     let mut pairs = settings.pairs.clone();
     default(&mut pairs, "default.api.timeout.ms", &DEFAULT_TIMEOUT_MS.to_string());
     // The consumer reports the warnings about keys.
     let (config, _) = AdminConfig::from_properties(pairs).map_err(Failure::usage)?;
     let existing = block_on(async { Ok(settings.admin(config.client)?.list_topics().await?) })?;
+
     let mut topics = Vec::new();
     for argument in arguments {
         if !is_pattern(argument) {
@@ -46,6 +48,7 @@ pub(super) fn expand(settings: &Settings, arguments: &[String]) -> Result<Vec<St
         }
         topics.extend(matches);
     }
+
     topics.sort();
     topics.dedup();
     Ok(topics)

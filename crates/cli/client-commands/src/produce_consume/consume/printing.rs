@@ -138,7 +138,7 @@ async fn await_open_transactions(admin: Admin, partitions: Vec<TopicPartition>) 
     let written = end_offsets(&admin, partitions, IsolationLevel::ReadUncommitted).await;
     for attempt in 1.. {
         let stable = end_offsets(&admin, written.keys().cloned().collect(), IsolationLevel::ReadCommitted).await;
-        let hidden = stable.iter().find(|(partition, end)| written.get(partition).is_some_and(|it| it > end));
+        let hidden = stable.iter().find(|(partition, end)| written.get(partition).is_some_and(|offset| offset > end));
         let Some((partition, offset)) = hidden else { return };
         if attempt == MAX_STABLE_POLLS {
             return terminal::warn(&format!(

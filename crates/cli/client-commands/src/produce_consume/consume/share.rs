@@ -63,7 +63,9 @@ impl Consume {
         let mut pairs = settings.pairs.clone();
         // Profiles and files also serve other commands, so only an explicit key of consumer groups is an error.
         pairs.retain(|(key, _)| !ShareConsumerConfig::rejects(key) || pairs::value(&self.set, key).is_some());
-        self.group.iter().for_each(|group| set(&mut pairs, "group.id", group));
+        if let Some(group) = &self.group {
+            set(&mut pairs, "group.id", group);
+        }
         if pairs::value(&pairs, "group.id").is_none() {
             return Err(Failure::usage("--share needs the id of a share group: add --group"));
         }

@@ -28,7 +28,7 @@ impl Unseen {
 
     /// `records` names those that were observed, in the singular.
     pub(super) fn warn(&self, records: &str) {
-        let letters = |path: &str| path.to_lowercase().replace(|it: char| !it.is_alphanumeric(), "");
+        let letters = |path: &str| path.to_lowercase().replace(|letter: char| !letter.is_alphanumeric(), "");
         let names: BTreeSet<&str> = self.columns.iter().filter(|_| self.records > 0).map(Column::source).collect();
         for name in names {
             let known = || self.known_paths.iter().map(String::as_str);

@@ -25,6 +25,7 @@ impl CsvRows<'_> {
         // A title is set apart by an empty line, or a spreadsheet has filled its row with delimiters.
         let mut is_title = false;
         let mut titles = 0;
+
         while (titles < MAX_TITLE_LINES || above.iter().all(|(_, text)| text.starts_with('#')))
             && above.len() < MAX_LINES_ABOVE_HEADER
             && let Some((line, text)) = self.lines.next()?
@@ -34,6 +35,7 @@ impl CsvRows<'_> {
                 named = Some(delimiter);
                 continue;
             }
+
             // The first name may have a line break, and the delimiters then follow it.
             if above.is_empty() && content.starts_with('"') && content.matches('"').count() % 2 == 1 {
                 let mut text = text;
@@ -41,6 +43,7 @@ impl CsvRows<'_> {
                 self.lines.ahead.push_back((line, text));
                 continue;
             }
+
             let used = DELIMITERS.into_iter().max_by_key(|delimiter| csv::count_delimiters(content, *delimiter));
             let delimiter = named.or(used).unwrap_or(',');
             // A line that cannot be split alone starts a header with a line break in a name.
@@ -49,11 +52,14 @@ impl CsvRows<'_> {
                 [index, name] if index.text.is_empty() && !name.text.is_empty() => 2,
                 _ => cells.iter().filter(|cell| !cell.text.is_empty()).count(),
             });
+
             match cells {
                 Ok(0) => {
                     is_title = true;
                     // In a file with one column, it is a row.
-                    above.extend((titles > 0).then_some((line, text)));
+                    if titles > 0 {
+                        above.push((line, text));
+                    }
                 }
                 Ok(1) => {
                     titles += 1;
@@ -77,6 +83,7 @@ impl CsvRows<'_> {
                 }
             }
         }
+
         self.delimiter = named.unwrap_or(',');
         self.lines.ahead.extend(above);
         Ok(())

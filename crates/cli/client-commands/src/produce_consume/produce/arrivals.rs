@@ -51,9 +51,12 @@ impl Arrivals {
         let headers = record.headers.iter().map(|header| (&*header.key, header.value.as_deref()));
         let content = content_hash(record.key.as_deref(), record.value.as_deref(), headers);
         let Some(equal) = self.missing.get_mut(&content) else { return };
-        let fits = |it: &Candidate| it.partition.is_none_or(|partition| partition == record.partition.partition);
+        let fits =
+            |candidate: &Candidate| candidate.partition.is_none_or(|partition| partition == record.partition.partition);
         // The time only chooses among equal records, because the broker or `--timestamp 1h` can give another one.
-        let has_time = |it: &Candidate| fits(it) && it.timestamp_ms.is_none_or(|time| time == record.timestamp_ms);
+        let has_time = |candidate: &Candidate| {
+            fits(candidate) && candidate.timestamp_ms.is_none_or(|time| time == record.timestamp_ms)
+        };
         let index = equal.iter().position(has_time).or_else(|| equal.iter().position(fits));
         let Some(candidate) = index.and_then(|index| equal.remove(index)) else { return };
         self.found.add(candidate.position..=candidate.position);
@@ -71,7 +74,11 @@ impl Arrivals {
     /// The positions of the written records. In a compacted topic, these include each one that a later one has replaced.
     pub(super) fn finish(mut self, is_compacted: bool) -> Positions {
         for candidate in self.missing.into_values().flatten().filter(|_| is_compacted) {
-            if candidate.lane.and_then(|lane| self.last_of_lane.get(&lane)).is_some_and(|it| *it > candidate.position) {
+            if candidate
+                .lane
+                .and_then(|lane| self.last_of_lane.get(&lane))
+                .is_some_and(|last| *last > candidate.position)
+            {
                 self.found.add(candidate.position..=candidate.position);
             }
         }

@@ -40,6 +40,7 @@ pub(super) fn run(
     let mut checked = Checked::default();
     let mut is_whole = true;
     let mut is_interrupted = false;
+
     for index in 0..source.len() {
         if !is_dry_run && source.path(index).is_none_or(is_stream) {
             // The positions of the records behind a pipe are not known, so none counts as skipped.
@@ -47,8 +48,11 @@ pub(super) fn run(
             is_whole = false;
             continue;
         }
+
         let read = reader.read_ahead(source, index, &mut |line| {
-            line.iter().for_each(|line| records.warn_of_broken_json(line));
+            if let Ok(line) = &line {
+                records.warn_of_broken_json(line);
+            }
             let error = match line.map(|line| records.next(line)) {
                 Ok(Ok(None)) => return true,
                 Ok(Ok(Some((record, place)))) => limits.check(&record).err().map(|why| records.error(place, &why)),
@@ -59,6 +63,7 @@ pub(super) fn run(
                 && stop.as_mut().is_some_and(|stop| stop.asked().now_or_never().is_some());
             !is_interrupted
         });
+
         let read = if is_interrupted { Err("interrupted".to_owned()) } else { read };
         if let Err(errors) = read {
             checked.errors.extend(errors.lines().map(str::to_owned));
@@ -68,6 +73,7 @@ pub(super) fn run(
             break;
         }
     }
+
     if is_whole && checked.errors.is_empty() {
         checked.errors.extend(records.unseen_columns());
     }
@@ -77,7 +83,7 @@ pub(super) fn run(
 
 /// A missing file is no stream, so that the check reports it.
 pub(super) fn is_stream(path: &Path) -> bool {
-    path.metadata().is_ok_and(|it| !it.is_file() && !it.is_dir())
+    path.metadata().is_ok_and(|metadata| !metadata.is_file() && !metadata.is_dir())
         || path.starts_with("/dev/fd")
         || path.starts_with("/dev/stdin")
 }

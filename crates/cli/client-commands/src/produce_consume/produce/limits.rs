@@ -43,7 +43,7 @@ impl Limits {
         let mut is_missing = false;
         let resource = match admin.describe_topics([topic]).await.into_values().next().transpose() {
             Ok(described) => {
-                partitions = described.map(|it| it.partitions.len());
+                partitions = described.map(|topic| topic.partitions.len());
                 Some(ConfigResource::topic(topic))
             }
             Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {

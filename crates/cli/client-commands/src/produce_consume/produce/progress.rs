@@ -69,7 +69,10 @@ impl Checkpoint {
             skipped: Positions::parse(fields["skipped"].as_str()?).ok()?,
             done: Positions::parse(fields["done"].as_str()?).ok()?,
             schemas: serde_json::from_value(fields["schemas"].take()).unwrap_or_default(),
-            acknowledged: fields["acknowledged"].as_str().and_then(|it| Positions::parse(it).ok()).unwrap_or_default(),
+            acknowledged: fields["acknowledged"]
+                .as_str()
+                .and_then(|text| Positions::parse(text).ok())
+                .unwrap_or_default(),
             starts: serde_json::from_value(fields["starts"].take()).ok()?,
             unlisted_from: serde_json::from_value(fields["unlisted_from"].take()).ok()?,
         })
@@ -95,7 +98,9 @@ impl Progress {
             let mut own = of_topic;
             let canonical = path.canonicalize().ok()?;
             [&mut name, &mut own].into_iter().for_each(|hasher| canonical.as_os_str().as_bytes().hash(hasher));
-            listed.extend((listed.len() < MAX_LISTED_FILES).then(|| own.finish()));
+            if listed.len() < MAX_LISTED_FILES {
+                listed.push(own.finish());
+            }
             hash_content(path, &mut version).ok()?;
         }
         let mut command = SipHasher13::new();
@@ -135,14 +140,14 @@ impl Progress {
     }
 
     pub(super) fn delete(&self) {
-        if self.file.metadata().is_ok_and(|it| it.nlink() > 0) {
+        if self.file.metadata().is_ok_and(|metadata| metadata.nlink() > 0) {
             // The directory was writable a moment ago, and the records are sent either way.
             let _ = std::fs::remove_file(&self.path);
         }
     }
 
     pub(super) fn is_saved(&self) -> bool {
-        self.file.metadata().is_ok_and(|it| it.nlink() > 0 && it.len() > 0)
+        self.file.metadata().is_ok_and(|metadata| metadata.nlink() > 0 && metadata.len() > 0)
     }
 }
 
@@ -158,7 +163,7 @@ impl Drop for Progress {
 fn with_common_file(directory: &Path, files: &[u64]) -> Option<PathBuf> {
     let earlier = |path: &Path| Checkpoint::decode(&BufReader::new(File::open(path).ok()?).lines().next()?.ok()?);
     let mut paths = std::fs::read_dir(directory).ok()?.flatten().map(|entry| entry.path());
-    paths.find(|path| earlier(path).is_some_and(|it| it.files.iter().any(|file| files.contains(file))))
+    paths.find(|path| earlier(path).is_some_and(|checkpoint| checkpoint.files.iter().any(|file| files.contains(file))))
 }
 
 fn hash_content(path: &Path, hasher: &mut SipHasher13) -> io::Result<()> {
@@ -191,8 +196,9 @@ pub(super) fn save_list(done: &Positions) -> Option<PathBuf> {
 pub(super) async fn offsets(admin: &Admin, topic: &str, spec: OffsetSpec) -> Option<(String, Offsets)> {
     let described = admin.describe_topics([topic]).await.into_values().next()?.ok()?;
     let led = described.partitions.iter().filter(|partition| partition.leader.is_some());
-    let specs = led.map(|it| (TopicPartition::new(topic, it.partition), spec));
+    let specs = led.map(|led| (TopicPartition::new(topic, led.partition), spec));
     let listed = admin.list_offsets(specs, IsolationLevel::ReadUncommitted).await;
-    let offsets = listed.into_iter().filter_map(|(partition, it)| Some((partition.partition, it.ok()?.offset?)));
+    let offsets =
+        listed.into_iter().filter_map(|(partition, outcome)| Some((partition.partition, outcome.ok()?.offset?)));
     Some((described.id.to_string(), offsets.collect()))
 }

@@ -99,7 +99,9 @@ impl<'a> Records<'a> {
             self.mapping
                 .apply_to_object(&mut record, unseen, &mut self.notes)
                 .map_err(|why| self.error(place, &why))?;
-            self.notes.take_new().iter().for_each(|note| warn_once(&flags.name_of(place.0), place.1, note));
+            for note in self.notes.take_new().iter() {
+                warn_once(&flags.name_of(place.0), place.1, note);
+            }
         }
         let warn = |message: &str| terminal::warn(&self.error(place, message));
         let encoded = self.encoding.apply(self.completed(record), origin, &self.mapping.flags.notation, &warn);
@@ -150,7 +152,7 @@ impl<'a> Records<'a> {
         if is_parsed
             || self.format.key
             || self.format.headers
-            || !["jsonl", "ndjson", "json"].iter().any(|it| extension == *it)
+            || !["jsonl", "ndjson", "json"].iter().any(|known| extension == *known)
         {
             return;
         }
@@ -171,7 +173,8 @@ impl<'a> Records<'a> {
             return;
         }
         let has_separator = self.format.key || self.format.headers;
-        let is_csv = |extension: &std::ffi::OsStr| ["csv", "tsv"].iter().any(|it| extension.eq_ignore_ascii_case(it));
+        let is_csv =
+            |extension: &std::ffi::OsStr| ["csv", "tsv"].iter().any(|known| extension.eq_ignore_ascii_case(known));
         let is_open = matches!(
             first.bytes.trim_ascii(),
             [b'{' | b'['] | [b'{', b'"', .., b',' | b'{' | b'['] | [b'[', b'{'] | [b'[', b'{', b'"', .., b',']
@@ -192,5 +195,7 @@ impl<'a> Records<'a> {
 
 fn is_export(line: &[u8]) -> bool {
     let members = record_filter::members(line).unwrap_or_default();
-    ["offset", "timestamp_type", "value"].iter().all(|name| members.iter().any(|it| *it.0 == *name.as_bytes()))
+    ["offset", "timestamp_type", "value"]
+        .iter()
+        .all(|name| members.iter().any(|(member, _)| **member == *name.as_bytes()))
 }

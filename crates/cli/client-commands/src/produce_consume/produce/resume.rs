@@ -45,7 +45,7 @@ impl Resumption<'_> {
         let Some((id, log_starts)) = progress::offsets(&self.admin, topic, OffsetSpec::Earliest).await else {
             // Without a response, the topic may still exist.
             let topics = self.admin.list_topics().await?;
-            return match topics.iter().any(|it| it.name == *topic) {
+            return match topics.iter().any(|listed| listed.name == *topic) {
                 true => Err(Failure::new(format!("cannot look up what an earlier run has written to {topic}"))),
                 false => Ok(()),
             };
@@ -58,7 +58,8 @@ impl Resumption<'_> {
         let has_same_schemas = earlier.schemas == progress.checkpoint.schemas;
         // Only the same records can be recognized. The others of the topic are then those of other producers.
         let unidentified = if is_same_command && is_same_file && has_same_schemas { 0 } else { unidentified };
-        let is_deleted = |(partition, start): (&i32, &i64)| log_starts.get(partition).is_some_and(|it| it > start);
+        let is_deleted =
+            |(partition, start): (&i32, &i64)| log_starts.get(partition).is_some_and(|log_start| log_start > start);
         let has_other_files = !earlier.files.is_empty() && earlier.files != progress.checkpoint.files;
         let doubt = match () {
             () if done.count() == 0 && unidentified == 0 => return Ok(()),
@@ -127,7 +128,9 @@ impl Resumption<'_> {
         for index in 0..source.len() {
             // The check has reported the errors.
             let _ = self.reader.read(&source, index, &mut |line| {
-                if let Some(Ok(Some((record, _)))) = line.ok().filter(|_| wants_more).map(|it| self.records.next(it)) {
+                if let Some(Ok(Some((record, _)))) =
+                    line.ok().filter(|_| wants_more).map(|line| self.records.next(line))
+                {
                     wants_more = arrivals.expect(self.records.position, &record);
                 }
                 wants_more
@@ -141,7 +144,9 @@ impl Resumption<'_> {
         let starts = earlier.unlisted_from.iter().map(|(number, from)| (TopicPartition::new(topic, *number), *from));
         let mut reader = TopicReader::new(self.client.clone(), BTreeMap::from_iter(starts)).await?;
         while let Some(records) = reader.next().await? {
-            records.iter().for_each(|record| arrivals.see(record));
+            for record in records.iter() {
+                arrivals.see(record);
+            }
         }
         Ok(())
     }
@@ -150,14 +155,18 @@ impl Resumption<'_> {
 /// A run with `--skip-records` continues an earlier one only if that had the same flag.
 fn is_overridden(flags: &Produce, earlier: &Checkpoint, own: &Checkpoint) -> bool {
     let is_same_run = earlier.command == own.command && earlier.version == own.version;
-    flags.skip_records.as_ref().is_some_and(|it| !is_same_run || it.count() == 0 || *it != earlier.skipped)
+    flags
+        .skip_records
+        .as_ref()
+        .is_some_and(|skipped| !is_same_run || skipped.count() == 0 || *skipped != earlier.skipped)
 }
 
 /// The schema ids of an earlier run that this one continues. With a newer version of a subject, its last records would
 /// not be recognized.
 pub(super) async fn earlier_schemas(flags: &Produce, admin: &Admin, progress: &Progress) -> Option<[Option<i32>; 2]> {
     let own = &progress.checkpoint;
-    let earlier = progress.earlier().filter(|it| it.command == own.command && it.version == own.version)?;
+    let earlier =
+        progress.earlier().filter(|earlier| earlier.command == own.command && earlier.version == own.version)?;
     let has_written = earlier.done != earlier.skipped || !earlier.unlisted_from.is_empty();
     if !has_written || earlier.schemas == [None; 2] || is_overridden(flags, &earlier, own) {
         return None;

@@ -47,6 +47,7 @@ impl Run<'_> {
         let old_times = 0..Clock::system().now_ms() - RECENT_MS;
         let mut count = 0_u64;
         let mut placement = None;
+
         loop {
             let line = tokio::select! {
                 biased;
@@ -58,6 +59,7 @@ impl Run<'_> {
             let Some((mut record, place)) = records.next(line.map_err(Failure::new)?).map_err(Failure::new)? else {
                 continue;
             };
+
             // A single recent record needs no lookup, and with `acks=0` the user has waived the broker's errors.
             let is_old = record.timestamp_ms.is_some_and(|time| old_times.contains(&time));
             if is_unchecked && (is_old || (count > 0 && self.config.acks != Acks::None)) {
@@ -66,12 +68,14 @@ impl Run<'_> {
             if count == 0 && stop.finish(self.begin()).await.transpose()?.is_none() {
                 return Err(super::interrupted());
             }
+
             if let Some(key) = record.key.as_ref().filter(|_| record.partition.is_none()) {
                 if placement.is_none() {
                     placement = Some(stop.finish(self.placement()).await.ok_or_else(super::interrupted)?);
                 }
                 record.partition = placement.and_then(|placement| placement.partition(key, self.sending.partitions));
             }
+
             count += 1;
             self.sending.position = records.position;
             self.sending.send(&record, stop).await?;
@@ -80,7 +84,10 @@ impl Run<'_> {
                 terminal::progress(&format!("{count} records sent"));
             }
         }
-        records.unseen_columns().iter().for_each(|message| terminal::warn(message));
+
+        for message in records.unseen_columns().iter() {
+            terminal::warn(message);
+        }
         Ok(true)
     }
 

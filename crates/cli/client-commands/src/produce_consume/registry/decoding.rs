@@ -111,21 +111,25 @@ impl Decoding {
             part.outcome = None;
             part.has_new_schema = false;
             let (Some(bytes), true) = (bytes, self.wanted[index]) else { continue };
+
             if self.warns_of_binary && self.decoder.is_none() && seems_framed(bytes, None) {
                 self.warns_of_binary = false;
                 warn_of_binary(self.purpose);
             }
+
             let Some(decoder) = &self.decoder else { continue };
             let header = record.headers.iter().rfind(|header| header.key == ID_HEADERS[index]);
             let header = header.and_then(|header| header.value.as_deref());
             if !seems_framed(bytes, header) {
                 continue;
             }
+
             part.json.clear();
             let opened = match decoder.open_cached(bytes, header) {
                 Ok(Lookup::Ready(payload)) => Ok(payload),
                 _ => terminal::waiting::explained(connection::WAITING, decoder.open(bytes, header)).await,
             };
+
             let place = || {
                 let topic = &record.partition.topic;
                 let partition = record.partition.partition;
@@ -159,6 +163,7 @@ impl Decoding {
                             continue;
                         }
                     }
+
                     if index == 0 && self.checks_keys && changes_bytes(&payload, &part.json) {
                         self.checks_keys = false;
                         terminal::warn(&format!("a copy of {} would have other bytes; --raw keeps them", place()));

@@ -131,7 +131,8 @@ fn visit(field: &Field, json: Option<&[u8]>, see: &mut dyn FnMut(&Field, Option<
             let members = record_filter::members(json).filter(|all| !all.iter().any(|(name, _)| **name == *b"@type"));
             let Some(members) = members else { return };
             for inner in fields {
-                let given = members.iter().find(|(name, _)| str::from_utf8(name).is_ok_and(|it| inner.is_called(it)));
+                let given =
+                    members.iter().find(|(name, _)| str::from_utf8(name).is_ok_and(|name| inner.is_called(name)));
                 visit(inner, given.map(|(_, value)| *value), see);
             }
         }
@@ -143,9 +144,13 @@ fn visit(field: &Field, json: Option<&[u8]>, see: &mut dyn FnMut(&Field, Option<
                 ) =>
         {
             let items: Vec<&RawValue> = serde_json::from_slice(json).unwrap_or_default();
-            items.iter().for_each(|it| visit(item, Some(it.get().as_bytes()), see));
+            for element in items.iter() {
+                visit(item, Some(element.get().as_bytes()), see);
+            }
             let entries = record_filter::members(json).unwrap_or_default();
-            entries.iter().for_each(|(_, value)| visit(item, Some(value), see));
+            for (_, value) in entries.iter() {
+                visit(item, Some(value), see);
+            }
         }
         _ => {}
     }

@@ -121,11 +121,11 @@ impl SchemaFlags {
                 None => {
                     let writer = waiting::explained(connection::WAITING, encoder.fetch(topic, None)).await?;
                     let is_foreign = |subject: &String| {
-                        let name = subject.strip_suffix(PARTS[index]).and_then(|it| it.strip_suffix('-'));
+                        let name = subject.strip_suffix(PARTS[index]).and_then(|rest| rest.strip_suffix('-'));
                         name.is_some_and(|name| name != topic && !name.starts_with(':'))
                     };
                     Part {
-                        foreign: subject.clone().filter(is_foreign).map(|it| (client, it)),
+                        foreign: subject.clone().filter(is_foreign).map(|subject| (client, subject)),
                         ..Part::new(writer, None)
                     }
                 }
@@ -209,7 +209,9 @@ impl Part {
             return self.encode_text(text, origin, notation, warn);
         }
         let respelt = doubts::respell(&self.table.whole, text, notation, &mut self.warned.borrow_mut().2).0;
-        self.warned.borrow_mut().2.take_new().iter().for_each(|note| warn(note));
+        for note in self.warned.borrow_mut().2.take_new().iter() {
+            warn(note);
+        }
         self.encode_text(&respelt, origin, &Notation::default(), warn)
     }
 
@@ -229,10 +231,14 @@ impl Part {
             let second = Losses::of(|| self.writer.encode_json(&respelt, &mut encoded));
             second.0.map_err(|error| cause.unwrap_or_else(|| error.to_string()))?;
             losses = second.1;
-            notes.take_new().iter().for_each(|note| warn(note));
+            for note in notes.take_new().iter() {
+                warn(note);
+            }
         }
 
-        known_losses.merge(losses).for_each(|loss| warn(&loss.to_string()));
+        for loss in known_losses.merge(losses) {
+            warn(&loss.to_string());
+        }
         if let Some(field) =
             self.doubtful[usize::from(origin == Origin::Row)].as_ref().filter(|_| origin != Origin::Copy)
         {
@@ -321,7 +327,7 @@ impl Encoding {
         }
         let id = fields.get(id);
         let is_other =
-            |id: &i32| self.part(part).is_some_and(|it| it.file.is_none()) && SchemaId::Id(*id) != writer.id();
+            |id: &i32| self.part(part).is_some_and(|part| part.file.is_none()) && SchemaId::Id(*id) != writer.id();
         if let Some(id) = id.and_then(|id| id.get().parse().ok()).filter(is_other) {
             OTHER_SCHEMA.call_once(|| {
                 terminal::warn(&format!("a {part} of schema id {id} is encoded with the schema of {}", writer.id()));

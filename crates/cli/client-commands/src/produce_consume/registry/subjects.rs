@@ -37,8 +37,10 @@ impl Subjects {
     /// `None` if no registry is known.
     pub(super) fn new(settings: &Settings, topic: &str, subject: Option<&str>) -> Option<Subjects> {
         let client = connection::named(settings).ok().flatten().or_else(|| connection::unnamed(settings))?;
-        let source =
-            subject.and_then(|subject| subject.strip_suffix("-value")).filter(|it| *it != topic).map(str::to_owned);
+        let source = subject
+            .and_then(|subject| subject.strip_suffix("-value"))
+            .filter(|source| *source != topic)
+            .map(str::to_owned);
         Some(Subjects {
             client,
             topic: topic.to_owned(),
@@ -87,7 +89,7 @@ impl Subjects {
         self.verdict(index, Some(id), async || {
             let decoder = Decoder::new(self.client.clone());
             let mut subject = None;
-            for topic in [self.topic.as_str()].into_iter().chain(source.filter(|it| *it != self.topic)) {
+            for topic in [self.topic.as_str()].into_iter().chain(source.filter(|source| *source != self.topic)) {
                 if decoder.is_of_topic(schema, topic, index == 0).await {
                     return None;
                 }

@@ -21,7 +21,7 @@ pub(super) fn table(codec: &Codec) -> Table {
         (Schema::Avro(schema), _) => Table { whole: builder.avro(&schema, "", schema.root(), 0), other: None },
         (Schema::Json(schema), _) => json_table(&schema, &codec.schema().stored_text(false)),
         (_, message) => {
-            let mut types: Vec<Type> = message.map(|it| builder.message(it, 0)).into_iter().collect();
+            let mut types: Vec<Type> = message.map(|message| builder.message(message, 0)).into_iter().collect();
             if let Some(Type::Record(fields)) = types.first_mut() {
                 // `consume` prints these members for another message of the file, and for unknown fields.
                 let extra = |name| Field::new(name, vec![Type::Text], Null::Omitted, Absence::Nothing);
@@ -188,7 +188,7 @@ fn time_type(root: &Value, schema: &Value, depth: usize) -> Option<TimeType> {
         Some("date-time") => return Some(TimeType::new(TimeKind::Instant, 1)),
         _ => {}
     }
-    let target = schema["$ref"].as_str().and_then(|it| root.pointer(it.strip_prefix('#')?));
+    let target = schema["$ref"].as_str().and_then(|reference| root.pointer(reference.strip_prefix('#')?));
     let alternatives = ["anyOf", "oneOf"].into_iter().filter_map(|name| schema[name].as_array()).flatten();
     let mut inner = target.into_iter().chain(alternatives.filter(|alternative| alternative["type"] != "null"));
     let only = inner.next().filter(|_| inner.next().is_none() && depth < MAX_DEPTH)?;

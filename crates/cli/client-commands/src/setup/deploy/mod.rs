@@ -161,7 +161,9 @@ impl Outcome {
             report.line(format!("skipped {host}, whose certificates are revoked; --replace {host} gives it new ones"));
         }
         report.line(clauses.join("; "));
-        self.advice.iter().for_each(|line| report.line(line));
+        for line in self.advice.iter() {
+            report.line(line);
+        }
         report.set("updated", self.updated.clone());
         report.set("skipped", self.skipped.clone());
         report.set("created_admin", self.has_created_admin);

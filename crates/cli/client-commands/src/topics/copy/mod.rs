@@ -144,7 +144,9 @@ impl CopyTopic {
         let mut report = Report::new();
         let earlier = if is_resumed { ", after those of an earlier run" } else { "" };
         report.line(format!("{}: {} copied from {}{earlier}", self.target, counted(copied, "record"), self.source));
-        subjects.iter().for_each(|subject| report.line(format!("{subject}: the subject has the source's schemas")));
+        for subject in subjects.iter() {
+            report.line(format!("{subject}: the subject has the source's schemas"));
+        }
         report.set("subjects", subjects);
         report.set("source", self.source.as_str());
         report.set("target", self.target.as_str());

@@ -71,7 +71,7 @@ impl Reader {
         let began = Instant::now();
         let polled = self.consumer.poll(POLL).await?;
         let is_wanted =
-            |record: &&ConsumerRecord| self.unread.get(&record.partition).is_some_and(|it| record.offset < it.1);
+            |record: &&ConsumerRecord| self.unread.get(&record.partition).is_some_and(|(_, end)| record.offset < *end);
         let records: Vec<ConsumerRecord> = polled.iter().filter(is_wanted).cloned().collect();
         for (partition, offset, count) in self.consumer.take_skipped() {
             self.has_skipped = true;

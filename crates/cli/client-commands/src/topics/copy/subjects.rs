@@ -44,7 +44,9 @@ impl Subjects {
             let is_expected = has_schemas[usize::from(suffix != "key")];
             let cause = match waiting::explained(connection::WAITING, copy_subject(client, &from, &to)).await {
                 Ok(is_copied) => {
-                    copied.extend(is_copied.then_some(to));
+                    if is_copied {
+                        copied.push(to);
+                    }
                     continue;
                 }
                 // Many clusters have no registry.
@@ -88,7 +90,8 @@ async fn suffixes(client: &Client, topic: &str, has_schema: bool) -> Vec<String>
         }
         Vec::new()
     });
-    let records = subjects.iter().filter_map(|subject| subject.strip_prefix(&prefix)).filter(|it| !it.contains('-'));
+    let records =
+        subjects.iter().filter_map(|subject| subject.strip_prefix(&prefix)).filter(|name| !name.contains('-'));
     let usual = ["key", "value"];
     usual.into_iter().chain(records.filter(|record| !usual.contains(record))).map(str::to_owned).collect()
 }

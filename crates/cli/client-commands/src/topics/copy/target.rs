@@ -71,7 +71,7 @@ impl Target {
             )));
         }
         let own_strict = strict_keys(&own);
-        if let Some((key, keeping)) = own_strict.iter().find(|it| !relaxed.contains(it)) {
+        if let Some((key, keeping)) = own_strict.iter().find(|setting| !relaxed.contains(setting)) {
             return Err(Failure::new(format!(
                 "{name} would not keep the records' times; run `vltava configs alter --topic {name} --set {key}={keeping}`"
             )));

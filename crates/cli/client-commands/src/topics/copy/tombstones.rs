@@ -28,7 +28,7 @@ pub(super) fn may_be_missed(source: &Layout, started_ms: i64, has_gap: bool) -> 
 
 /// Fails if the target has a value for a key of which the source has no record.
 pub(super) async fn compare(client: &ClientConfig, [name, target]: [&str; 2], source: &Layout) -> Result<(), Failure> {
-    let from_start = |topic: &str| (0..source.partitions).map(|it| (TopicPartition::new(topic, it), 0)).collect();
+    let from_start = |topic: &str| (0..source.partitions).map(|index| (TopicPartition::new(topic, index), 0)).collect();
     // Retention removes an older key without a tombstone, and will remove it from the target too.
     let retention_ms = source.value("retention.ms").parse::<i64>().ok();
     let retention_ms = retention_ms.filter(|ms| *ms >= 0 && source.value("cleanup.policy").contains("delete"));
@@ -65,7 +65,9 @@ async fn read(
     let mut reader = Reader::new(client.clone(), starts.clone()).await?;
     starts.extend(reader.ends());
     while let Some(records) = reader.next().await? {
-        records.iter().for_each(&mut *see);
+        for record in records.iter() {
+            see(record);
+        }
         terminal::progress(&format!("comparing the keys, {} offsets left", reader.remaining()));
     }
     Ok(starts)

@@ -51,7 +51,8 @@ struct Lane {
 impl Transfer<'_> {
     pub(super) async fn run(&self, resumed: Vec<Resumed>) -> Result<Copied, Failure> {
         let mut lanes = self.lanes(&resumed).await?;
-        let partitions: Vec<_> = (0..resumed.len() as i32).map(|it| TopicPartition::new(self.source, it)).collect();
+        let partitions: Vec<_> =
+            (0..resumed.len() as i32).map(|index| TopicPartition::new(self.source, index)).collect();
         let starts = partitions.iter().cloned().zip(resumed.iter().map(|partition| partition.read_from));
         let mut reader = Reader::new(self.config.client.clone(), starts.collect()).await?;
         let producer = Producer::new(self.config.clone())?;
@@ -202,7 +203,7 @@ async fn warn_of_deleted<'a>(admin: &Admin, lanes: impl Iterator<Item = (&'a Top
     let specs = begun.keys().map(|partition| ((*partition).clone(), OffsetSpec::Earliest));
     for (partition, listed) in admin.list_offsets(specs, IsolationLevel::ReadUncommitted).await {
         let unread = begun[&partition];
-        if let Some(start) = listed.ok().and_then(|it| it.offset).filter(|start| *start > unread) {
+        if let Some(start) = listed.ok().and_then(|listed| listed.offset).filter(|start| *start > unread) {
             let last = start - 1;
             terminal::warn(&format!(
                 "the offsets {unread} to {last} of {partition} were deleted before they were copied"
@@ -228,6 +229,8 @@ fn size(record: &ConsumerRecord) -> usize {
 fn hash(record: &ConsumerRecord) -> u64 {
     let mut hasher = DefaultHasher::new();
     (record.timestamp_ms, &record.key, &record.value).hash(&mut hasher);
-    record.headers.iter().for_each(|header| (&header.key, &header.value).hash(&mut hasher));
+    for header in record.headers.iter() {
+        (&header.key, &header.value).hash(&mut hasher);
+    }
     hasher.finish()
 }

@@ -74,7 +74,7 @@ async fn lacks_transactions(admin: &Admin) -> bool {
 
 /// How long the cluster keeps the progress. It is the default if the principal may not read it.
 pub(super) async fn retention_ms(admin: &Admin) -> i64 {
-    let minutes = broker_number(admin, "offsets.retention.minutes").await.map(|it| it.0);
+    let minutes = broker_number(admin, "offsets.retention.minutes").await.map(|(minutes, _)| minutes);
     minutes.unwrap_or(DEFAULT_RETENTION_MINUTES).saturating_mul(60_000)
 }
 
@@ -177,8 +177,8 @@ impl Target<'_> {
             };
             reads += 1;
 
-            match listed.and_then(|mut it| it.remove(&partition).transpose()) {
-                Ok(found) => return Ok(found.flatten().map(|it| it.metadata).unwrap_or_default()),
+            match listed.and_then(|mut offsets| offsets.remove(&partition).transpose()) {
+                Ok(found) => return Ok(found.flatten().map(|committed| committed.metadata).unwrap_or_default()),
                 Err(error) if error.code() == Some(ErrorCode::UnstableOffsetCommit) && reads < MAX_UNSTABLE_READS => {
                     tokio::time::sleep(UNSTABLE_BACKOFF).await;
                 }
@@ -220,7 +220,7 @@ fn committed(metadata: String) -> CommittedOffset {
 }
 
 fn parse(stored: &str) -> Result<Progress, Failure> {
-    let text = stored.split_once(RUN).map_or(stored, |it| it.0);
+    let text = stored.split_once(RUN).map_or(stored, |(text, _)| text);
     Progress::parse(text)
         .ok_or_else(|| Failure::new("the stored progress has an unknown format; use the newest `vltava`"))
 }
@@ -280,14 +280,15 @@ pub(super) async fn is_written_again(admin: &Admin, topic: &str) -> bool {
 pub(super) async fn topic_id(admin: &Admin, topic: &str) -> Result<Option<String>, Failure> {
     let described = admin.describe_topics([topic]).await.remove(topic).transpose();
     let described = described.map_err(|error| Failure::new(format!("topic {topic}: {}", explain(&error))))?;
-    Ok(described.map(|it| it.id.to_string()))
+    Ok(described.map(|topic| topic.id.to_string()))
 }
 
 pub(super) async fn check_not_compacted(admin: &Admin, topic: &str) -> Result<(), Failure> {
     let described = admin.describe_configs([ConfigResource::topic(topic)], DescribeConfigs::default()).await;
     let entries = described.into_values().next().transpose();
     let entries = entries.map_err(|error| Failure::new(format!("topic {topic}: {}", explain(&error))))?;
-    let policy = entries.into_iter().flatten().find(|it| it.name == "cleanup.policy").and_then(|it| it.value);
+    let policy =
+        entries.into_iter().flatten().find(|entry| entry.name == "cleanup.policy").and_then(|entry| entry.value);
     if policy.is_some_and(|policy| policy.contains("compact")) {
         return Err(Failure::new(format!(
             "topic {topic} is compacted, so an old record would replace a newer value of its key: send the records to \

@@ -26,7 +26,7 @@ pub(super) struct Listing {
 /// The copies below these paths, and those beside them that end at their start or start at their end.
 pub(super) fn in_directories(paths: &[PathBuf]) -> Result<Listing, Failure> {
     let mut named = BTreeSet::new();
-    for (file, _) in files::find(paths)?.into_iter().filter(|it| it.1 == FileKind::Log) {
+    for (file, _) in files::find(paths)?.into_iter().filter(|(_, kind)| *kind == FileKind::Log) {
         named.extend(file.canonicalize()?.parent().map(Path::to_owned));
     }
 
@@ -34,8 +34,8 @@ pub(super) fn in_directories(paths: &[PathBuf]) -> Result<Listing, Failure> {
     for path in &named {
         let Some(copy) = listed(path, false)? else { continue };
         for path in siblings(path)?.into_iter().filter(|sibling| !named.contains(sibling)) {
-            let neighbour = listed(&path, true)?.filter(|it| it.precedes(&copy) || copy.precedes(it));
-            copies.extend(neighbour.map(|it| (path, it)));
+            let neighbour = listed(&path, true)?.filter(|other| other.precedes(&copy) || copy.precedes(other));
+            copies.extend(neighbour.map(|other| (path, other)));
         }
         copies.insert(path.clone(), copy);
     }
@@ -44,23 +44,23 @@ pub(super) fn in_directories(paths: &[PathBuf]) -> Result<Listing, Failure> {
 
 /// The copies of the same partition in the same log directory.
 fn siblings(path: &Path) -> Result<Vec<PathBuf>, Failure> {
-    let partition = path.file_name().and_then(|it| it.to_str()?.rsplit_once('.')).map(|it| it.0);
+    let partition = path.file_name().and_then(|name| name.to_str()?.rsplit_once('.')).map(|(stem, _)| stem);
     let Some(parent) = path.parent() else { return Ok(Vec::new()) };
     let mut entries = Disk::os().list(parent)?;
-    entries.retain(|it| it.is_dir && it.name.rsplit_once('.').map(|it| it.0) == partition);
+    entries.retain(|entry| entry.is_dir && entry.name.rsplit_once('.').map(|(stem, _)| stem) == partition);
     Ok(entries.into_iter().map(|entry| parent.join(entry.name)).collect())
 }
 
 fn listed(path: &Path, is_neighbour: bool) -> Result<Option<Listed>, Failure> {
     let copy = SavedCopy::open(&Disk::os(), path).map_err(|error| Failure::new(error).about(path.display()))?;
-    Ok(copy.map(|it| Listed {
+    Ok(copy.map(|saved| Listed {
         broker: None,
-        path: it.path,
-        partition: it.partition,
-        is_unconfirmed: it.is_unconfirmed,
-        is_split: it.is_split,
-        note: it.note,
-        progress: it.progress,
+        path: saved.path,
+        partition: saved.partition,
+        is_unconfirmed: saved.is_unconfirmed,
+        is_split: saved.is_split,
+        note: saved.note,
+        progress: saved.progress,
         is_neighbour,
     }))
 }
@@ -106,7 +106,7 @@ impl Locations<'_> {
         request.set_copy_request(&copy);
         let response = self.0.describe_activity(&[broker], &request).await.remove(&broker);
         let response = response.transpose().map_err(|error| Failure::new(explain(&error)))?;
-        let Some(response) = response.filter(|it| it.has_copy_report()) else {
+        let Some(response) = response.filter(|response| response.has_copy_report()) else {
             return Err(Failure::new(
                 "it runs an earlier version; upgrade it, or run this command on its machine with its log directory",
             ));

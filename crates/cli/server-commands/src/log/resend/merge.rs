@@ -54,12 +54,12 @@ struct Stream<'a, S> {
 
 impl<S> Stream<'_, S> {
     fn epoch(&self) -> Option<LeaderEpoch> {
-        self.head.as_ref().map(|it| it.header.leader_epoch())
+        self.head.as_ref().map(|batch| batch.header.leader_epoch())
     }
 
     /// The offset of the next batch, if that has this epoch.
     fn offset_in(&self, epoch: LeaderEpoch) -> Option<Offset> {
-        self.head.as_ref().filter(|it| it.header.leader_epoch() == epoch).map(|it| it.header.base_offset())
+        self.head.as_ref().filter(|batch| batch.header.leader_epoch() == epoch).map(|batch| batch.header.base_offset())
     }
 
     /// The offset before which the copy's own progress says that the records of this batch are sent.
@@ -141,14 +141,14 @@ fn verify<S>(streams: &[Stream<'_, S>], epoch: LeaderEpoch, stored: &Progress) -
     let mut verified = stored.verify(&witnesses);
     for (stream, batches) in streams.iter().zip(&witnesses) {
         let marked = batches.iter().filter(|batch| batch.last < stream.sent_before_in(&batch.header));
-        verified.sent.extend(marked.map(|it| it.digest));
+        verified.sent.extend(marked.map(|batch| batch.digest));
     }
     verified
 }
 
 fn check_no_doubt(copies: &[Saved], epoch: LeaderEpoch, verified: &Verified) -> Result<(), Failure> {
     for copy in copies {
-        if let Some(batch) = copy.due(epoch).into_iter().find(|it| verified.is_in_doubt(it)) {
+        if let Some(batch) = copy.due(epoch).into_iter().find(|batch| verified.is_in_doubt(batch)) {
             return Err(Failure::new(format!(
                 "cannot tell whether the records of {} from offset {} are sent: an earlier run has sent records with \
                  these offsets and times from a copy that this run does not have. If a broker still has that copy, run \
@@ -169,13 +169,17 @@ async fn send_epoch<S: Source>(
     mut stored: Progress,
     verified: &Verified,
 ) -> Result<Progress, Failure> {
-    streams.iter_mut().for_each(|stream| stream.span = Span::new(stream.copy.scope()));
+    for stream in streams.iter_mut() {
+        stream.span = Span::new(stream.copy.scope());
+    }
     let mut round = Vec::new();
     let mut bytes = 0;
 
     while let Some(offset) = streams.iter().filter_map(|stream| stream.offset_in(epoch)).min() {
         let mut batches = Vec::new();
-        for (index, stream) in streams.iter_mut().enumerate().filter(|it| it.1.offset_in(epoch) == Some(offset)) {
+        for (index, stream) in
+            streams.iter_mut().enumerate().filter(|(_, stream)| stream.offset_in(epoch) == Some(offset))
+        {
             let next = stream.reader.next_batch().await?;
             batches.extend(std::mem::replace(&mut stream.head, next).map(|batch| (index, batch)));
         }
@@ -254,5 +258,5 @@ fn take<S>(streams: &mut [Stream<'_, S>], batches: &[(usize, Batch)], verified: 
 
 fn record_bytes(record: &Record) -> usize {
     let headers = record.headers.iter().flat_map(|header| [Some(&header.key), header.value.as_ref()]);
-    headers.chain([record.key.as_ref(), record.value.as_ref()]).flatten().map(|it| it.len()).sum()
+    headers.chain([record.key.as_ref(), record.value.as_ref()]).flatten().map(|bytes| bytes.len()).sum()
 }

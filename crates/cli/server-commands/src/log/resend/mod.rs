@@ -138,7 +138,9 @@ impl Resend {
             if self.discard {
                 run.discard(copies).await;
             } else if let Err(error) = run.send_topic(&config, &topic, &copies).await {
-                copies.iter().for_each(|copy| run.report.refuse("copy", copy, &error));
+                for copy in copies.iter() {
+                    run.report.refuse("copy", copy, &error);
+                }
             }
         }
         Ok(run.finish())
@@ -264,7 +266,9 @@ impl Run<'_> {
         let counts = match result {
             Ok(counts) => counts,
             Err(error) => {
-                copies.iter().for_each(|copy| self.report.refuse("copy", &copy.listed, &error));
+                for copy in copies.iter() {
+                    self.report.refuse("copy", &copy.listed, &error);
+                }
                 return;
             }
         };
@@ -298,7 +302,7 @@ impl Run<'_> {
         // A marked copy of the same truncation restores the progress.
         let is_marked = |copy: &Saved| {
             let mut replicas =
-                copies.iter().filter(|it| it.listed.noted("truncated.to") == copy.listed.noted("truncated.to"));
+                copies.iter().filter(|other| other.listed.noted("truncated.to") == copy.listed.noted("truncated.to"));
             replicas.any(|replica| replica.listed.sent_before(target.topic) > 0)
         };
         for copy in copies {
@@ -333,14 +337,17 @@ impl Run<'_> {
 
         let is_wanted = |copy: &Saved| {
             let mut named = copies.iter().filter(|copy| !copy.listed.is_neighbour);
-            !copy.listed.is_neighbour || named.any(|it| it.is_continued_by(copy) || copy.is_continued_by(it))
+            !copy.listed.is_neighbour || named.any(|other| other.is_continued_by(copy) || copy.is_continued_by(other))
         };
         let wanted: Vec<bool> = copies.iter().map(is_wanted).collect();
-        let mut copies: Vec<Saved> = copies.into_iter().zip(wanted).filter(|it| it.1).map(|it| it.0).collect();
+        let mut copies: Vec<Saved> =
+            copies.into_iter().zip(wanted).filter(|(_, is_wanted)| *is_wanted).map(|(copy, _)| copy).collect();
 
         saved::link(&mut copies);
         if self.options.allow_duplicates {
-            copies.iter_mut().for_each(Saved::drop_guess);
+            for copy in &mut copies {
+                copy.drop_guess();
+            }
         }
         (copies, failed.is_empty())
     }
@@ -442,7 +449,9 @@ fn by_copy(rows: &[Row]) -> Table {
 
 fn by_partition(rows: &[Row]) -> Table {
     let mut partitions: BTreeMap<&TopicPartition, Vec<&Row>> = BTreeMap::new();
-    rows.iter().for_each(|row| partitions.entry(&row.copy.partition).or_default().push(row));
+    for row in rows.iter() {
+        partitions.entry(&row.copy.partition).or_default().push(row);
+    }
 
     let mut table = Table::new(&["TOPIC", "PARTITION", "RECORDS", "BROKERS", "COPIES", "DELETED"]);
     for (partition, rows) in partitions {

@@ -32,7 +32,8 @@ pub(super) struct Scope {
 
 impl Scope {
     pub(super) fn has(&self, header: &Header) -> bool {
-        let is_its = |it: &(i64, Offset)| it.0 == header.producer_id() && it.1 <= header.base_offset();
+        let is_its =
+            |(producer, first): &(i64, Offset)| *producer == header.producer_id() && *first <= header.base_offset();
         (header.is_transactional() && self.transactions.iter().any(is_its)) == self.is_only
     }
 }
@@ -125,7 +126,7 @@ impl Progress {
         }
 
         let mut words = text.split_whitespace();
-        if words.next().is_some_and(|it| it != FORMAT) {
+        if words.next().is_some_and(|word| word != FORMAT) {
             return None;
         }
         words.map(Span::parse).collect::<Option<Vec<_>>>().map(Progress)
@@ -141,7 +142,7 @@ impl Progress {
 
             for (index, batches) in witnesses.iter().enumerate() {
                 let inside = batches.iter().filter(|batch| span.may_have(&batch.header));
-                let mut digests: BTreeSet<Digest> = inside.map(|it| it.digest).collect();
+                let mut digests: BTreeSet<Digest> = inside.map(|batch| batch.digest).collect();
                 if sum(&digests) == span.sum {
                     holders.push(index);
                 }
@@ -164,8 +165,9 @@ impl fmt::Display for Progress {
         f.write_str(FORMAT)?;
         for Span { first, last, oldest_ms, newest_ms, scope, sum, tail } in &self.0 {
             let kind = if scope.is_only { "only" } else { "except" };
-            let transactions: Vec<String> = scope.transactions.iter().map(|it| format!("{}@{}", it.0, it.1)).collect();
-            let tail: Vec<String> = tail.iter().map(|it| format!("{it:x}")).collect();
+            let transactions: Vec<String> =
+                scope.transactions.iter().map(|(producer, first)| format!("{producer}@{first}")).collect();
+            let tail: Vec<String> = tail.iter().map(|digest| format!("{digest:x}")).collect();
             write!(f, " {first}:{last}:{oldest_ms}:{newest_ms}:{kind}:{}", transactions.join(","))?;
             write!(f, ":{sum:x}:{}", tail.join(","))?;
         }
@@ -207,7 +209,7 @@ impl Verified {
 
         let mut spans: Vec<Span> = Vec::new();
         for span in kept.chain(current.iter().copied()) {
-            if span.first <= span.last && spans.iter().all(|it| it.sum != span.sum) {
+            if span.first <= span.last && spans.iter().all(|other| other.sum != span.sum) {
                 spans.push(span.clone());
             }
         }
@@ -216,7 +218,9 @@ impl Verified {
         let mut length = MAX_LISTED_DIGESTS;
         while length > 0 && progress.to_string().len() > MAX_TEXT_BYTES {
             length = length * 3 / 4;
-            progress.0.iter_mut().for_each(|it| it.shorten_tail(length));
+            for span in progress.0.iter_mut() {
+                span.shorten_tail(length);
+            }
         }
         progress
     }

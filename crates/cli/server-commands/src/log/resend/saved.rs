@@ -39,12 +39,12 @@ fn value<'t>(lines: &'t str, key: &str) -> Option<&'t str> {
 impl Listed {
     /// A number in the note, or -1.
     pub(super) fn noted(&self, key: &str) -> i64 {
-        value(&self.note, key).and_then(|it| it.parse().ok()).unwrap_or(-1)
+        value(&self.note, key).and_then(|text| text.parse().ok()).unwrap_or(-1)
     }
 
     /// The offset before which this copy says that its records were sent to the topic.
     pub(super) fn sent_before(&self, topic: &str) -> Offset {
-        value(&self.progress, topic).and_then(|it| it.parse().ok()).unwrap_or(0)
+        value(&self.progress, topic).and_then(|text| text.parse().ok()).unwrap_or(0)
     }
 
     /// The id of the topic that had the records.
@@ -123,8 +123,9 @@ impl<'a, S: Source> Reader<'a, S> {
         }
 
         // In every format, the length follows the offset and counts the bytes after itself.
-        let length = self.buffer.get(8..).and_then(|it| it.first_chunk::<4>()).map(|it| u32::from_be_bytes(*it));
-        let size = length.map(|it| it as usize + 12).filter(|it| *it <= self.buffer.len());
+        let length =
+            self.buffer.get(8..).and_then(|rest| rest.first_chunk::<4>()).map(|bytes| u32::from_be_bytes(*bytes));
+        let size = length.map(|length| length as usize + 12).filter(|size| *size <= self.buffer.len());
         let bytes = self.buffer.split_to(size.ok_or_else(|| corrupt("a batch is incomplete"))?);
         decode(&bytes).map(Some).map_err(corrupt)
     }
@@ -168,7 +169,7 @@ impl Saved {
         let mut epochs: Option<(LeaderEpoch, LeaderEpoch)> = None;
         let mut reader = Reader::new(source, listed);
         while let Some(Batch { header, digest, records }) = reader.next_batch().await? {
-            epochs = Some((epochs.map_or(header.leader_epoch(), |it| it.0), header.leader_epoch()));
+            epochs = Some((epochs.map_or(header.leader_epoch(), |(first, _)| first), header.leader_epoch()));
             if let Some(last) = records.last().filter(|_| !header.is_control()) {
                 batches.push(Summary { header, digest, last: last.offset });
             }
@@ -199,7 +200,7 @@ impl Saved {
     /// Whether the producer's first marker at or after this offset commits.
     fn outcome(&self, producer: i64, offset: Offset) -> Option<bool> {
         let markers = self.markers.get(&producer)?;
-        markers.get(markers.partition_point(|it| it.0 < offset)).map(|it| it.1)
+        markers.get(markers.partition_point(|(at, _)| *at < offset)).map(|(_, is_commit)| *is_commit)
     }
 
     /// Whether `other` has the end of a transaction that this copy leaves open.
@@ -227,7 +228,7 @@ impl Saved {
     /// The lost and committed batches of a leader epoch.
     pub(super) fn due(&self, epoch: LeaderEpoch) -> Vec<&Summary> {
         let of_epoch = self.batches.iter().filter(|batch| batch.header.leader_epoch() == epoch);
-        of_epoch.filter(|it| self.is_due(&it.header) == Some(true)).collect()
+        of_epoch.filter(|batch| self.is_due(&batch.header) == Some(true)).collect()
     }
 
     /// The offset before which the copy's own progress proves that its due records were sent to the topic.
@@ -249,8 +250,9 @@ impl Saved {
 
     /// Whether committed records are left out on a guess: the copy is taken for a split one, and does not say so.
     pub(super) fn skips_on_a_guess(&self) -> bool {
-        let is_committed =
-            |it: &Header| !it.is_transactional() || self.outcome(it.producer_id(), it.base_offset()) == Some(true);
+        let is_committed = |header: &Header| {
+            !header.is_transactional() || self.outcome(header.producer_id(), header.base_offset()) == Some(true)
+        };
         self.is_split && !self.listed.is_split && self.batches.iter().any(|batch| is_committed(&batch.header))
     }
 
@@ -271,7 +273,8 @@ impl Saved {
 
     /// The batches that are finished once this copy has been sent.
     pub(super) fn scope(&self) -> Scope {
-        let listed = self.open.iter().filter(|it| self.later_outcomes.contains_key(it.0) == self.is_split);
+        let listed =
+            self.open.iter().filter(|(producer, _)| self.later_outcomes.contains_key(*producer) == self.is_split);
         Scope { is_only: self.is_split, transactions: listed.map(|(producer, offset)| (*producer, *offset)).collect() }
     }
 }
@@ -279,8 +282,8 @@ impl Saved {
 /// Gives each copy the outcomes of its open transactions, where another copy continues it.
 pub(super) fn link(copies: &mut [Saved]) {
     let outcomes_for = |copy: &Saved| {
-        let distance = |it: &&Saved| it.listed.noted("time.ms").abs_diff(copy.listed.noted("time.ms"));
-        let rest = copies.iter().filter(|it| copy.is_continued_by(it)).min_by_key(distance)?;
+        let distance = |other: &&Saved| other.listed.noted("time.ms").abs_diff(copy.listed.noted("time.ms"));
+        let rest = copies.iter().filter(|other| copy.is_continued_by(other)).min_by_key(distance)?;
         let outcomes = copy.open.keys().filter_map(|producer| Some((*producer, rest.outcome(*producer, 0)?)));
         Some(outcomes.collect::<BTreeMap<i64, bool>>())
     };

@@ -55,6 +55,7 @@ pub(super) fn logins(variables: &Variables, settings: &Settings) -> Result<Keys,
     let users = Users::of(variables)?;
     let listeners = settings.listeners();
     let mut keys = Keys::new();
+
     let names = listeners.all.iter().map(|listener| &listener.name).chain(&listeners.controller_names);
     for name in names.filter(|name| listeners.protocol_of(name).is_some_and(|protocol| protocol.has_sasl())) {
         let prefix = format!("listener.name.{}", name.to_lowercase());
@@ -67,6 +68,7 @@ pub(super) fn logins(variables: &Variables, settings: &Settings) -> Result<Keys,
         if own.is_none() && clients.is_empty() {
             continue;
         }
+
         if listeners.is_controller(name) {
             let mechanism = settings.get_str("sasl.mechanism.controller.protocol").to_owned();
             keys.insert(format!("{prefix}.sasl.enabled.mechanisms"), mechanism.clone());

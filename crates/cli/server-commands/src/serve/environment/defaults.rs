@@ -14,6 +14,7 @@ pub(super) fn for_keys(chosen: &Keys, is_bitnami: bool) -> Keys {
     let mut keys = Keys::new();
     let mut set = |key: &str, value: &str| drop(keys.insert(key.to_owned(), value.to_owned()));
     let has = |key: &str| chosen.contains_key(key);
+
     // `log.dirs` overrides this key.
     set("log.dir", "./vltava-data");
     if is_bitnami {
@@ -21,12 +22,16 @@ pub(super) fn for_keys(chosen: &Keys, is_bitnami: bool) -> Keys {
         set("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512");
         set("ssl.client.auth", "required");
     }
+
     let derived = chosen.get("advertised.listeners").map(|advertised| on_all_interfaces(advertised));
     // A ZooKeeper-era configuration must reach its error, and not become a single node.
     if has("process.roles") || has("zookeeper.connect") {
-        derived.iter().for_each(|listeners| set("listeners", listeners));
+        if let Some(listeners) = &derived {
+            set("listeners", listeners);
+        }
         return keys;
     }
+
     set("process.roles", "broker,controller");
     set("controller.listener.names", "CONTROLLER");
     set("node.id", chosen.get("broker.id").map_or("1", String::as_str));
@@ -43,7 +48,7 @@ pub(super) fn for_keys(chosen: &Keys, is_bitnami: bool) -> Keys {
 /// Adds the controller listener of [`for_keys`] to the operator's protocol map, which cannot be expected to have it.
 /// A listener that the operator has chosen never gets a protocol here.
 pub(super) fn map_added_listener(chosen: &Keys, keys: &mut Keys) {
-    let is_chosen = |key: &str| chosen.get(key).is_some_and(|it| it.contains("CONTROLLER://"));
+    let is_chosen = |key: &str| chosen.get(key).is_some_and(|value| value.contains("CONTROLLER://"));
     let is_added = keys.get("listeners").is_some_and(|key| key.ends_with(ADDED_LISTENER));
     if !is_added || is_chosen("listeners") || is_chosen("advertised.listeners") {
         return;
@@ -52,7 +57,7 @@ pub(super) fn map_added_listener(chosen: &Keys, keys: &mut Keys) {
     let Some(map) = keys.get_mut("listener.security.protocol.map") else { return };
     let is_mapped = map
         .split(',')
-        .filter_map(|it| it.split_once(':'))
+        .filter_map(|entry| entry.split_once(':'))
         .any(|(name, _)| name.trim().eq_ignore_ascii_case("CONTROLLER"));
     if !is_mapped {
         map.push_str(",CONTROLLER:PLAINTEXT");

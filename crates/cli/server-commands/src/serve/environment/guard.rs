@@ -66,7 +66,7 @@ pub(super) fn check(
     if !errors.is_empty() {
         return Err(Failure::all(errors));
     }
-    let first_key = |word: &str| chosen.keys().map(String::as_str).find(|key| key.split('.').any(|it| it == word));
+    let first_key = |word: &str| chosen.keys().map(String::as_str).find(|key| key.split('.').any(|part| part == word));
     let login = bitnami::VARIABLES.iter().copied().find(|name| variables.get(name).is_some());
     warnings.extend(unused(settings, login.or(first_key("sasl")), "SASL", SecurityProtocol::has_sasl));
     warnings.extend(unused(settings, first_key("ssl"), "TLS", SecurityProtocol::has_tls));
@@ -97,7 +97,8 @@ fn unknown_listener(key: &str, settings: &Settings) -> Option<String> {
     // The default protocol map has the four protocols as names, whether or not the node listens on them.
     let is_mapped =
         settings.explicit("listener.security.protocol.map").is_some() && listeners.protocol_of(&name).is_some();
-    let is_known = is_mapped || listeners.is_controller(&name) || listeners.all.iter().any(|it| it.name == name);
+    let is_known =
+        is_mapped || listeners.is_controller(&name) || listeners.all.iter().any(|listener| listener.name == name);
     (!is_known).then(|| format!("there is no listener {name}"))
 }
 
