@@ -304,8 +304,8 @@ impl Snapshot {
         let mut newer: BTreeMap<TopicPartition, Partition> =
             newer.map(|partition| (partition.key.clone(), partition)).collect();
         for partition in &mut self.partitions {
-            if let Some(it) = newer.remove(&partition.key) {
-                *partition = it;
+            if let Some(latest) = newer.remove(&partition.key) {
+                *partition = latest;
             }
         }
     }
@@ -503,7 +503,7 @@ pub(crate) async fn read_brokers(admin: &Admin, style: Style) -> Result<Snapshot
             .flatten()
             .any(|problem| problem.cause == Cause::HungDisk && problem.stage == Stage::Confirmed)
     };
-    for (id, broker) in brokers.iter_mut().filter(|(_, it)| it.liveness == Liveness::Alive) {
+    for (id, broker) in brokers.iter_mut().filter(|(_, listed)| listed.liveness == Liveness::Alive) {
         broker.liveness = match probes.get(id) {
             // Further requests could hang too.
             Some(_) if hangs(id) => Liveness::Unreachable(Cause::HungDisk.text().to_owned()),

@@ -173,22 +173,29 @@ impl Describe {
         for (id, outcome) in admin.describe_transactions(self.ids).await {
             match outcome {
                 Err(error) => report.fail("transactional id", id, &error),
-                Ok(it) => {
-                    let partitions: Vec<String> = it.partitions.iter().map(ToString::to_string).collect();
-                    report.line(format!("{id}  ({}, coordinator {})", it.state, dash(it.coordinator)));
-                    report.line(format!("  producer    {} in epoch {}", it.producer_id, it.producer_epoch));
-                    report.line(format!("  timeout     {} ms", it.timeout_ms));
-                    report.line(format!("  begun       {}", dash(it.start_time_ms.map(time::format))));
+                Ok(transaction) => {
+                    let partitions: Vec<String> = transaction.partitions.iter().map(ToString::to_string).collect();
+                    report.line(format!(
+                        "{id}  ({}, coordinator {})",
+                        transaction.state,
+                        dash(transaction.coordinator)
+                    ));
+                    report.line(format!(
+                        "  producer    {} in epoch {}",
+                        transaction.producer_id, transaction.producer_epoch
+                    ));
+                    report.line(format!("  timeout     {} ms", transaction.timeout_ms));
+                    report.line(format!("  begun       {}", dash(transaction.start_time_ms.map(time::format))));
                     report.line(format!(
                         "  partitions  {}",
                         dash(Some(partitions.join(" ")).filter(|text| !text.is_empty()))
                     ));
-                    let keys = it.partitions.iter();
+                    let keys = transaction.partitions.iter();
                     let keys = keys.map(|key| json!({ "topic": *key.topic, "partition": key.partition }));
                     rows.push(json!({
-                        "transactional_id": id, "state": it.state, "coordinator": it.coordinator,
-                        "producer_id": it.producer_id, "producer_epoch": it.producer_epoch, "timeout_ms": it.timeout_ms,
-                        "start_time_ms": it.start_time_ms, "partitions": keys.collect::<Vec<_>>(),
+                        "transactional_id": id, "state": transaction.state, "coordinator": transaction.coordinator,
+                        "producer_id": transaction.producer_id, "producer_epoch": transaction.producer_epoch, "timeout_ms": transaction.timeout_ms,
+                        "start_time_ms": transaction.start_time_ms, "partitions": keys.collect::<Vec<_>>(),
                     }));
                 }
             }

@@ -84,9 +84,9 @@ fn bootstrap(bootstrap: &Bootstrap) -> String {
     let features =
         features.into_iter().map(|(name, level)| format!("FeatureLevelRecord(name='{name}', featureLevel={level})"));
     let others = bootstrap.records.iter().filter_map(|record| match record {
-        MetadataRecord::UserScramCredential(it) => Some(format!(
+        MetadataRecord::UserScramCredential(credential) => Some(format!(
             "UserScramCredentialRecord(name='{}', mechanism={}, salt=[hidden], storedKey=[hidden], serverKey=[hidden], iterations={})",
-            it.name, it.mechanism, it.iterations
+            credential.name, credential.mechanism, credential.iterations
         )),
         _ => None,
     });

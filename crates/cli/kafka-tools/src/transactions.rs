@@ -164,20 +164,21 @@ async fn list(admin: &Admin, filter: &TransactionFilter, printed: &mut Printed) 
 async fn describe(admin: &Admin, id: &str, printed: &mut Printed) -> Result<(), Failure> {
     let now_ms = Clock::system().now_ms();
     for outcome in admin.describe_transactions([id]).await.into_values() {
-        let it = outcome.map_err(|error| {
+        let transaction = outcome.map_err(|error| {
             failed(&format!("Failed to describe transaction state of transactional-id `{id}`"), &error)
         })?;
         let or_none = |value: Option<i64>| value.map_or_else(|| "None".to_owned(), |value| value.to_string());
-        let partitions: Vec<String> = java::partitions(it.partitions).iter().map(ToString::to_string).collect();
+        let partitions: Vec<String> =
+            java::partitions(transaction.partitions).iter().map(ToString::to_string).collect();
         let row = vec![
-            it.coordinator.unwrap_or(-1).to_string(),
+            transaction.coordinator.unwrap_or(-1).to_string(),
             id.to_owned(),
-            it.producer_id.to_string(),
-            it.producer_epoch.to_string(),
-            it.state,
-            it.timeout_ms.to_string(),
-            or_none(it.start_time_ms),
-            or_none(it.start_time_ms.map(|start| now_ms - start)),
+            transaction.producer_id.to_string(),
+            transaction.producer_epoch.to_string(),
+            transaction.state,
+            transaction.timeout_ms.to_string(),
+            or_none(transaction.start_time_ms),
+            or_none(transaction.start_time_ms.map(|start| now_ms - start)),
             partitions.join(","),
         ];
         let header = [
@@ -295,16 +296,16 @@ impl FindHanging {
         if let Some((key, error)) = failed.into_iter().next() {
             return Err(Failure::new(format!("Failed to describe producers of {key}: {}", message(&error))));
         }
-        let rows = hanging.into_iter().map(|OpenTransaction { partition, producer: it }| {
+        let rows = hanging.into_iter().map(|OpenTransaction { partition, producer }| {
             vec![
                 partition.topic.to_string(),
                 partition.partition.to_string(),
-                it.producer_id.to_string(),
-                it.producer_epoch.to_string(),
-                it.coordinator_epoch.unwrap_or(-1).to_string(),
-                it.transaction_start_offset.unwrap_or(-1).to_string(),
-                it.last_timestamp_ms.to_string(),
-                ((now_ms - it.last_timestamp_ms) / MS_PER_MINUTE).to_string(),
+                producer.producer_id.to_string(),
+                producer.producer_epoch.to_string(),
+                producer.coordinator_epoch.unwrap_or(-1).to_string(),
+                producer.transaction_start_offset.unwrap_or(-1).to_string(),
+                producer.last_timestamp_ms.to_string(),
+                ((now_ms - producer.last_timestamp_ms) / MS_PER_MINUTE).to_string(),
             ]
         });
         let header = [

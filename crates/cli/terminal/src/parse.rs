@@ -170,8 +170,8 @@ pub fn timestamp(text: &str) -> Result<i64, String> {
     let time_ms = units::time_ms(text, now_ms).or_else(|| time::parse_local(text, now_ms)).ok_or_else(|| {
         "expected milliseconds since 1970, a time such as 2026-01-31T12:00:00+01:00 or an age such as 15m".to_owned()
     })?;
-    for doubt in health::doubts::time(text, time_ms, now_ms).iter() {
-        crate::warn(doubt);
+    if let Some(doubt) = health::doubts::time(text, time_ms, now_ms) {
+        crate::warn(&doubt);
     }
     Ok(time_ms)
 }

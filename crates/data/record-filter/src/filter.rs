@@ -156,7 +156,7 @@ impl Condition {
             Condition::Test(Field::Part(part, path), test) => match (parts[*part], path.is_empty()) {
                 (None, is_whole) => is_whole && !matches!(test, Test::Exists) && test.passes(None),
                 (bytes, true) => test.passes(bytes),
-                (Some(bytes), false) => json::any(bytes, path, &mut |it| test.passes_json(it)),
+                (Some(bytes), false) => json::any(bytes, path, &mut |found| test.passes_json(found)),
             },
             Condition::Test(Field::Header(name), test) => record
                 .headers

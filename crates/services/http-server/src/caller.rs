@@ -143,7 +143,7 @@ async fn authenticate(parts: &mut Parts) -> Result<Caller, HttpError> {
     let connection = Connection::of(&parts.extensions)?;
     let access = &connection.server.access;
     let mut authorization = parts.headers.get(header::AUTHORIZATION).cloned();
-    for value in authorization.iter_mut() {
+    if let Some(value) = &mut authorization {
         value.set_sensitive(true);
     }
     let credentials = match (&authorization, connection.certificate.get()) {

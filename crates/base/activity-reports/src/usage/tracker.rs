@@ -188,7 +188,7 @@ impl UsageTracker {
         for (id, last) in &handover.topics {
             let topic = id.parse().ok().and_then(|id| self.topics.get_mut(&id));
             knows_all_topics &= topic.is_some();
-            for topic in topic {
+            if let Some(topic) = topic {
                 topic.last.now.add(*last);
             }
         }

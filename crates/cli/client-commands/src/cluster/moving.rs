@@ -317,10 +317,10 @@ fn move_table(moves: &[Move]) -> Table {
     table
 }
 
-fn move_document(it: &Move) -> Value {
+fn move_document(planned: &Move) -> Value {
     json!({
-        "topic": *it.key.topic, "partition": it.key.partition, "from": it.from, "to": it.to, "bytes": it.bytes,
-        "reason": it.reason.name(),
+        "topic": *planned.key.topic, "partition": planned.key.partition, "from": planned.from, "to": planned.to, "bytes": planned.bytes,
+        "reason": planned.reason.name(),
     })
 }
 

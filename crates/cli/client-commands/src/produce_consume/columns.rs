@@ -518,7 +518,7 @@ impl Column {
             if !has_quoted_header || notation.null.as_deref() == Some("") || notation.marks_every_null() {
                 return None;
             }
-            if matches!(&self.role, Role::Member(_, it) if it.text_type().is_some() && it.is_optional()) {
+            if matches!(&self.role, Role::Member(_, field) if field.text_type().is_some() && field.is_optional()) {
                 self.notes.add("the file quotes its numbers, so \"\" is sent as null; --null '' keeps it empty text");
             }
         }

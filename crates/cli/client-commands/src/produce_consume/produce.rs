@@ -199,7 +199,7 @@ impl Produce {
         let advice = done.map(|done| resume::advice(&self, &outcome, &done));
         let printed = report.print(self.connect.json)?;
         let code = outcome.failure.map_or(printed, Failure::report);
-        for advice in advice.iter() {
+        if let Some(advice) = &advice {
             terminal::note(advice);
         }
         Ok(code)

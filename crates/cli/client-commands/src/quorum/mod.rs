@@ -103,15 +103,15 @@ fn add_to_report(report: &mut Report, quorum: &QuorumDescription) {
     ));
     let mut table = Table::new(&["NODE", "ROLE", "LOG END", "LAG", "LAST FETCH", "LAST CAUGHT UP", "DIRECTORY"]);
     let voters = quorum.voters.iter().map(|voter| (if voter.id == quorum.leader { "leader" } else { "voter" }, voter));
-    for (role, it) in voters.chain(quorum.observers.iter().map(|observer| ("observer", observer))) {
+    for (role, member) in voters.chain(quorum.observers.iter().map(|observer| ("observer", observer))) {
         table.row([
-            it.id.to_string(),
+            member.id.to_string(),
             role.to_owned(),
-            dash(it.log_end_offset),
-            dash(metadata_lag::of(quorum, it)),
-            dash(it.last_fetch_ms.map(time::format)),
-            dash(it.last_caught_up_ms.map(time::format)),
-            it.directory_id.to_string(),
+            dash(member.log_end_offset),
+            dash(metadata_lag::of(quorum, member)),
+            dash(member.last_fetch_ms.map(time::format)),
+            dash(member.last_caught_up_ms.map(time::format)),
+            member.directory_id.to_string(),
         ]);
     }
     report.table(&table, "nobody");

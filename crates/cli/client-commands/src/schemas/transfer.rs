@@ -161,7 +161,9 @@ async fn is_missing(client: &Client, version: &Version) -> Result<bool, Failure>
         && other != *definition
     {
         // Registries may print the same schema differently.
-        let text = async |it| client.resolve(it, Some(subject)).await.ok().map(|it| it.schema().stored_text(true));
+        let text = async |given| {
+            client.resolve(given, Some(subject)).await.ok().map(|resolved| resolved.schema().stored_text(true))
+        };
         let theirs = text(other).await;
         let ours = text(definition.clone()).await;
         if theirs.is_none() || theirs != ours {

@@ -41,8 +41,8 @@ impl Alter {
         for (name, outcome) in admin.create_partitions(BTreeMap::from([(self.topic, new)]), execution).await {
             match outcome {
                 Ok(()) => {
-                    for doubt in health::doubts::partitions(self.partitions).iter() {
-                        terminal::warn(doubt);
+                    if let Some(doubt) = health::doubts::partitions(self.partitions) {
+                        terminal::warn(&doubt);
                     }
                     let remedy = "its document has the new number of partitions";
                     crate::ownership::warn_of_conflict(admin, crate::ownership::TOPIC, &name, remedy).await;

@@ -176,13 +176,14 @@ fn keep_unused(topics: &mut Vec<Listed>, usage: &Usage, duration_ms: i64, keeps_
     let mut unknown: BTreeMap<String, usize> = BTreeMap::new();
     topics.retain_mut(|topic| {
         let known = usage.topics.get(&topic.name);
-        let used = known.map_or(Use::Unknown(Doubt::MissingDependents), |it| it.use_since(usage.now_ms - duration_ms));
+        let used =
+            known.map_or(Use::Unknown(Doubt::MissingDependents), |topic| topic.use_since(usage.now_ms - duration_ms));
         let reason = match used {
             Use::Used | Use::Unused => None,
             Use::New => Some(format!("created within the last {}", format_duration(duration_ms))),
             Use::Unknown(Doubt::ShortHistory) => {
                 let remedy = if keeps_unknown { "; until then, judge by LAST USE and delete by name" } else { "" };
-                known.map(|it| short_history(it, duration_ms, usage.now_ms) + remedy)
+                known.map(|topic| short_history(topic, duration_ms, usage.now_ms) + remedy)
             }
             Use::Unknown(doubt) => Some(doubt.text().to_owned()),
         };

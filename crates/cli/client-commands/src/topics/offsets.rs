@@ -79,12 +79,12 @@ impl Offsets {
         let mut rows = Vec::new();
         for (key, outcome) in admin.list_offsets(asked, self.isolation()).await {
             match outcome {
-                Ok(it) => {
-                    let at = it.timestamp_ms.map(time::format);
-                    table.row([key.topic.to_string(), key.partition.to_string(), dash(it.offset), dash(at)]);
+                Ok(listed) => {
+                    let at = listed.timestamp_ms.map(time::format);
+                    table.row([key.topic.to_string(), key.partition.to_string(), dash(listed.offset), dash(at)]);
                     rows.push(json!({
-                        "topic": *key.topic, "partition": key.partition, "offset": it.offset,
-                        "timestamp_ms": it.timestamp_ms, "leader_epoch": it.leader_epoch,
+                        "topic": *key.topic, "partition": key.partition, "offset": listed.offset,
+                        "timestamp_ms": listed.timestamp_ms, "leader_epoch": listed.leader_epoch,
                     }));
                 }
                 Err(error) => report.fail("partition", key, &error),

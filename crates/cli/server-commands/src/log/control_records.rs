@@ -63,26 +63,32 @@ fn control_text(record: &ControlRecord) -> String {
 /// Kafka's name for a quorum record, and its fields as JSON. `None` for any other or unknown record.
 fn fields(record: &ControlRecord) -> Option<(&'static str, String)> {
     Some(match record {
-        ControlRecord::SnapshotHeader(it) => (
+        ControlRecord::SnapshotHeader(body) => (
             "SnapshotHeader",
-            format!(r#"{{"version":{},"lastContainedLogTimestamp":{}}}"#, it.version, it.last_contained_log_timestamp),
+            format!(
+                r#"{{"version":{},"lastContainedLogTimestamp":{}}}"#,
+                body.version, body.last_contained_log_timestamp
+            ),
         ),
-        ControlRecord::SnapshotFooter(it) => ("SnapshotFooter", format!(r#"{{"version":{}}}"#, it.version)),
-        ControlRecord::KRaftVersion(it) => {
-            ("KRaftVersion", format!(r#"{{"version":{},"kRaftVersion":{}}}"#, it.version, it.k_raft_version))
+        ControlRecord::SnapshotFooter(body) => ("SnapshotFooter", format!(r#"{{"version":{}}}"#, body.version)),
+        ControlRecord::KRaftVersion(body) => {
+            ("KRaftVersion", format!(r#"{{"version":{},"kRaftVersion":{}}}"#, body.version, body.k_raft_version))
         }
-        ControlRecord::Voters(it) => {
-            let voters: Vec<String> = it.voters.iter().map(voter).collect();
-            ("KRaftVoters", format!(r#"{{"version":{},"voters":[{}]}}"#, it.version, voters.join(",")))
+        ControlRecord::Voters(body) => {
+            let voters: Vec<String> = body.voters.iter().map(voter).collect();
+            ("KRaftVoters", format!(r#"{{"version":{},"voters":[{}]}}"#, body.version, voters.join(",")))
         }
-        ControlRecord::LeaderChange(it) => {
-            let voters = it.voters.iter().map(|voter| elector(voter.voter_id, voter.voter_directory_id, it.version));
-            let granting =
-                it.granting_voters.iter().map(|voter| elector(voter.voter_id, voter.voter_directory_id, it.version));
+        ControlRecord::LeaderChange(body) => {
+            let voters =
+                body.voters.iter().map(|voter| elector(voter.voter_id, voter.voter_directory_id, body.version));
+            let granting = body
+                .granting_voters
+                .iter()
+                .map(|voter| elector(voter.voter_id, voter.voter_directory_id, body.version));
             let data = format!(
                 r#"{{"version":{},"leaderId":{},"voters":[{}],"grantingVoters":[{}]}}"#,
-                it.version,
-                it.leader_id,
+                body.version,
+                body.leader_id,
                 voters.collect::<Vec<_>>().join(","),
                 granting.collect::<Vec<_>>().join(",")
             );

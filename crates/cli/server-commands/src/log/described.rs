@@ -112,9 +112,9 @@ fn hide(mut record: DescribedRecord, secrets: &[&str]) -> DescribedRecord {
 /// `{"type":"TOPIC_RECORD","version":0,"data":{…}}`.
 fn metadata<E: std::fmt::Display>(described: Result<DescribedRecord, E>) -> String {
     match described {
-        Ok(it) => {
-            let data = json(&it.fields);
-            format!(r#"{{"type":"{}","version":{},"data":{data}}}"#, snake_case(&it.name), it.version)
+        Ok(decoded) => {
+            let data = json(&decoded.fields);
+            format!(r#"{{"type":"{}","version":{},"data":{data}}}"#, snake_case(&decoded.name), decoded.version)
         }
         Err(error) => format!("Error at {error}"),
     }
@@ -128,9 +128,13 @@ fn coordinator(log: CoordinatorLog, key: Option<&Bytes>, value: Option<&Bytes>) 
             let text = format!(r#"{{"type":"{}","data":{}}}"#, key.number, json(&key.fields));
             let value = match value.map(|value| describe_value(log, key.number, value.clone())) {
                 None => "<DELETE>".to_owned(),
-                Some(Ok(it)) => {
-                    let fields = if it.name == "GroupMetadataValue" { with_members(it.fields) } else { it.fields };
-                    format!(r#"{{"version":"{}","data":{}}}"#, it.version, json(&fields))
+                Some(Ok(decoded)) => {
+                    let fields = if decoded.name == "GroupMetadataValue" {
+                        with_members(decoded.fields)
+                    } else {
+                        decoded.fields
+                    };
+                    format!(r#"{{"version":"{}","data":{}}}"#, decoded.version, json(&fields))
                 }
                 Some(Err(error)) => format!("Error at {error}"),
             };

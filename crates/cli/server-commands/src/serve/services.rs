@@ -471,8 +471,8 @@ mod tests {
 
         match &check(&node, None).services[..] {
             [] => Protection::Refused,
-            [it, ..] if it.http.requires_authentication() => Protection::Closed,
-            [it, ..] if exposure::in_node(&it.http, &node).is_some() => Protection::OpenByAccident,
+            [first, ..] if first.http.requires_authentication() => Protection::Closed,
+            [first, ..] if exposure::in_node(&first.http, &node).is_some() => Protection::OpenByAccident,
             _ => Protection::Open,
         }
     }

@@ -173,7 +173,7 @@ impl Admin {
                     // If one ACL could not be deleted, the whole filter fails with its error.
                     let failed = result.matching_acls.iter().find(|acl| acl.error_code != 0);
                     let (code, message) = match failed {
-                        Some(it) if result.error_code == 0 => (it.error_code, it.error_message.as_ref()),
+                        Some(found) if result.error_code == 0 => (found.error_code, found.error_message.as_ref()),
                         _ => (result.error_code, result.error_message.as_ref()),
                     };
                     key_result(code, message, deleted)

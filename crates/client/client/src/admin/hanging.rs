@@ -102,7 +102,9 @@ impl Admin {
         let mut known = BTreeSet::new();
         for outcome in self.describe_transactions(ids).await.into_values() {
             match outcome {
-                Ok(it) => known.extend(it.partitions.into_iter().map(|partition| (it.producer_id, partition))),
+                Ok(described) => {
+                    known.extend(described.partitions.into_iter().map(|partition| (described.producer_id, partition)))
+                }
                 Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => {}
                 Err(error) => return Err(error),
             }

@@ -144,7 +144,7 @@ impl Cluster {
 fn read(response: FindCoordinatorResponse) -> Result<Node, NoCoordinator> {
     let first = response.coordinators.into_iter().next();
     let (code, message, id, host, port) = match first {
-        Some(it) => (it.error_code, it.error_message, it.node_id, it.host, it.port),
+        Some(found) => (found.error_code, found.error_message, found.node_id, found.host, found.port),
         None => (response.error_code, response.error_message, response.node_id, response.host, response.port),
     };
     match error_of(code, message.as_ref()) {

@@ -194,9 +194,9 @@ impl Sender {
             let id = metadata.topic(&partition.topic).map_or(Uuid::ZERO, |topic| topic.id);
             let (id, name) = if by_id { (id, "") } else { (Uuid::ZERO, &*partition.topic) };
             match results.get(&(id, name, partition.partition)).copied() {
-                Some(it) => {
-                    self.update_leader(&partition, it, &response.node_endpoints);
-                    self.handle_batch_response(window_id, serial, batch_response(it));
+                Some(result) => {
+                    self.update_leader(&partition, result, &response.node_endpoints);
+                    self.handle_batch_response(window_id, serial, batch_response(result));
                 }
                 None => {
                     let missing = RequestError::Malformed {
@@ -211,9 +211,9 @@ impl Sender {
     }
 
     /// Applies the new leader that a former leader may report in its response (KIP-951).
-    fn update_leader(&self, partition: &types::TopicPartition, it: &PartitionResponse, endpoints: &[NodeEndpoint]) {
-        let leader = &it.current_leader;
-        if it.error_code == 0 || leader.leader_id < 0 {
+    fn update_leader(&self, partition: &types::TopicPartition, result: &PartitionResponse, endpoints: &[NodeEndpoint]) {
+        let leader = &result.current_leader;
+        if result.error_code == 0 || leader.leader_id < 0 {
             return;
         }
         let nodes = endpoints.iter().map(|node| Node {
@@ -228,19 +228,19 @@ impl Sender {
     }
 }
 
-fn batch_response(it: &PartitionResponse) -> BatchResponse {
-    let record = it.record_errors.first().and_then(|error| error.batch_index_error_message.as_ref());
-    let message = it.error_message.as_ref().or(record);
-    let record_errors = it.record_errors.iter().map(|error| {
+fn batch_response(result: &PartitionResponse) -> BatchResponse {
+    let record = result.record_errors.first().and_then(|error| error.batch_index_error_message.as_ref());
+    let message = result.error_message.as_ref().or(record);
+    let record_errors = result.record_errors.iter().map(|error| {
         let message = error.batch_index_error_message.as_ref().or(message);
         (error.batch_index, message.map(|text| text.as_str().to_owned()))
     });
     BatchResponse {
-        code: ErrorCode::from_code(it.error_code),
+        code: ErrorCode::from_code(result.error_code),
         message: message.map(|text| text.as_str().to_owned()),
-        base_offset: it.base_offset,
-        log_append_time_ms: it.log_append_time_ms,
-        log_start_offset: it.log_start_offset,
+        base_offset: result.base_offset,
+        log_append_time_ms: result.log_append_time_ms,
+        log_start_offset: result.log_start_offset,
         record_errors: record_errors.collect(),
     }
 }

@@ -280,7 +280,8 @@ impl Settings {
 
     pub(super) fn is_boolean(&self, id: &str, column: &Column) -> Result<bool> {
         let is_tiny = matches!(column.sql, SqlType::Integer { width: 1, .. });
-        let mut converters = self.booleans.iter().filter(|it| is_tiny && (!it.1 || column.declared.contains("(1)")));
+        let mut converters =
+            self.booleans.iter().filter(|converter| is_tiny && (!converter.1 || column.declared.contains("(1)")));
         converters.try_fold(false, |found, (selector, _)| Ok(found || selector.includes(id)?))
     }
 }

@@ -364,7 +364,9 @@ impl Capture {
                 format_args!("{change}; take a snapshot with --replace of the tables that migrations have changed");
             return self.settings.copy_differs("database", "DDL", None, message);
         }
-        for table in now.fingerprints.tables.iter().filter(|(_, it)| it.is_reported).map(|(table, _)| table) {
+        for table in
+            now.fingerprints.tables.iter().filter(|(_, fingerprint)| fingerprint.is_reported).map(|(table, _)| table)
+        {
             self.report(table, Cause::new(Effect::Differs, table, "DDL", change));
         }
     }

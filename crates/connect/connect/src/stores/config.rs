@@ -93,7 +93,7 @@ impl ConfigStore {
 
     /// Makes the next [`ConfigStore::claim`] fence again, because another worker may have been the leader.
     pub(crate) fn forget_claim(&self) {
-        for topic in self.topic.iter() {
+        if let Some(topic) = &self.topic {
             topic.is_claimed.store(false, Ordering::SeqCst);
         }
     }

@@ -174,7 +174,7 @@ impl ExactlyOnce {
                 false => Notice::DeliveredUntracked(ticket, count),
             });
         }
-        for ticket in last {
+        if let Some(ticket) = last {
             self.shared.notify(Notice::Stored(ticket));
         }
         Ok(())

@@ -208,7 +208,7 @@ impl Source {
             self.pass_notices().await?;
             let target = self.control.target();
             // A transaction that the connector ends would time out during a pause, so the pause waits for its end.
-            let may_pause = !matches!(&self.guarantee, Guarantee::ExactlyOnce(it) if it.waits_for_connector());
+            let may_pause = !matches!(&self.guarantee, Guarantee::ExactlyOnce(exact) if exact.waits_for_connector());
             if target == Target::Stop || self.task.is_none() {
                 return Ok(());
             } else if target == Target::Pause && may_pause {

@@ -54,16 +54,16 @@ impl Transform for SetSchemaMetadata {
                 self.replace_null.fill(row);
                 row.schema = schema.clone();
             }
-            (Value::Int32(it) | Value::Date(it) | Value::Time(it), logical) => {
+            (Value::Int32(number) | Value::Date(number) | Value::Time(number), logical) => {
                 data.value = match logical {
-                    Some(Logical::Date) => Value::Date(*it),
-                    Some(Logical::Time) => Value::Time(*it),
-                    _ => Value::Int32(*it),
+                    Some(Logical::Date) => Value::Date(*number),
+                    Some(Logical::Time) => Value::Time(*number),
+                    _ => Value::Int32(*number),
                 }
             }
-            (Value::Int64(it), Some(Logical::Timestamp)) => data.value = Value::Timestamp(*it),
-            (Value::Timestamp(it), None) => data.value = Value::Int64(*it),
-            (Value::Decimal(it), None) => data.value = Value::Bytes(it.unscaled().clone()),
+            (Value::Int64(number), Some(Logical::Timestamp)) => data.value = Value::Timestamp(*number),
+            (Value::Timestamp(number), None) => data.value = Value::Int64(*number),
+            (Value::Decimal(number), None) => data.value = Value::Bytes(number.unscaled().clone()),
             _ => {}
         }
         Ok(Verdict::Keep)

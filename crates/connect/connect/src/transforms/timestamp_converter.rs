@@ -96,8 +96,8 @@ impl Conversion {
                 }
                 ms
             }
-            Value::Int64(it) => {
-                self.divide(i128::from(*it) * self.unit_nanos, NANOS_PER_MS).try_into().map_err(out_of_range)?
+            Value::Int64(count) => {
+                self.divide(i128::from(*count) * self.unit_nanos, NANOS_PER_MS).try_into().map_err(out_of_range)?
             }
             Value::Date(days) => i64::from(*days) * DAY_MS,
             Value::Time(ms) => (*ms).into(),

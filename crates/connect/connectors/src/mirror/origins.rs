@@ -79,7 +79,8 @@ impl Origins {
     pub(super) async fn check(&mut self) -> Result<()> {
         let described = self.admin.within(INTERVAL).describe_topics(self.topic_ids.keys()).await;
         self.due = Instant::now() + INTERVAL;
-        let is_replaced = |(name, id): &(&String, &Uuid)| matches!(described.get(*name), Some(Ok(it)) if it.id != **id);
+        let is_replaced =
+            |(name, id): &(&String, &Uuid)| matches!(described.get(*name), Some(Ok(topic)) if topic.id != **id);
         match self.topic_ids.iter().find(is_replaced) {
             Some((name, _)) => {
                 Err(Error::failed(format!("{name} was recreated; the task restarts to copy the new topic")))

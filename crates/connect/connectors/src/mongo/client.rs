@@ -236,7 +236,7 @@ pub(super) fn first_document(response: &RawDocument) -> Option<&RawDocument> {
 
 /// The server's error code, or 0.
 pub(super) fn code(error: &mongodb::error::Error) -> i32 {
-    if let Cause::Command(it) = &*error.kind { it.code } else { 0 }
+    if let Cause::Command(failure) = &*error.kind { failure.code } else { 0 }
 }
 
 pub(super) fn kind_of(code: i32) -> ErrorKind {

@@ -189,7 +189,8 @@ impl Window {
         move || {
             let mut objects = Vec::new();
             for File { directory, first_offset, last_offset, records, buffers } in self.files {
-                for (buffer, (content, format)) in buffers.into_iter().zip(&outputs).filter(|(it, _)| it.length > 0) {
+                for (buffer, (content, format)) in buffers.into_iter().zip(&outputs).filter(|(held, _)| held.length > 0)
+                {
                     let infix = match content {
                         Content::Values => "",
                         Content::Keys => ".keys",

@@ -75,8 +75,9 @@ impl Printer<'_> {
                     own.fields.iter().all(|wanted| other.fields.iter().any(|field| field.name == wanted.name))
                 };
                 (own.fields.len() == 1 && starts_with_label())
-                    || earlier
-                        .any(|kind| matches!(kind, Kind::Map(_)) || matches!(kind, Kind::Record(it) if has_fields(it)))
+                    || earlier.any(|kind| {
+                        matches!(kind, Kind::Map(_)) || matches!(kind, Kind::Record(record) if has_fields(record))
+                    })
             }
             Kind::Map(_) => starts_with_label() || earlier.any(|kind| matches!(kind, Kind::Record(_))),
             Kind::Array(_) => earlier.any(|kind| matches!(kind, Kind::Bytes | Kind::Fixed(_))),

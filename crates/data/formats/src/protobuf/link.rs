@@ -92,7 +92,9 @@ impl Linker {
         mut file: DynamicMessage,
         source: Option<&SourceCodeInfo>,
     ) -> Result<DynamicMessage, SchemaError> {
-        walk(&mut file, &mut |it| self.extensions.extend(items(it, "extension").map(|it| text(it, "name").to_owned())));
+        walk(&mut file, &mut |scope| {
+            self.extensions.extend(items(scope, "extension").map(|field| text(field, "name").to_owned()))
+        });
         set_aside(&mut file, &|option| {
             let mut custom = option.name.iter().filter(|part| part.is_extension);
             custom.any(|part| !self.extensions.contains(part.name_part.rsplit('.').next().unwrap_or_default()))

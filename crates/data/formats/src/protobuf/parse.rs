@@ -226,7 +226,7 @@ impl<'a> Rewriter<'a> {
     }
 
     fn restore_field(&self, field: &mut FieldDescriptorProto) -> Result<(), SchemaError> {
-        for name in field.type_name.iter_mut() {
+        if let Some(name) = &mut field.type_name {
             self.restore(name);
         }
         if self.edition.is_none() {

@@ -225,7 +225,9 @@ impl Mapper {
         let list = |items: Result<Vec<String>>| items.map(|items| format!("[{}]", items.join(",")));
         match (&schema.kind, value, schema.logical()) {
             (_, Value::Bytes(bytes), _) => Ok(latin1(bytes)),
-            (_, Value::Decimal(it), Some(Logical::Decimal(scale))) => Ok(latin1(it.with_scale(scale)?.unscaled())),
+            (_, Value::Decimal(decimal), Some(Logical::Decimal(scale))) => {
+                Ok(latin1(decimal.with_scale(scale)?.unscaled()))
+            }
             (Type::Array(item), Value::Array(items), _) => {
                 list(items.iter().map(|element| self.default(item, element)).collect())
             }

@@ -32,8 +32,8 @@ pub(super) fn write(
             return write_fields(kind, given, options, out);
         }
         // The precision 0 means any. Another value would change the bytes, and so the partition, of existing keys.
-        ("confluent.type.Decimal", Value::Decimal(it)) => {
-            &[Scalar::Bytes(it.unscaled()), number(0), number(it.scale().into())]
+        ("confluent.type.Decimal", Value::Decimal(decimal)) => {
+            &[Scalar::Bytes(decimal.unscaled()), number(0), number(decimal.scale().into())]
         }
         ("google.type.Date", Value::Date(days)) => {
             &time::date_of((*days).into()).ok_or_else(|| Error::data("the date is out of range"))?.map(number)

@@ -50,9 +50,11 @@ impl<'a> Numbers<'a> {
     pub fn assign(&mut self, name: &str, kind: &str, is_repeated: bool, tag: Option<u32>) -> u32 {
         let is_same = |field: &FieldDescriptor| {
             let has_kind = match field.kind() {
-                Kind::Message(it) if it.parent_file() != field.parent_file() => kind.ends_with(it.name()),
-                Kind::Message(it) => kind.trim_matches(char::is_numeric) == it.name().trim_matches(char::is_numeric),
-                Kind::Enum(it) => kind == it.name(),
+                Kind::Message(named) if named.parent_file() != field.parent_file() => kind.ends_with(named.name()),
+                Kind::Message(named) => {
+                    kind.trim_matches(char::is_numeric) == named.name().trim_matches(char::is_numeric)
+                }
+                Kind::Enum(named) => kind == named.name(),
                 scalar => kind == format!("{scalar:?}"),
             };
             self.earlier.first() == Some(field.parent_message())

@@ -83,20 +83,23 @@ impl Entry {
         match self {
             Entry::Group(_) | Entry::TargetEpoch(_) | Entry::Topics(None) => 0,
             Entry::Member(id, None) | Entry::Target(id, None) | Entry::Assignment(id, None) => id.len(),
-            Entry::Member(id, Some(it)) => {
-                let texts = [id, &it.client_id, &it.client_host].into_iter().chain(&it.rack_id).chain(it.topics.iter());
+            Entry::Member(id, Some(state)) => {
+                let texts = [id, &state.client_id, &state.client_host]
+                    .into_iter()
+                    .chain(&state.rack_id)
+                    .chain(state.topics.iter());
                 texts.map(|text| TOPIC_BYTES + text.len()).sum()
             }
-            Entry::Target(id, Some(it)) => id.len() + of(it),
-            Entry::Assignment(id, Some(it)) => id.len() + of(&it.partitions),
+            Entry::Target(id, Some(state)) => id.len() + of(state),
+            Entry::Assignment(id, Some(state)) => id.len() + of(&state.partitions),
             // A topic can be in two of the lists.
-            Entry::Topics(Some(it)) => {
-                let names = it.names.values().map(|name| TOPIC_BYTES + 2 * name.len());
-                let deleted = it.deleted.iter().map(|name| TOPIC_BYTES + name.len());
-                of(&it.initializing)
-                    + of(&it.initialized)
+            Entry::Topics(Some(state)) => {
+                let names = state.names.values().map(|name| TOPIC_BYTES + 2 * name.len());
+                let deleted = state.deleted.iter().map(|name| TOPIC_BYTES + name.len());
+                of(&state.initializing)
+                    + of(&state.initialized)
                     + names.chain(deleted).sum::<usize>()
-                    + carried::encoded_bytes(&it.carried)
+                    + carried::encoded_bytes(&state.carried)
             }
         }
     }
@@ -167,18 +170,20 @@ impl ShareRecord {
                 });
                 (TargetEpochKey { group_id }.into(), value.map(Value::ShareGroupTargetAssignmentMetadata))
             }
-            Entry::Member(member_id, it) => (MemberKey { group_id, member_id }.into(), it.as_deref().map(member_value)),
-            Entry::Target(member_id, it) => {
-                let value = it.map(|partitions| TargetValue {
+            Entry::Member(member_id, state) => {
+                (MemberKey { group_id, member_id }.into(), state.as_deref().map(member_value))
+            }
+            Entry::Target(member_id, state) => {
+                let value = state.map(|partitions| TargetValue {
                     topic_partitions: listed!(partitions, TopicPartition),
                     ..Default::default()
                 });
                 (TargetKey { group_id, member_id }.into(), value.map(Value::ShareGroupTargetAssignmentMember))
             }
-            Entry::Assignment(member_id, it) => {
-                (AssignmentKey { group_id, member_id }.into(), it.map(assignment_value))
+            Entry::Assignment(member_id, state) => {
+                (AssignmentKey { group_id, member_id }.into(), state.map(assignment_value))
             }
-            Entry::Topics(it) => (TopicsKey { group_id }.into(), it.as_deref().map(topics_value)),
+            Entry::Topics(state) => (TopicsKey { group_id }.into(), state.as_deref().map(topics_value)),
         };
         (key, value, VALUE_VERSION)
     }

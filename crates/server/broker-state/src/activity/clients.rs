@@ -99,8 +99,18 @@ impl Clients {
     }
 }
 
-fn identity(it: &Client) -> (bool, [&Str; 6]) {
-    (it.is_node, [&it.principal, &it.client_id, &it.host, &it.listener, &it.software_name, &it.software_version])
+fn identity(client: &Client) -> (bool, [&Str; 6]) {
+    (
+        client.is_node,
+        [
+            &client.principal,
+            &client.client_id,
+            &client.host,
+            &client.listener,
+            &client.software_name,
+            &client.software_version,
+        ],
+    )
 }
 
 impl Drop for Registration {

@@ -48,8 +48,11 @@ impl Denials {
     }
 }
 
-fn identity(it: &Denial) -> ([&Str; 6], &Option<Str>) {
-    ([&it.resource_name, &it.principal, &it.host, &it.api, &it.operation, &it.resource_type], &it.acl)
+fn identity(denial: &Denial) -> ([&Str; 6], &Option<Str>) {
+    (
+        [&denial.resource_name, &denial.principal, &denial.host, &denial.api, &denial.operation, &denial.resource_type],
+        &denial.acl,
+    )
 }
 
 /// `DENY User:bob WRITE on Topic with prefix pay from host *`.

@@ -87,10 +87,10 @@ impl Printer {
             page.counter("vltava_lost_acks_1_records_total", &[], acks.lost_records.value());
             page.counter("vltava_balancer_copied_bytes_total", &[], broker.throttles.balancer_follower.total());
             broker.fetch_sessions.print(page);
-            for wal in broker.wal.iter() {
+            if let Some(wal) = &broker.wal {
                 wal.print(&all, page);
             }
-            for remote in broker.remote.iter() {
+            if let Some(remote) = &broker.remote {
                 remote.print(&all, page);
             }
             broker.mirrors.print(page);
@@ -132,7 +132,7 @@ impl Printer {
         sockets::print(node, &self.rates, now, page);
         let remote = node.broker.as_ref().and_then(|broker| broker.remote.as_ref());
         let has_problem = remote.is_some_and(|remote| remote.problem().is_some());
-        for store in node.store.iter() {
+        if let Some(store) = &node.store {
             object_store::print(store, has_problem, page);
         }
         budgets::print(node, page);

@@ -127,7 +127,7 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &TaskGroup) {
     group.spawn(compaction::run(broker.compaction.clone(), group.clone()));
     group.spawn(survey_coordinators(node.clone()));
     broker.scrubber.start();
-    for wal in broker.wal.iter() {
+    if let Some(wal) = &broker.wal {
         wal.start();
     }
     group.spawn(moves::keep_reported(broker.moves.clone()));

@@ -171,9 +171,9 @@ fn relieve_directories(node: &Node) {
 
     let described = disks.iter().zip(&replicas).map(|(disk, replicas)| match disk {
         None => Directory { is_cordoned: true, ..Directory::default() },
-        Some(it) => Directory {
-            disk: disk_of(it),
-            is_cordoned: it.is_cordoned,
+        Some(known) => Directory {
+            disk: disk_of(known),
+            is_cordoned: known.is_cordoned,
             sizes: replicas.iter().map(|replica| replica.size_on_disk()).collect(),
         },
     });

@@ -228,7 +228,7 @@ impl ReplicaPublisher {
             if let Some(corrupt) =
                 here.take_if(|replica| is_given_up && (replica.is_replaceable() || replica.lacks_first_records()))
             {
-                for known in known.iter() {
+                if let Some(known) = &known {
                     known.remove(std::slice::from_ref(&corrupt));
                 }
                 self.retire(&corrupt);
@@ -313,7 +313,7 @@ impl ReplicaPublisher {
                 }
                 let partition = Arc::new(partition);
                 self.set_diskless(&partition, config);
-                for wal in self.wal.iter() {
+                if let Some(wal) = &self.wal {
                     wal.note_opened(&partition, place);
                 }
                 Some(partition)
@@ -386,7 +386,7 @@ impl ReplicaPublisher {
     }
 
     fn follow(&self, partition: &Arc<Partition>, leader: NodeId, epoch: LeaderEpoch) {
-        for wal in self.wal.iter() {
+        if let Some(wal) = &self.wal {
             wal.cancel_rebuild(partition);
         }
         match (partition.become_follower(leader, epoch), partition.topic_name()) {

@@ -305,14 +305,14 @@ impl Balancer {
         {
             let decided = round.starts.iter().map(|start| (start, None));
             let decided = decided.chain(round.cancels.iter().map(|(moving, cause)| (moving, Some(*cause))));
-            for ((it, cancelled), _) in decided.zip(results).filter(|(_, result)| result.is_ok()) {
-                running.remove(&it.key);
-                if cancelled.is_none() && it.added().next().is_some() {
-                    running.insert(&it.key, it);
+            for ((decision, cancelled), _) in decided.zip(results).filter(|(_, result)| result.is_ok()) {
+                running.remove(&decision.key);
+                if cancelled.is_none() && decision.added().next().is_some() {
+                    running.insert(&decision.key, decision);
                 }
                 let counter = if cancelled.is_some() { &self.cancelled_moves } else { &self.started_moves };
                 counter.fetch_add(1, Ordering::Relaxed);
-                record(it, cancelled);
+                record(decision, cancelled);
             }
             // The next round must see these moves, or it would plan their disk space and their slots again.
             self.cluster.reached(offset).await;

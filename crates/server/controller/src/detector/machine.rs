@@ -435,7 +435,8 @@ impl Detector {
     /// On the active controller, the failing checks between the brokers that take part.
     pub(super) fn broken_links(&self) -> BrokenLinks {
         let heard = self.members.iter().filter(|(_, member)| !self.is_silent(member, TIMEOUT));
-        let reported = heard.flat_map(|(&from, it)| it.reports.iter().map(move |(&to, &report)| (from, (to, report))));
+        let reported = heard
+            .flat_map(|(&from, detection)| detection.reports.iter().map(move |(&to, &report)| (from, (to, report))));
         let all = reported.chain(self.reports().map(|report| (self.id, report))).filter(|_| self.view.is_active);
         let links = all.filter_map(|(from, (to, (epoch, silence)))| {
             let interval = if to == self.id { self.interval } else { self.members.get(&to)?.interval };

@@ -325,7 +325,7 @@ impl Driver {
             match self.carry_out_one(output) {
                 Ok(result) => self.results.extend(result),
                 Err(failure) => {
-                    for output in retry {
+                    if let Some(output) = retry {
                         self.outputs.push_front(output);
                     }
                     return Err(failure);

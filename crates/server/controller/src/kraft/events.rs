@@ -83,12 +83,14 @@ impl Cause {
             Command::RegisterBroker(registration)
             | Command::ReplaceBroker(registration, _)
             | Command::ReplaceIntactBroker(registration, _) => Cause::Registration(registration.broker_id),
-            Command::BrokerHeartbeat(it) if it.want_shut_down => Cause::Shutdown(it.broker_id),
-            Command::BrokerHeartbeat(it) | Command::HeartbeatWithLogs(it, _) => Cause::Heartbeat(it.broker_id),
-            Command::FenceBroker(it) => Cause::Disconnect(it.broker_id),
+            Command::BrokerHeartbeat(request) if request.want_shut_down => Cause::Shutdown(request.broker_id),
+            Command::BrokerHeartbeat(request) | Command::HeartbeatWithLogs(request, _) => {
+                Cause::Heartbeat(request.broker_id)
+            }
+            Command::FenceBroker(request) => Cause::Disconnect(request.broker_id),
             Command::SetBrokenLinks(_) => Cause::Unreachable,
             Command::SetFitness(_) => Cause::Unfit,
-            Command::AlterPartition(it) => Cause::AlterPartition(it.broker_id),
+            Command::AlterPartition(request) => Cause::AlterPartition(request.broker_id),
             _ => Cause::Request,
         }
     }

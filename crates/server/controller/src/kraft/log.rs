@@ -341,7 +341,8 @@ impl MetadataLog {
         // without appending them, so a log that does not start with bootstrap records still needs them.
         let applies = id.end_offset > 0 || replayed.lacks_bootstrap;
         let path = self.path.join(id.file_name());
-        let checkpoint = stream_checkpoint(&self.disk, &path, &mut |it| if applies { visit(it) } else { Ok(()) })?;
+        let checkpoint =
+            stream_checkpoint(&self.disk, &path, &mut |found| if applies { visit(found) } else { Ok(()) })?;
 
         let offset = if id == SnapshotId::BOOTSTRAP { -1 } else { id.end_offset - 1 };
         let mut earlier = RecoveredLog::default();

@@ -177,29 +177,29 @@ async fn exchange(
 ) -> Result<Result<Response, ErrorCode>, PeerError> {
     Ok(match request {
         Request::Vote(vote) if vote.pre_vote && peer.version(Api::Vote)? < 2 => Err(ErrorCode::UnsupportedVersion),
-        Request::Vote(it) => message::VoteResponse::from_wire(&peer.ask(it.to_wire()).await?).map(Response::Vote),
-        Request::BeginQuorumEpoch(it) => {
-            let response = peer.ask(it.to_wire()).await?;
+        Request::Vote(body) => message::VoteResponse::from_wire(&peer.ask(body.to_wire()).await?).map(Response::Vote),
+        Request::BeginQuorumEpoch(body) => {
+            let response = peer.ask(body.to_wire()).await?;
             message::BeginQuorumEpochResponse::from_wire(&response).map(Response::BeginQuorumEpoch)
         }
-        Request::EndQuorumEpoch(it) => {
-            let response = peer.ask(it.to_wire()).await?;
+        Request::EndQuorumEpoch(body) => {
+            let response = peer.ask(body.to_wire()).await?;
             message::EndQuorumEpochResponse::from_wire(&response).map(Response::EndQuorumEpoch)
         }
-        Request::Fetch(it) => fetch(peer, it).await?,
-        Request::FetchSnapshot(it) => {
-            let response = peer.ask(it.to_wire()).await?;
+        Request::Fetch(body) => fetch(peer, body).await?,
+        Request::FetchSnapshot(body) => {
+            let response = peer.ask(body.to_wire()).await?;
             message::FetchSnapshotResponse::from_wire(&response).map(Response::FetchSnapshot)
         }
-        Request::AddVoter(it) => {
-            let response = peer.plain.ask(&it.to_wire(peer.version(Api::AddRaftVoter)?)).await?;
+        Request::AddVoter(body) => {
+            let response = peer.plain.ask(&body.to_wire(peer.version(Api::AddRaftVoter)?)).await?;
             Ok(Response::AddVoter(message::AddVoterResponse::from_wire(&response)))
         }
-        Request::RemoveVoter(it) => {
-            Ok(Response::RemoveVoter(message::RemoveVoterResponse::from_wire(&peer.plain.ask(&it.to_wire()).await?)))
+        Request::RemoveVoter(body) => {
+            Ok(Response::RemoveVoter(message::RemoveVoterResponse::from_wire(&peer.plain.ask(&body.to_wire()).await?)))
         }
-        Request::UpdateVoter(it) => {
-            message::UpdateVoterResponse::from_wire(&peer.ask(it.to_wire()).await?).map(Response::UpdateVoter)
+        Request::UpdateVoter(body) => {
+            message::UpdateVoterResponse::from_wire(&peer.ask(body.to_wire()).await?).map(Response::UpdateVoter)
         }
         Request::ApiVersions => {
             let request = wire::ApiVersionsRequest {

@@ -96,7 +96,7 @@ impl Rebalances {
     /// aiokafka sends its session timeout, and Sarama has no poll interval.
     pub fn forget_poll_interval(&self, group_id: &str, member_id: &str) {
         self.amend_leave(group_id, member_id, &mut |entry| {
-            for client in entry.client.iter_mut() {
+            if let Some(client) = &mut entry.client {
                 client.rebalance_timeout_ms = None;
             }
         });

@@ -231,8 +231,10 @@ impl LedPartition {
     async fn predecessor(&self) -> Result<Option<LeaderEpoch>, ErrorCode> {
         loop {
             match self.shares.parts.persister.summary(&self.key).await {
-                Ok(it) => {
-                    return Ok(Some(it.leader_epoch).filter(|&old| it.start_offset >= 0 && old < self.leader_epoch));
+                Ok(state) => {
+                    return Ok(
+                        Some(state.leader_epoch).filter(|&old| state.start_offset >= 0 && old < self.leader_epoch)
+                    );
                 }
                 Err(code) => self.before_retry(code).await?,
             }

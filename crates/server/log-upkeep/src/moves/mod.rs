@@ -305,7 +305,7 @@ fn move_log(
     tracing::info!(%partition, from = %from.path().display(), to = %to.path().display(), "moving a replica to another log directory");
     match to.move_log(log, from, Move::new(progress, &pace, &settled))? {
         Ok(removal) => {
-            for removal in removal {
+            if let Some(removal) = removal {
                 moves.logs.directories.later(removal);
             }
             tracing::info!(%partition, to = %to.path().display(), bytes = progress.bytes(), "moved a replica to another log directory");

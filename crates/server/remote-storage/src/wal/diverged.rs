@@ -29,8 +29,11 @@ const COMPACTED: &str = "compacted by a restored cluster, so the keys that it wr
 /// The content of `vltava/<incarnation>/epochs`. It outlives the metadata, which the next restored cluster deletes.
 pub(super) fn encode_first_epochs(records: &[MetadataRecord]) -> Bytes {
     let first = records.iter().filter_map(|record| {
-        let MetadataRecord::Partition(it) = record else { return None };
-        Some(((it.topic_id, it.partition_id), Mark { leader_epoch: it.leader_epoch, ..Mark::default() }))
+        let MetadataRecord::Partition(partition) = record else { return None };
+        Some((
+            (partition.topic_id, partition.partition_id),
+            Mark { leader_epoch: partition.leader_epoch, ..Mark::default() },
+        ))
     });
     encode_marks(&first.collect())
 }

@@ -250,7 +250,7 @@ impl Wal {
         }
         let owner = self.remote.owner().await?;
         let mut known = self.owner.lock();
-        let before = known.map(|it| it.0);
+        let before = known.map(|entry| entry.0);
         if before > Some(owner.incarnation) {
             return Err(RemoteError::Outdated);
         }

@@ -68,7 +68,7 @@ impl Directories {
         for (index, directory) in all.filter(|(_, directory)| directory.failure().is_none()) {
             match directory.leftovers() {
                 Ok(left) => {
-                    for removal in left.removal {
+                    if let Some(removal) = left.removal {
                         self.later(removal);
                     }
                     moving.push((index, left.moving));

@@ -103,7 +103,7 @@ impl Partition {
         let backlog = self.with_balancer_move(|moving| {
             moving.credit.spend(written.saturating_mul(moving.adding.len() as u64), bytes as u64)
         });
-        backlog.map_or(bytes, |it| it as usize)
+        backlog.map_or(bytes, |backlog| backlog as usize)
     }
 
     /// An estimate of the same on the new replica, which knows the leader's new records only by their offsets.

@@ -226,7 +226,7 @@ impl Context {
         self.forwarding_error.map_or(Ok(()), Err)?;
         let memory = Arc::new(self.node.memory.controller.acquire(self.memory).await);
         let decided = self.node.controller.ask_here(command, Some(memory.clone())).await;
-        for client in self.forwarded.iter() {
+        if let Some(client) = &self.forwarded {
             client.note(&decided);
         }
         if let Ok((answer, _)) = &decided {

@@ -236,7 +236,7 @@ impl LogDirectory {
         for partition in self.deleted_among(absent, &epochs)? {
             high_watermarks.remove(&partition);
             recovery_points.remove(&partition);
-            for run in run.iter_mut() {
+            if let Some(run) = &mut run {
                 run.remove_log(&partition);
             }
         }

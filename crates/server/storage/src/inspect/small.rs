@@ -160,23 +160,23 @@ fn index<E: IndexEntry>(content: &[u8]) -> (Vec<E>, Vec<Corruption>) {
 }
 
 impl From<AbortedTransaction> for Aborted {
-    fn from(it: AbortedTransaction) -> Aborted {
-        let AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset } = it;
+    fn from(aborted: AbortedTransaction) -> Aborted {
+        let AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset } = aborted;
         Aborted { producer_id, first_offset, last_offset, last_stable_offset }
     }
 }
 
 impl From<SnapshotEntry> for ProducerEntry {
-    fn from(it: SnapshotEntry) -> ProducerEntry {
+    fn from(entry: SnapshotEntry) -> ProducerEntry {
         ProducerEntry {
-            producer_id: it.producer_id,
-            epoch: it.epoch,
-            last_sequence: it.last_sequence,
-            last_offset: it.last_offset,
-            offset_delta: it.offset_delta,
-            timestamp_ms: it.timestamp,
-            coordinator_epoch: it.coordinator_epoch,
-            transaction_first_offset: it.transaction_first_offset,
+            producer_id: entry.producer_id,
+            epoch: entry.epoch,
+            last_sequence: entry.last_sequence,
+            last_offset: entry.last_offset,
+            offset_delta: entry.offset_delta,
+            timestamp_ms: entry.timestamp,
+            coordinator_epoch: entry.coordinator_epoch,
+            transaction_first_offset: entry.transaction_first_offset,
         }
     }
 }

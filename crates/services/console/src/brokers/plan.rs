@@ -105,19 +105,21 @@ pub(super) fn check(snapshot: &Snapshot, moves: &[Move]) -> Vec<Finding> {
         Finding::error("outdated", "the cluster has changed since the preview")
             .cause("these partitions have other replicas now, or a target broker is down")
             .remedy("preview the plan again")
-            .affecting(select(&|it, now| now.target() != it.from || !it.to.iter().all(|id| snapshot.is_alive(*id)))),
+            .affecting(select(&|planned, now| {
+                now.target() != planned.from || !planned.to.iter().all(|id| snapshot.is_alive(*id))
+            })),
         Finding::error("under-min-isr", "the factor is below min.insync.replicas")
             .cause("writes with acks=all would be on fewer replicas than the topic requires")
             .remedy("lower the topic's `min.insync.replicas` first")
-            .affecting(select(&|it, now| shrinks(it) && it.to.len() < now.min_isr)),
+            .affecting(select(&|planned, now| shrinks(planned) && planned.to.len() < now.min_isr)),
         Finding::error("not-in-isr", "a replica that would stay is not in the ISR")
             .cause("the plan would delete a complete replica and keep an incomplete one")
             .remedy("wait until it is in sync, or exclude its broker")
-            .affecting(select(&|it, now| shrinks(it) && !it.to.iter().all(|id| now.isr.contains(id)))),
+            .affecting(select(&|planned, now| shrinks(planned) && !planned.to.iter().all(|id| now.isr.contains(id)))),
         Finding::warning("no-spare-replica", "the topic would tolerate no failure")
             .cause("with one replica down, writes with acks=all fail")
             .remedy("keep the factor above `min.insync.replicas`")
-            .affecting(select(&|it, now| shrinks(it) && it.to.len() == now.min_isr)),
+            .affecting(select(&|planned, now| shrinks(planned) && planned.to.len() == now.min_isr)),
     ];
     findings.into_iter().flatten().collect()
 }

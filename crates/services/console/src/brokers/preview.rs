@@ -219,8 +219,8 @@ pub(super) async fn start(context: Context) -> Outcome {
         }
     }
 
-    if let Some(it) = findings.iter().find(|finding| finding.severity == health::finding::Severity::Error) {
-        form.fail(format!("Nothing was changed, because {}: {}.", it.problem, it.remedy.replace('`', "")));
+    if let Some(error) = findings.iter().find(|finding| finding.severity == health::finding::Severity::Error) {
+        form.fail(format!("Nothing was changed, because {}: {}.", error.problem, error.remedy.replace('`', "")));
     }
     if !form.is_valid() {
         return preview(&context, goal, form).await;

@@ -118,9 +118,11 @@ pub(super) async fn register(context: Context) -> Outcome {
                 .fail("The schema or the subject has changed since the check. Review the diff, and register again.");
         }
         Some(definition) => match registry.register(&page.subject, &definition, false).await {
-            Ok(it) => {
-                return context
-                    .redirect(super::path(&page.subject), &format!("The schema is registered with id {}.", it.id));
+            Ok(outcome) => {
+                return context.redirect(
+                    super::path(&page.subject),
+                    &format!("The schema is registered with id {}.", outcome.id),
+                );
             }
             Err(error) => page.form.fail(error),
         },

@@ -94,7 +94,8 @@ impl Decoder {
         let schema = payload.codec.schema();
         let message = payload.codec.message();
         let name = message.map_or("", |message| message.full_name());
-        let is_key = |key: &ShapeKey| matches!(key, ShapeKey::Registered(id, it) if *id == payload.id && it == name);
+        let is_key =
+            |key: &ShapeKey| matches!(key, ShapeKey::Registered(id, other) if *id == payload.id && other == name);
         let (shape, is_connect) = match self.shapes.iter().find(|(key, ..)| is_key(key)) {
             Some((_, shape, is_connect)) => (shape.clone(), *is_connect),
             None => {

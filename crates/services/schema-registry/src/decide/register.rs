@@ -116,9 +116,8 @@ fn assigned_numbers(
         return Err(
             match state.versions(subject, false).find(|version| *version.definition == *definition && version.id != id)
             {
-                Some(it) => {
-                    Code::IdDoesNotMatch.with(format!("The schema is registered with the id {}, not {id}.", it.id))
-                }
+                Some(existing) => Code::IdDoesNotMatch
+                    .with(format!("The schema is registered with the id {}, not {id}.", existing.id)),
                 None => Code::NotPermitted.with(format!("Subject {subject} is not in import mode")),
             },
         );

@@ -65,9 +65,12 @@ impl Writer {
                 }
                 self.raw("]")
             }
-            RawBsonRef::JavaScriptCodeWithScope(it) => {
-                self.raw(r#"{"$code": "#).string(it.code).raw(r#", "$scope": "#).document(it.scope, depth)?.raw("}")
-            }
+            RawBsonRef::JavaScriptCodeWithScope(script) => self
+                .raw(r#"{"$code": "#)
+                .string(script.code)
+                .raw(r#", "$scope": "#)
+                .document(script.scope, depth)?
+                .raw("}"),
             RawBsonRef::DbPointer(_) => self.pointer(value),
             _ => self.scalar(value),
         };
@@ -104,17 +107,17 @@ impl Writer {
             (B::Decimal128(number), _) => self.tagged("$numberDecimal", &number.to_string()),
             (B::ObjectId(id), _) => self.object_id(&id.bytes()),
             (B::DateTime(time), _) => self.date(time.timestamp_millis()),
-            (B::Timestamp(it), _) => {
-                self.raw(r#"{"$timestamp": {"t": "#).number(i64::from(it.time));
-                self.raw(r#", "i": "#).number(i64::from(it.increment)).raw("}}")
+            (B::Timestamp(stamp), _) => {
+                self.raw(r#"{"$timestamp": {"t": "#).number(i64::from(stamp.time));
+                self.raw(r#", "i": "#).number(i64::from(stamp.increment)).raw("}}")
             }
             (B::Binary(binary), _) => self.binary(binary),
-            (B::RegularExpression(it), style) => {
+            (B::RegularExpression(regex), style) => {
                 let [open, between, close] = match style {
                     Legacy => [r#"{"$regex": "#, r#", "$options": "#, "}"],
                     _ => [r#"{"$regularExpression": {"pattern": "#, r#", "options": "#, "}}"],
                 };
-                self.raw(open).string(it.pattern.as_str()).raw(between).string(it.options.as_str()).raw(close)
+                self.raw(open).string(regex.pattern.as_str()).raw(between).string(regex.options.as_str()).raw(close)
             }
             (B::Symbol(text), _) => self.tagged("$symbol", text),
             (B::JavaScriptCode(code), _) => self.tagged("$code", code),

@@ -75,14 +75,16 @@ impl Ids {
                 if let Some(path) = projection.as_ref().and_then(|projection| projection.emptied(&fields)) {
                     return Err(Error::data(format!("the id would omit all fields of `{path}`; list `{path}.**`")));
                 }
-                for projection in projection.iter() {
+                if let Some(projection) = &projection {
                     projection.apply(&mut fields);
                 }
                 Some(Bson::Document(fields)).filter(has_value)
             }
             Ids::Provided { side, is_uuid } => match (documents.require(*side)?.get(ID), is_uuid) {
                 (Some(Bson::String(text)), true) => Uuid::parse_str(text).ok().map(Bson::from),
-                (Some(id @ Bson::Binary(it)), true) if matches!(u8::from(it.subtype), 3 | 4) => Some(id.clone()),
+                (Some(id @ Bson::Binary(binary)), true) if matches!(u8::from(binary.subtype), 3 | 4) => {
+                    Some(id.clone())
+                }
                 (Some(Bson::Null), _) | (_, true) => None,
                 (id, false) => id.cloned(),
             },

@@ -296,7 +296,7 @@ impl WriteTask {
 impl SinkTask for WriteTask {
     async fn open(&mut self, partitions: &[(TopicPartition, Option<CommittedOffset>)]) -> Result<()> {
         for (partition, committed) in partitions {
-            for offset in committed.iter() {
+            if let Some(offset) = &committed {
                 self.commands.lease.stamps.open(partition, offset);
             }
         }

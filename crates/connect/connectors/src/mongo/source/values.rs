@@ -122,10 +122,10 @@ fn number(schema: &Schema, value: RawBsonRef<'_>, changes: &mut Changes) -> Opti
         (RawBsonRef::Int32(number), _) => number.into(),
         (RawBsonRef::Int64(number), _) => number,
         (RawBsonRef::DateTime(time), _) => time.timestamp_millis(),
-        (RawBsonRef::Timestamp(it), _) => {
-            Loss::TruncatedTime.note_if(it.increment != 0);
-            changes.note_if(it.increment != 0, INCREMENT);
-            i64::from(it.time) * 1000
+        (RawBsonRef::Timestamp(stamp), _) => {
+            Loss::TruncatedTime.note_if(stamp.increment != 0);
+            changes.note_if(stamp.increment != 0, INCREMENT);
+            i64::from(stamp.time) * 1000
         }
         _ => return None,
     };

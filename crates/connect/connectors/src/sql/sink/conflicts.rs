@@ -138,7 +138,7 @@ impl Conflicts {
                 && conflict.operation.columns.len() == conflict.operation.table.columns.len()
         };
         let mut deletes = Vec::new();
-        for conflict in self.0.values_mut().filter(|it| is_due(it)) {
+        for conflict in self.0.values_mut().filter(|conflict| is_due(conflict)) {
             Arc::make_mut(conflict).is_vacated = true;
             let mut delete = Operation { action: Action::Delete, ..conflict.operation.clone() };
             delete.columns.truncate(delete.key_count);

@@ -243,7 +243,7 @@ impl SqlSinkTask {
             }
         }
         for record in later.iter().filter(|record| is_truncate(&record.record) || end_of(record).is_some()) {
-            for session in self.session.iter_mut() {
+            if let Some(session) = &mut self.session {
                 session.sides.forget();
             }
             self.identities.expect_truncate(&record.origin.partition.topic);
@@ -521,7 +521,7 @@ impl SqlSinkTask {
                 }
 
                 // Another task may have replaced columns at the end of a read.
-                for session in self.session.iter_mut() {
+                if let Some(session) = &mut self.session {
                     session.tables.forget();
                 }
                 let no_rows = || (!self.topics.written.contains(&partition.topic)).then(|| NO_ROWS.to_owned());

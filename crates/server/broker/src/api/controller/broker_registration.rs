@@ -48,8 +48,8 @@ pub(crate) async fn handle(context: Context, request: BrokerRegistrationRequest)
         next_offset: 0,
     };
     let command = match replacement {
-        Some(it) if it.is_intact == Some(1) => Command::ReplaceIntactBroker(command, it.broker_epoch),
-        Some(it) => Command::ReplaceBroker(command, it.broker_epoch),
+        Some(replaced) if replaced.is_intact == Some(1) => Command::ReplaceIntactBroker(command, replaced.broker_epoch),
+        Some(replaced) => Command::ReplaceBroker(command, replaced.broker_epoch),
         None => Command::RegisterBroker(command),
     };
     let pick = |answer| if let Answer::RegisterBroker(result) = answer { Some(result) } else { None };

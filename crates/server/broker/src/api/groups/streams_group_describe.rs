@@ -101,14 +101,18 @@ macro_rules! topics {
     };
 }
 
-fn to_subtopology(it: Subtopology) -> response::Subtopology {
+fn to_subtopology(subtopology: Subtopology) -> response::Subtopology {
     response::Subtopology {
-        subtopology_id: it.id.into(),
-        source_topics: it.source_topics.into_iter().map(Str::from).collect(),
-        repartition_sink_topics: it.repartition_sink_topics.into_iter().map(Str::from).collect(),
-        state_changelog_topics: topics!(it.changelog_topics, StateChangelogTopic, StateChangelogTopicTopicConfig),
+        subtopology_id: subtopology.id.into(),
+        source_topics: subtopology.source_topics.into_iter().map(Str::from).collect(),
+        repartition_sink_topics: subtopology.repartition_sink_topics.into_iter().map(Str::from).collect(),
+        state_changelog_topics: topics!(
+            subtopology.changelog_topics,
+            StateChangelogTopic,
+            StateChangelogTopicTopicConfig
+        ),
         repartition_source_topics: topics!(
-            it.repartition_source_topics,
+            subtopology.repartition_source_topics,
             RepartitionSourceTopic,
             RepartitionSourceTopicTopicConfig
         ),

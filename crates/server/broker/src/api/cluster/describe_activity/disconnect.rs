@@ -35,7 +35,7 @@ pub(super) async fn handle(
     let history = context.begin_changes();
     if !context.allows(Operation::Alter, Resource::CLUSTER) {
         let code = ErrorCode::ClusterAuthorizationFailed;
-        for history in history.iter() {
+        if let Some(history) = &history {
             history.record(change.clone(), code.code());
         }
         return rejected(code, "Closing a user's connections needs Alter on the cluster.");

@@ -65,7 +65,7 @@ pub(super) async fn report(context: &Context, query: &ActivityQuery) -> Activity
         None => dependents::Found::default(),
     };
     let balancer = if query.balancer { load::balancer(context).await } else { None };
-    for heartbeat in query.heartbeat.iter() {
+    if let Some(heartbeat) = &query.heartbeat {
         history::note_heartbeat(context, heartbeat);
     }
 

@@ -123,7 +123,7 @@ impl Results {
         partition: Option<&Partition>,
         mut error: PartitionResponse,
     ) {
-        for partition in partition {
+        if let Some(partition) = partition {
             context.count_rejected(partition);
         }
         // This includes written batches: a truncation can remove one, and this broker can lead again before the next
