@@ -10,8 +10,8 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
+from commands import Terminal
 from options import TARGET, Options, is_ci, is_root
-from processes import Terminal
 from results import Result
 from tools import DEBIAN, Method, Tool, missing_tools
 

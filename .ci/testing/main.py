@@ -20,11 +20,11 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-import processes
 import short
+from commands import Background, Terminal
 from options import AREAS, ROOT, TARGET, Options
-from processes import Background, Terminal
 from results import Result, summarize
+from shared import processes
 from steps import STEPS, SUITE_PROGRAMS, Run, Step, downloads, linters
 from tools import search_path
 

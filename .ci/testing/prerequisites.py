@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from options import ROOT, TARGET
-from processes import Command
+from shared import Command
 
 FIRST_BUILD_GIGABYTES = 4
 # A compiler without the C library's headers, or without a linker, would fail minutes later.

@@ -2,20 +2,17 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from xml.etree import ElementTree
 
+from commands import Terminal
 from options import is_ci
-from processes import Command, Terminal
+from shared import Command, junit
 
 # CI keeps only the end of the output, so the failed tests of all steps share this many lines there.
 MAX_FAILURE_LINES = 30
-MAX_ERROR_LENGTH = 600
-# XML forbids these, and Rust's test harness copies them from a failed test's output.
-CONTROL_CHARACTERS = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f]")
 
 
 @dataclass
@@ -43,8 +40,7 @@ class Result:
         self.terminal.last_lines.clear()
 
     def fail_test(self, suite: str, name: str, error: str) -> None:
-        message = " ".join(error.split())
-        self.failures.append(Failure(suite, [f"test {name} ... FAILED", f"    {message[:MAX_ERROR_LENGTH]}"]))
+        self.failures.append(Failure(suite, junit.failure_lines(name, error)))
 
     def skip(self, reason: str) -> None:
         self.skips.append(f"{self.name}: {reason}")
@@ -67,13 +63,12 @@ class Result:
         passed, failed, skipped = self.passed, len(self.failures), len(self.skips)
         for file in files:
             try:
-                report = parse(file)
-            except (OSError, ValueError, ElementTree.ParseError) as error:
+                cases = junit.parse(file)
+            except (OSError, ElementTree.ParseError) as error:
                 self.fail(f"the test report {file.name} is missing or incomplete (exit code {code}): {error}")
                 continue
-            for suite in report.iter("testsuite"):
-                for case in suite.findall("testcase"):
-                    self.add(suite_name(file) if suite_name else suite.get("name", ""), case, is_libtest)
+            for case in cases:
+                self.add(suite_name(file) if suite_name else case.suite, case, is_libtest)
         if len(self.failures) > failed:
             return
         has_skips = len(self.skips) > skipped
@@ -85,20 +80,17 @@ class Result:
         elif self.passed == passed and not has_skips and not is_libtest:
             self.fail("the test runner ran no test")
 
-    def add(self, suite: str, case: ElementTree.Element, show_errors: bool) -> None:
-        error = next((child for child in case if child.tag in ("failure", "error")), None)
-        skipped = case.find("skipped")
+    def add(self, suite: str, case: junit.Case, show_errors: bool) -> None:
         name = test_name(suite, case)
-        if error is not None:
-            details = "\n".join(text for child in case for text in child.itertext())
+        if case.status is junit.Status.FAILED:
+            details = f"{case.details}\n{case.output}"
             if show_errors:
                 self.terminal.print(f"---- {name} ----\n{details}")
-            summary = error.get("message", "")
             # nextest's message is the first line of the details, which names only the thread.
-            self.fail_test(suite, name, details if details.lstrip().startswith(summary) else f"{summary} {details}")
-        elif skipped is not None:
-            reason = skipped.get("message") or skipped.text or "no reason given"
-            self.skips.append(f"{self.name}/{name.removeprefix('interop::')}: {reason}")
+            is_repeated = details.lstrip().startswith(case.message)
+            self.fail_test(suite, name, details if is_repeated else f"{case.message} {details}")
+        elif case.status is junit.Status.SKIPPED:
+            self.skips.append(f"{self.name}/{name.removeprefix('interop::')}: {case.message}")
         else:
             self.passed += 1
 
@@ -110,17 +102,11 @@ class Result:
         return [line for _, failure in ordered for line in failure.lines[-share:]][:limit]
 
 
-def parse(file: Path) -> ElementTree.Element:
-    text = CONTROL_CHARACTERS.sub("", file.read_text(errors="replace"))
-    # Rust's test harness writes the report to its standard output, after whatever the tests' child processes wrote.
-    return ElementTree.fromstring(text[text.index("<testsuite"):])
-
-
-def test_name(suite: str, case: ElementTree.Element) -> str:
-    group = case.get("classname", "")
+def test_name(suite: str, case: junit.Case) -> str:
+    group = case.group
     # Rust's test harness has two class names for "no module".
     is_redundant = suite.endswith(group) or group in ("crate", "integration")
-    parts = [suite, "" if is_redundant else group, case.get("name", "")]
+    parts = [suite, "" if is_redundant else group, case.name]
     return "_".join("::".join(part for part in parts if part).split())[:200]
 
 

@@ -19,8 +19,8 @@ from typing import Any
 
 import first_build
 from options import ROOT, SUITE_AREAS, Options
-from processes import cores
 from results import Result
+from shared import processes
 from tools import with_remedy
 
 WORKSPACE = ["--locked", "--workspace"]
@@ -158,7 +158,7 @@ class Tests:
 
     def threads(self) -> str:
         """Many tests of the short form wait for timers or servers, so three run on each core."""
-        return str(cores() * (3 if "VLTAVA_SHORT" in self.env else 1))
+        return str(processes.cores() * (3 if "VLTAVA_SHORT" in self.env else 1))
 
     def nextest(self, binaries: Sequence[Artifact], on_compiled: Callable[[], None]) -> None:
         profile = "long" if self.includes_ignored else "default"

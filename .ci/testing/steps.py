@@ -15,9 +15,9 @@ import first_build
 import install
 import rust
 from options import AREAS, SUITE_AREAS, Options
-from processes import Command
 from results import Result
 from rust import WORKSPACE, Artifact
+from shared import Command
 
 BINARY = Path("target/debug/vltava")
 # The variables that name compiled targets to the interop suites, which would otherwise wait for cargo's lock.

@@ -1,7 +1,8 @@
-"""The result of a suite, and its form as JUnit XML."""
+"""The result of a suite, and its form as JUnit XML. `interop/run` and `./test` both use this module."""
 
 import re
-from dataclasses import dataclass, field
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
 from enum import Enum
 from pathlib import Path
 from xml.etree import ElementTree
@@ -10,6 +11,7 @@ from harness.checks import PROPERTY
 
 # Terminal colors, and the characters that XML cannot contain.
 UNPRINTABLE = re.compile(r"\x1b\[[0-9;]*m|[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
+MAX_MESSAGE_LENGTH = 600
 
 
 class Status(Enum):
@@ -27,6 +29,11 @@ class Case:
     message: str = ""
     details: str = ""
     seconds: float = 0
+    # Where a report has the case: the name of its `testsuite`, and its class or module.
+    suite: str = field(default="", compare=False)
+    group: str = field(default="", compare=False)
+    # What the test has printed.
+    output: str = field(default="", compare=False)
 
 
 @dataclass
@@ -53,13 +60,36 @@ def cases_of(element: ElementTree.Element) -> list[Case]:
     return checks or [Case(name, seconds=seconds)]
 
 
+def cases_below(parent: ElementTree.Element) -> Iterator[Case]:
+    for element in parent:
+        if element.tag != "testcase":
+            yield from cases_below(element)
+        # An interrupted pytest leaves an element without a name for the test that was running.
+        elif element.get("name"):
+            output = "\n".join(child.text or "" for child in element if child.tag in ("system-out", "system-err"))
+            for case in cases_of(element):
+                yield replace(case, suite=parent.get("name", ""), group=element.get("classname", ""), output=output)
+
+
+def parse(file: Path) -> list[Case]:
+    """Raises `ElementTree.ParseError` if the report is incomplete."""
+    text = UNPRINTABLE.sub("", file.read_text(errors="replace"))
+    # Rust's test harness writes the report to its standard output, after whatever the tests' child processes wrote.
+    start = max(text.find("<testsuite"), 0)
+    return list(cases_below(ElementTree.fromstring(text[start:])))
+
+
 def read(file: Path) -> list[Case]:
+    """An incomplete report counts as a failed case."""
     try:
-        elements = ElementTree.fromstring(UNPRINTABLE.sub("", file.read_text(errors="replace"))).iter("testcase")
+        return parse(file)
     except ElementTree.ParseError as error:
         return [Case(file.name, Status.FAILED, f"the report is not valid XML: {error}")]
-    # An interrupted pytest leaves an element without a name for the test that was running.
-    return [case for element in elements if element.get("name") for case in cases_of(element)]
+
+
+def failure_lines(test: str, message: str) -> list[str]:
+    """A failed test in Cargo's format, which CI systems recognize."""
+    return [f"test {test} ... FAILED", f"    {' '.join(message.split())[:MAX_MESSAGE_LENGTH]}"]
 
 
 def write(result: Result, folder: Path) -> None:

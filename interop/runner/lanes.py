@@ -14,10 +14,8 @@ from runner import frameworks, processes
 from runner.catalog import Suite
 from runner.junit import Case, Result, Status
 
-# A container may be limited to a few of the machine's cores.
-CORES = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
 # Suites wait longer than they compute, so two run on each core, and one more. Each may need a gigabyte of memory.
-LANES = min(2 * CORES + 1, 6)
+LANES = min(2 * processes.cores() + 1, 6)
 
 
 @dataclass
@@ -84,6 +82,6 @@ def run_suites(suites: list[Suite], env: Mapping[str, str], is_short: bool) -> l
             series = pool.map(lambda jobs: [run_job(job, env, is_short) for job in jobs], schedule(suites, is_short))
             results = [result for some in series for result in some]
         except BaseException:
-            processes.INTERRUPTED.set()
+            processes.interrupt()
             raise
     return [merge(suite, [result for result in results if result.suite == suite.name]) for suite in suites]

@@ -2,9 +2,7 @@
 
 import os
 
-from runner.junit import Result, Status
-
-MAX_MESSAGE_LENGTH = 600
+from runner.junit import Result, Status, failure_lines
 
 
 def print_summary(results: list[Result]) -> int:
@@ -18,9 +16,8 @@ def print_summary(results: list[Result]) -> int:
             print(f"skipped {result.suite}::{case.name}: {case.message}")
     for result in results:
         for case in result.having(Status.FAILED):
-            # Cargo's format, which CI systems recognize.
-            print(f"test interop::{result.suite}::{'_'.join(case.name.split())[:100]} ... FAILED")
-            print(f"    {' '.join(case.message.split())[:MAX_MESSAGE_LENGTH]}")
+            test = f"interop::{result.suite}::{'_'.join(case.name.split())[:100]}"
+            print(*failure_lines(test, case.message), sep="\n")
     passed, failed, skipped = (sum(len(result.having(status)) for result in results) for status in Status)
     skips_fail = os.environ.get("CI") == "true" and skipped > 0
     if skips_fail:
