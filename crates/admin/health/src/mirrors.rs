@@ -13,6 +13,47 @@ pub use wire::mirror_response::Mirror;
 /// A longer lag is a warning.
 const MAX_LAG_MS: i64 = 60_000;
 
+/// The state of a mirror or of one of its topics, as a broker reports it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum State {
+    /// The mirror copies its topics.
+    Active,
+    /// An operator has paused the mirror.
+    Paused,
+    /// An existing topic is being truncated to the records that the source has too.
+    Rewinding,
+    /// The topic is being copied.
+    Mirroring,
+    /// The copy of the topic makes no progress, but can continue without an operator.
+    Stalled,
+    /// The copy of the topic cannot continue without an operator.
+    Failed,
+    /// The topic is being switched.
+    Stopping,
+    /// The topic, or each topic of the mirror, is switched and accepts writes.
+    Stopped,
+    /// A state of a later version.
+    Unknown,
+}
+
+impl State {
+    /// The state with this name in a response.
+    pub fn named(name: &str) -> State {
+        match name {
+            "active" => State::Active,
+            "paused" => State::Paused,
+            "rewinding" => State::Rewinding,
+            "mirroring" => State::Mirroring,
+            "stalled" => State::Stalled,
+            "failed" => State::Failed,
+            "stopping" => State::Stopping,
+            "stopped" => State::Stopped,
+            _ => State::Unknown,
+        }
+    }
+}
+
 /// Sends a request to the first broker that responds.
 pub async fn request(admin: &Admin, request: &MirrorRequest) -> Result<MirrorResponse, AdminError> {
     let brokers: Vec<NodeId> = admin.describe_cluster(false).await?.nodes.iter().map(|node| node.node.id).collect();
@@ -97,34 +138,37 @@ pub fn findings(mirror: &Mirror) -> Vec<Finding> {
         Some((some_of(&names), topics.first()?.error.to_string()))
     };
     let retry = format!("correct the cause, then run `vltava mirrors resume {name}`");
-    let failed = select(|topic| topic.state == "failed").map(|(topics, error)| {
+    let failed = select(|topic| State::named(&topic.state) == State::Failed).map(|(topics, error)| {
         Finding::error("mirror-failed", format!("mirror {name} has stopped copying {topics}"))
             .cause(error)
             .remedy(&retry)
     });
-    let stalled = select(|topic| topic.state == "stalled").map(|(topics, error)| {
+    let stalled = select(|topic| State::named(&topic.state) == State::Stalled).map(|(topics, error)| {
         Finding::warning("mirror-stalled", format!("mirror {name} cannot copy {topics}"))
             .cause(error)
             .remedy(format!("the mirror keeps trying; if the source is gone, run `vltava mirrors failover {name}`"))
     });
-    let behind = select(|topic| topic.state == "mirroring" && topic.lag_ms > MAX_LAG_MS).map(|(topics, _)| {
-        Finding::warning("mirror-lag", format!("mirror {name} is more than a minute behind in {topics}"))
-            .cause("it is catching up, or copies more slowly than the source grows")
-            .remedy("check the mirror's bytes.per.second, its quota at the source, and the network")
-    });
-    let paused = (mirror.state == "paused").then(|| {
+    let behind = select(|topic| State::named(&topic.state) == State::Mirroring && topic.lag_ms > MAX_LAG_MS).map(
+        |(topics, _)| {
+            Finding::warning("mirror-lag", format!("mirror {name} is more than a minute behind in {topics}"))
+                .cause("it is catching up, or copies more slowly than the source grows")
+                .remedy("check the mirror's bytes.per.second, its quota at the source, and the network")
+        },
+    );
+    let paused = (State::named(&mirror.state) == State::Paused).then(|| {
         Finding::warning("mirror-paused", format!("mirror {name} is paused"))
             .cause("an operator has paused it, and the source's retention continues")
             .remedy(format!("run `vltava mirrors resume {name}`"))
     });
-    let left = select(|topic| topic.state == "stopped" && topic.lag_records > 0).map(|(topics, _)| {
-        Finding::warning(
-            "mirror-left-behind",
-            format!("the source of mirror {name} has records of {topics} that are not here"),
-        )
-        .cause("they were not copied before a failover, or producers still write to the source")
-        .remedy(format!("stop those producers, recover the records, then run `vltava mirrors delete {name}`"))
-    });
+    let left =
+        select(|topic| State::named(&topic.state) == State::Stopped && topic.lag_records > 0).map(|(topics, _)| {
+            Finding::warning(
+                "mirror-left-behind",
+                format!("the source of mirror {name} has records of {topics} that are not here"),
+            )
+            .cause("they were not copied before a failover, or producers still write to the source")
+            .remedy(format!("stop those producers, recover the records, then run `vltava mirrors delete {name}`"))
+        });
     let problem = mirror
         .problems
         .first()

@@ -6,6 +6,7 @@ use std::time::Duration;
 use activity_reports::ActivityQuery;
 pub use activity_reports::balancer::Status;
 use activity_reports::balancer::Wait;
+use balancing::Reason;
 use health::finding::{Finding, Severity, named_are};
 use types::{NodeId, TopicPartition};
 use vltava_client::{Admin, AdminError, ConfigChange, ConfigResource, Execution};
@@ -51,7 +52,8 @@ pub async fn drained_brokers(admin: &Admin) -> Vec<NodeId> {
 pub async fn warning_for_cancel(admin: &Admin) -> Option<String> {
     let status = status(admin).await.ok()?.filter(|status| status.is_enabled)?;
     // The moves of a drain that has ended are listed until the next round.
-    let will_restart = status.moves.iter().any(|running| running.reason != "drain" || !status.draining.is_empty());
+    let will_restart =
+        status.moves.iter().any(|running| running.reason != Reason::Drain.name() || !status.draining.is_empty());
     will_restart.then(|| format!("the balancer will start its moves again; to stop it, run `{TURN_OFF}`"))
 }
 
@@ -146,18 +148,23 @@ async fn alter(admin: &Admin, change: ConfigChange) -> Result<(), AdminError> {
     admin.alter_configs([(ConfigResource::brokers(), vec![change])], Execution::Apply).await.into_values().collect()
 }
 
+/// A status has the reasons by name, because a later version can have more of them.
+fn is_one_of(name: &str, reasons: &[Reason]) -> bool {
+    reasons.iter().any(|reason| reason.name() == name)
+}
+
 /// What holds up the moves with one of these reasons, off one of these brokers. Without `ids`, off any broker.
-fn waits_of<'a>(status: &'a Status, reasons: &'a [&str], ids: &'a [NodeId]) -> impl Iterator<Item = &'a Wait> {
+fn waits_of<'a>(status: &'a Status, reasons: &'a [Reason], ids: &'a [NodeId]) -> impl Iterator<Item = &'a Wait> {
     let concerned =
-        status.waits.iter().filter(move |wait| wait.reason.as_deref().is_none_or(|reason| reasons.contains(&reason)));
+        status.waits.iter().filter(move |wait| wait.reason.as_deref().is_none_or(|reason| is_one_of(reason, reasons)));
     concerned
         .filter(move |wait| ids.is_empty() || wait.brokers.is_empty() || wait.brokers.iter().any(|id| ids.contains(id)))
 }
 
 /// The replicas of a drained broker move as lost ones after the timeout. What pauses all healing stops no drain.
 fn waits_of_drain<'a>(status: &'a Status, ids: &'a [NodeId]) -> impl Iterator<Item = &'a Wait> {
-    waits_of(status, &["drain", "lost"], ids)
-        .filter(|wait| wait.reason.as_deref() != Some("lost") || !wait.brokers.is_empty())
+    waits_of(status, &[Reason::Drain, Reason::Lost], ids)
+        .filter(|wait| wait.reason.as_deref() != Some(Reason::Lost.name()) || !wait.brokers.is_empty())
 }
 
 /// How drained brokers get replicas again.
@@ -168,13 +175,13 @@ pub(crate) fn end_of_drain(ids: &[NodeId]) -> String {
 }
 
 /// The reasons of the moves that would end a finding.
-fn reasons_of(check: &str) -> &'static [&'static str] {
+fn reasons_of(check: &str) -> &'static [Reason] {
     match check {
-        "broker-down" => &["lost", "drain"],
-        "disk-failed" => &["lost"],
-        "disk-low" => &["full-disk"],
-        "shared-rack" => &["racks", "replica-count"],
-        "uneven" => &["replica-count", "leader-count"],
+        "broker-down" => &[Reason::Lost, Reason::Drain],
+        "disk-failed" => &[Reason::Lost],
+        "disk-low" => &[Reason::Disk],
+        "shared-rack" => &[Reason::Racks, Reason::Replicas],
+        "uneven" => &[Reason::Replicas, Reason::Leaders],
         _ => &[],
     }
 }
@@ -280,7 +287,7 @@ fn note_progress(finding: &mut Finding, status: &Status, offline: &BTreeSet<Topi
     }
     let reasons = reasons_of(finding.check);
     let ids = finding.nodes.clone();
-    let moves = status.moves.iter().filter(|running| reasons.contains(&running.reason.as_str()));
+    let moves = status.moves.iter().filter(|running| is_one_of(&running.reason, reasons));
     let mut moves =
         moves.filter(|running| !offline.contains(&TopicPartition::new(running.topic.as_str(), running.partition)));
     let is_moving = moves

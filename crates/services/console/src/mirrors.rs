@@ -1,6 +1,7 @@
 //! The mirrors, with the state and the lag of their topics. Their settings are not shown.
 
 use askama::Template;
+use health::mirrors::State;
 use serde::Serialize;
 use types::SharedSort;
 
@@ -46,10 +47,10 @@ struct Topic {
 }
 
 pub(crate) fn tone(state: &str) -> &'static str {
-    match state {
-        "active" | "mirroring" => "ok",
-        "failed" => "bad",
-        "stalled" | "paused" => "warn",
+    match State::named(state) {
+        State::Active | State::Mirroring => "ok",
+        State::Failed => "bad",
+        State::Stalled | State::Paused => "warn",
         _ => "info",
     }
 }

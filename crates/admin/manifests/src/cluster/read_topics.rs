@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use health::mirrors::State;
 use health::snapshot::is_deleted;
 use types::TopicPartition;
 use vltava_client::{
@@ -193,7 +194,7 @@ impl Cluster {
             }
             Ok(mirrors) => {
                 for mirror in &mirrors {
-                    for topic in mirror.topics.iter().filter(|topic| topic.state != "stopped") {
+                    for topic in mirror.topics.iter().filter(|topic| State::named(&topic.state) != State::Stopped) {
                         let Some(state) = snapshot.topics.get_mut(topic.name.as_str()) else { continue };
                         state.mirror = Some(mirror.name.to_string());
                     }

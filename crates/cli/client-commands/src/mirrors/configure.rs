@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use health::mirrors::State;
 use terminal::exit::Failure;
 use terminal::output::{Report, Table, counted};
 use terminal::parse;
@@ -71,7 +72,7 @@ impl Configure {
         let mut table = Table::new(&["TOPIC", "PARTITIONS", "ACTION"]);
         for topic in &mirror.topics {
             let action = match topic.truncated_records {
-                _ if topic.state != "rewinding" => "create".to_owned(),
+                _ if State::named(&topic.state) != State::Rewinding => "create".to_owned(),
                 0 => "continue the existing topic".to_owned(),
                 count => format!("save and truncate {}, then continue", counted(count, "record")),
             };

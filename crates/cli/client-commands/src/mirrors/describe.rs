@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use clap::Args;
 use conditions::Subject;
 use health::finding::some_of;
+use health::mirrors::State;
 use serde_json::{Value, json};
 use terminal::exit::Failure;
 use terminal::output::{Report, Table, counted, dash};
@@ -90,7 +91,7 @@ impl Describe {
             }
             report.line("");
             report.table(&if self.partitions { partitions(mirror) } else { topics(mirror) }, "no topics");
-            if mirror.sync_age_ms >= 0 && mirror.state != "stopped" {
+            if mirror.sync_age_ms >= 0 && State::named(&mirror.state) != State::Stopped {
                 let groups = counted(mirror.group_count, "group");
                 let age = seconds(mirror.sync_age_ms);
                 report.line(format!("the offsets of {groups} were copied {age} s ago"));

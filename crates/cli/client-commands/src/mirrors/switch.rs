@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use health::finding::some_of;
+use health::mirrors::State;
 use runtime::Random;
 use terminal::exit::Failure;
 use terminal::output::{Report, counted, explain};
@@ -171,7 +172,7 @@ impl Switch {
 /// Returns the notes to print now. They are removed from this response and from later ones.
 fn take_notes_of_switch<'a>(response: &mut MirrorResponse, printed: &'a mut Vec<Str>) -> &'a [Str] {
     let first_new = printed.len();
-    let is_switched = |topic: &Topic| topic.state == "stopping" || topic.state == "stopped";
+    let is_switched = |topic: &Topic| matches!(State::named(&topic.state), State::Stopping | State::Stopped);
     let has_started = response.mirrors.first().is_some_and(|mirror| mirror.topics.iter().all(is_switched));
     for note in &response.notes {
         // A later request can end the suspension of retention, and repeats that note otherwise.

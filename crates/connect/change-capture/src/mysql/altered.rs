@@ -14,7 +14,7 @@ use super::catalog::Name;
 use super::input::malformed;
 use super::offset::Position;
 use super::server::Server;
-use super::statement::{Query, Statement};
+use super::statement::{Action, Query, Statement};
 use super::view::View;
 use super::wire::{Wire, if_available};
 
@@ -76,7 +76,7 @@ pub(super) async fn ddl_since(capture: &mut Capture, start: &Position) -> Result
             let query = Query::parse(&event).ok_or_else(|| malformed("a statement"))?;
             if let (_, Statement::Ddl(ddl)) = query.decode(&mut capture.catalog).await? {
                 for name in ddl.names {
-                    *found.entry(capture.server.stored_name(name)).or_default() |= ddl.action == "ALTER";
+                    *found.entry(capture.server.stored_name(name)).or_default() |= ddl.action == Action::Alter;
                 }
             }
         }

@@ -16,7 +16,7 @@ use super::events::Source;
 use super::input::{Input, malformed, text};
 use super::offset::{Cursor, Position};
 use super::rows::{self, Layout};
-use super::statement::{Ddl, Query, Statement, altered_defaults};
+use super::statement::{Action, Ddl, Query, Statement, altered_defaults};
 use super::table::Table;
 use super::table_map::{self, TableMap};
 use super::{history, schema_changes, signals, unlogged};
@@ -417,7 +417,7 @@ impl<'a> Changes<'a> {
         let Capture { server, settings, columns, .. } = &mut *self.capture;
         let time_us = self.source.time_us;
         let Some(first) = ddl.names.first() else { return Ok(()) };
-        if ddl.action == "DROP" {
+        if ddl.action == Action::Drop {
             for name in &ddl.names {
                 columns.take_moved_names(name);
             }
@@ -462,7 +462,7 @@ impl<'a> Changes<'a> {
         let has_ids = server.variable("binlog_alter_two_phase") != "ON";
         let is_followed = has_ids && Parsed::new(sql, server.is_mariadb).only_renames_columns();
 
-        let first = ddl.names.first().filter(|_| ddl.action == "ALTER");
+        let first = ddl.names.first().filter(|_| ddl.action == Action::Alter);
         let mut changes_rows =
             ddl.changes_rows || first.is_some_and(|name| self.capture.columns.reuses_name(name, sql));
         if let Some(name) = first.filter(|_| ddl.changes_index && !changes_rows) {
@@ -515,13 +515,13 @@ impl<'a> Changes<'a> {
             let is_in_database = settings.captures_database(name)?;
             let is_captured = is_in_database && (name.table.is_empty() || settings.captures(name)?);
             if settings.config.flag("include.schema.changes") && (is_captured || (is_in_database && has_all_tables)) {
-                let is_dropped = ddl.action == "DROP" && !name.table.is_empty();
+                let is_dropped = ddl.action == Action::Drop && !name.table.is_empty();
                 let definition = match is_captured && !is_dropped && !name.table.is_empty() {
                     true => schema_changes::definition_after(capture, name, &self.source).await?,
                     false => None,
                 };
                 let sql = if is_dropped { format!("DROP TABLE {}", name.sql()) } else { sql.to_string() };
-                capture.events.schema_change(ddl.action, name, definition.as_ref(), &sql, &self.source);
+                capture.events.schema_change(ddl.action.name(), name, definition.as_ref(), &sql, &self.source);
             }
 
             // A table map does not show a new default, and may lack the names of the columns.
@@ -534,7 +534,7 @@ impl<'a> Changes<'a> {
             self.backfill.invalidate(&mut capture.queue, name, ddl.renames);
             capture.repairs.note_ddl();
             // A dropped database stays remembered, because each of its tables can return later.
-            if ddl.action == "CREATE" && !name.table.is_empty() {
+            if ddl.action == Action::Create && !name.table.is_empty() {
                 capture.repairs.report_new(&mut capture.queue, &name.to_string());
             }
             capture.server.check_cascades(name, sql)?;

@@ -20,7 +20,7 @@ use super::offset::{Position, position_text};
 use super::schema_changes::{MAX_LOOKAHEAD_BYTES, definition_after};
 use super::server::Server;
 use super::shape::{Shape, charset_of, check_labels};
-use super::statement::Ddl;
+use super::statement::{Action, Ddl};
 use super::table_map::TableMap;
 use crate::debezium::coverage;
 use crate::debezium::packed::checksum;
@@ -175,16 +175,16 @@ pub(super) async fn apply(
 
     // `None` removes an entry, and a shape without columns is not known.
     let mut changes: Vec<(Name, Option<Shape>)> = Vec::new();
-    if ddl.action == "CREATE" && parsed.is_conditional() && history.shapes.contains_key(name) {
+    if ddl.action == Action::Create && parsed.is_conditional() && history.shapes.contains_key(name) {
         return Ok(());
     } else if name.table.is_empty() {
         let tables = history.shapes.keys().filter(|table| ddl.changes_rows && table.database == name.database);
         changes.extend(tables.map(|table| (table.clone(), None)));
         let shape = Shape { charset: parsed.charset().unwrap_or_default(), ..Shape::default() };
-        changes.push((name.clone(), Some(shape).filter(|_| ddl.action != "DROP")));
-    } else if ddl.action == "DROP" {
+        changes.push((name.clone(), Some(shape).filter(|_| ddl.action != Action::Drop)));
+    } else if ddl.action == Action::Drop {
         changes.extend(ddl.names.iter().map(|name| (name.clone(), None)));
-    } else if ddl.action == "CREATE" {
+    } else if ddl.action == Action::Create {
         let charset = history.shapes.get(&Name::new(&name.database, "")).map_or("", |shape| &shape.charset);
         let shape = parsed
             .like(database)

@@ -81,10 +81,29 @@ pub(super) enum Statement {
     Other,
 }
 
+/// What a DDL statement does. RENAME TABLE and the statements about indexes count as `Alter`.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) enum Action {
+    Create,
+    #[default]
+    Alter,
+    Drop,
+}
+
+impl Action {
+    /// The name in a schema change event.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Action::Create => "CREATE",
+            Action::Alter => "ALTER",
+            Action::Drop => "DROP",
+        }
+    }
+}
+
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Ddl {
-    /// `CREATE`, `ALTER` or `DROP`.
-    pub action: &'static str,
+    pub action: Action,
     /// The name of a database has an empty table.
     pub names: Vec<Name>,
     /// Whether it can remove, add or convert rows.
@@ -219,10 +238,10 @@ impl Parser<'_> {
                 }
                 Statement::Rebuild(names)
             }
-            "CREATE" => self.ddl("CREATE", false),
-            "ALTER" => self.ddl("ALTER", false),
-            "RENAME" => self.ddl("ALTER", true),
-            "DROP" => self.ddl("DROP", false),
+            "CREATE" => self.ddl(Action::Create, false),
+            "ALTER" => self.ddl(Action::Alter, false),
+            "RENAME" => self.ddl(Action::Alter, true),
+            "DROP" => self.ddl(Action::Drop, false),
             _ => Statement::Other,
         }
     }
@@ -238,9 +257,9 @@ impl Parser<'_> {
         !all.split(ends_clause).all(is_harmless)
     }
 
-    fn ddl(&mut self, action: &'static str, renames: bool) -> Statement {
+    fn ddl(&mut self, action: Action, renames: bool) -> Statement {
         self.eat("ONLINE");
-        let changes_rows = self.eat("OR IGNORE") || action == "DROP" || renames;
+        let changes_rows = self.eat("OR IGNORE") || action == Action::Drop || renames;
         let mut ddl = Ddl { action, changes_rows, renames, ..Ddl::default() };
         let has_primary = tokens(self.rest).any(|token| token.0.eq_ignore_ascii_case("PRIMARY"));
         let is_unique = self.has("UNIQUE");
@@ -251,28 +270,28 @@ impl Parser<'_> {
             ddl.names.push(Name::new(&name, ""));
         } else if self.eat("INDEX") && self.seek("ON") {
             let names = vec![self.name()];
-            let changes_index = action == "DROP" || is_unique;
-            ddl = Ddl { action: "ALTER", names, changes_rows: has_primary, changes_index, ..Ddl::default() };
-        } else if action == "CREATE" && self.eat("TEMPORARY") && self.eat("TABLE") {
+            let changes_index = action == Action::Drop || is_unique;
+            ddl = Ddl { action: Action::Alter, names, changes_rows: has_primary, changes_index, ..Ddl::default() };
+        } else if action == Action::Create && self.eat("TEMPORARY") && self.eat("TABLE") {
             return Statement::Temporary(self.name());
         } else if self.eat("TABLE TABLES") {
             ddl.names.push(self.name());
-            if action == "CREATE"
+            if action == Action::Create
                 && (self.has("SELECT TABLE") || self.has_pair(|token, next| is(token, "VALUES") && is(next, "( ROW")))
             {
                 return Statement::Change(ddl.names.pop());
             }
             ddl.has_boolean = self.has("BOOL BOOLEAN");
-            ddl.changes_rows |= action == "ALTER" && self.alters_rows();
+            ddl.changes_rows |= action == Action::Alter && self.alters_rows();
             let drops_index = self.has_pair(|verb, object| is(verb, "DROP") && is(object, "INDEX KEY CONSTRAINT"));
-            ddl.changes_index = action == "ALTER" && (is_unique || drops_index);
-            let is_list = action == "DROP" || renames;
+            ddl.changes_index = action == Action::Alter && (is_unique || drops_index);
+            let is_list = action == Action::Drop || renames;
             while self.seek(if is_list { ", TO" } else { "RENAME TABLE" }) {
                 if !self.eat("COLUMN INDEX KEY") {
                     self.skip("TO AS");
                     ddl.names.push(self.name());
                     ddl.changes_rows = true;
-                    ddl.renames = action == "ALTER";
+                    ddl.renames = action == Action::Alter;
                 }
             }
         } else {

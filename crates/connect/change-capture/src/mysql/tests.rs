@@ -64,7 +64,7 @@ fn statements_name_their_tables() {
             Statement::Change(name) => format!("change {}", name.map(|name| name.to_string()).unwrap_or_default()),
             Statement::Ddl(ddl) => {
                 let names = Vec::from_iter(ddl.names.iter().map(ToString::to_string)).join(" ");
-                format!("{} {names} {}", ddl.action, ddl.changes_rows)
+                format!("{} {names} {}", ddl.action.name(), ddl.changes_rows)
             }
             Statement::Temporary(name) => format!("temporary {name}"),
             Statement::Rebuild(names) => {

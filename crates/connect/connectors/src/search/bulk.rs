@@ -6,7 +6,7 @@ use std::sync::Arc;
 use connect_api::{Config, Error, Result, SinkOffsets, SinkRecord, TaskHost};
 use serde_json::Value;
 
-use super::document::{Operation, Version};
+use super::document::{Action, Operation, Version};
 use super::existing::Replays;
 use super::server::{Response, Server};
 
@@ -138,7 +138,7 @@ impl Writer {
         for (mut operation, item) in sent {
             // The document is deleted already. A delete with a higher version has no alias to fence it, so a late copy
             // could remove a document that starts at version 0 after `index.gc_deletes`.
-            let is_deleted = operation.action == "delete"
+            let is_deleted = operation.action == Action::Delete
                 && operation.alias.is_some()
                 && matches!(operation.version, Version::Unread(1..))
                 && item.error_type() == "document_missing_exception";
@@ -151,8 +151,9 @@ impl Writer {
                 continue;
             }
 
-            let is_ordered_by_server = operation.action == "create" || matches!(operation.version, Version::Header(_));
-            let is_absent = operation.action == "delete" && item.status == 404;
+            let is_ordered_by_server =
+                operation.action == Action::Create || matches!(operation.version, Version::Header(_));
+            let is_absent = operation.action == Action::Delete && item.status == 404;
             let is_conflict = operation.version == Version::Offset && item.status == 409;
             if item.is_success() || is_absent || is_conflict {
                 if is_ordered_by_server || operation.id.as_ref().is_none_or(|id| !repeated.contains(id)) {
@@ -163,7 +164,7 @@ impl Writer {
                 let is_tolerated = self.config.text("behavior.on.malformed.documents") != "fail";
                 self.reject(operation.record, Error::data(item.describe()), is_tolerated).await?;
                 continue;
-            } else if item.status == 409 && operation.action == "create" {
+            } else if item.status == 409 && operation.action == Action::Create {
                 existing.push((operation, item));
                 continue;
             } else if item.status == 409 && is_ordered_by_server {

@@ -23,10 +23,33 @@ pub(super) enum Version {
     Absent(i64),
 }
 
+/// An action of the bulk API.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Action {
+    /// Adds the document, and fails if it exists.
+    Create,
+    /// Adds or replaces the document.
+    Index,
+    /// Merges the fields into the document.
+    Update,
+    Delete,
+}
+
+impl Action {
+    fn name(self) -> &'static str {
+        match self {
+            Action::Create => Action::Create,
+            Action::Index => Action::Index,
+            Action::Update => Action::Update,
+            Action::Delete => Action::Delete,
+        }
+    }
+}
+
 #[derive(Clone)]
 pub(super) struct Operation<'a> {
     pub record: &'a SinkRecord,
-    pub action: &'static str,
+    pub action: Action,
     pub index: Text,
     /// See [`fence`](super::fence).
     pub alias: Option<Text>,
@@ -45,16 +68,16 @@ impl Operation<'_> {
 
     pub(super) fn write(&self, out: &mut Vec<u8>) {
         let (action, lines): (_, [&[u8]; 3]) = match (self.action, self.version) {
-            (_, Version::Unread(_)) => ("update", [b"{\"doc\":", b"{}", b"}\n"]),
-            ("delete", _) => ("delete", [b"", b"", b""]),
-            ("update", Version::Absent(_)) => ("index", [b"", &self.body, b"\n"]),
-            ("update", Version::Present(..)) => ("update", [b"{\"doc\":", &self.body, b"}\n"]),
-            ("update", _) => ("update", [b"{\"doc\":", &self.body, b",\"doc_as_upsert\":true}\n"]),
+            (_, Version::Unread(_)) => (Action::Update, [b"{\"doc\":", b"{}", b"}\n"]),
+            (Action::Delete, _) => (Action::Delete, [b"", b"", b""]),
+            (Action::Update, Version::Absent(_)) => (Action::Index, [b"", &self.body, b"\n"]),
+            (Action::Update, Version::Present(..)) => (Action::Update, [b"{\"doc\":", &self.body, b"}\n"]),
+            (Action::Update, _) => (Action::Update, [b"{\"doc\":", &self.body, b",\"doc_as_upsert\":true}\n"]),
             (action, _) => (action, [b"", &self.body, b"\n"]),
         };
-        out.extend(["{\"", action, "\":{\"_index\":"].into_iter().flat_map(str::bytes));
+        out.extend(["{\"", action.name(), "\":{\"_index\":"].into_iter().flat_map(str::bytes));
         // A delete does not support `require_alias`, and would create an index in place of a removed alias.
-        let alias = self.alias.as_ref().filter(|_| action != "delete");
+        let alias = self.alias.as_ref().filter(|_| action != Action::Delete);
         json::write_string(out, alias.unwrap_or(&self.index));
         if alias.is_some() {
             out.extend_from_slice(b",\"require_alias\":true");
@@ -123,12 +146,12 @@ impl Encoder {
         let SinkRecord { record, origin } = whole;
         let uses_key = self.uses_key(record);
         let action = match record.value.value.is_null() {
-            true if self.config.text(NULLS) == "delete" => "delete",
+            true if self.config.text(NULLS) == "delete" => Action::Delete,
             true => return Err(Error::data(format!("the value is null; set `{NULLS}` to `delete` or `ignore`"))),
-            false if !uses_key && self.keeps_positions => "create",
-            false if self.upserts => "update",
-            false if self.is_stream => "create",
-            false => "index",
+            false if !uses_key && self.keeps_positions => Action::Create,
+            false if self.upserts => Action::Update,
+            false if self.is_stream => Action::Create,
+            false => Action::Index,
         };
         // A transform can merge topics, so only the original one makes this id unique.
         let position = || format!("{}+{}+{}", origin.partition.topic, origin.partition.partition, origin.offset);
@@ -141,7 +164,7 @@ impl Encoder {
             None => Version::Offset,
         };
         let mut body = Vec::new();
-        if action != "delete" {
+        if action != Action::Delete {
             let (written, losses) = Losses::of(|| self.document(&mut body, record));
             written?;
             for loss in losses {

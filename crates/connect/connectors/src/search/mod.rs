@@ -29,7 +29,7 @@ use futures_util::future::join_all;
 
 use bulk::Writer;
 use conflicts::Conflicts;
-use document::{Encoder, Operation, Version};
+use document::{Action, Encoder, Operation, Version};
 use existing::Replays;
 use fence::Fences;
 use indices::Indices;
@@ -129,7 +129,7 @@ impl SearchTask {
         }
 
         // Until it is fenced or has ended, a late request can undo the deletes of this batch. So they are repeated.
-        let mut deletes = [Vec::from_iter(last.into_values().filter(|operation| operation.action == "delete"))];
+        let mut deletes = [Vec::from_iter(last.into_values().filter(|operation| operation.action == Action::Delete))];
         for operation in deletes[0].iter_mut().filter(|operation| operation.is_conditional()) {
             operation.version = Version::Unread(0);
         }

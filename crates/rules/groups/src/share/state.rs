@@ -257,7 +257,8 @@ impl StateTopics {
 
     fn record_result(&mut self, order: &StateOrder, failures: &StateFailures) {
         let failed_topics: BTreeSet<Uuid> = failures.keys().map(|(id, _)| *id).collect();
-        for (&(id, number), change) in order.changes.iter().filter(|(partition, _)| !failures.contains_key(*partition)) {
+        for (&(id, number), change) in order.changes.iter().filter(|(partition, _)| !failures.contains_key(*partition))
+        {
             if *change == StateChange::Delete {
                 if !failed_topics.contains(&id) {
                     self.remove(&id);

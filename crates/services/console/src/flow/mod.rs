@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use activity_reports::{ActivityQuery, ClientRate, GroupLag, Selection};
 use askama::Template;
+use health::mirrors::State;
 use serde::Serialize;
 use types::SharedSort;
 use wire::DescribeActivityRequest;
@@ -308,7 +309,7 @@ async fn add_groups(
 fn add_mirror(topics: &mut BTreeMap<String, Topic>, mirror: &health::mirrors::Mirror) {
     for mirrored in &mirror.topics {
         let Some(topic) = topics.get_mut(mirrored.name.as_str()) else { continue };
-        let state = Some(mirrored.state.to_string()).filter(|state| state != "mirroring");
+        let state = Some(mirrored.state.to_string()).filter(|state| State::named(state) != State::Mirroring);
         let mut lag = Lag::default();
         lag.records = Some(mirrored.lag_records).filter(|records| *records >= 0);
         lag.lag_records = lag.records;
