@@ -6,7 +6,7 @@ use std::time::Duration;
 use activity_reports::ActivityQuery;
 pub use activity_reports::balancer::Status;
 use activity_reports::balancer::Wait;
-use balancing::Reason;
+use balancing::plan::Reason;
 use health::finding::{Finding, Severity, named_are};
 use types::{NodeId, TopicPartition};
 use vltava_client::{Admin, AdminError, ConfigChange, ConfigResource, Execution};
