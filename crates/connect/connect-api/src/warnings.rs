@@ -109,7 +109,7 @@ impl Warnings {
 
     /// Passes future warnings, retries and differences on, as from a configuration that is derived from `other`'s.
     pub fn pass_to(&self, other: &Warnings) {
-        for observer in other.observer() {
+        if let Some(observer) = other.observer() {
             self.observe(observer);
         }
         let other = other.clone();

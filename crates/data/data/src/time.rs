@@ -119,7 +119,7 @@ fn write_digits(mut value: i64, width: usize, out: &mut Vec<u8>) {
     let mut digits = [0; 9];
     for digit in digits[..width].iter_mut().rev() {
         *digit = b'0' + (value % 10) as u8;
-        value = value / 10;
+        value /= 10;
     }
     out.extend_from_slice(&digits[..width]);
 }

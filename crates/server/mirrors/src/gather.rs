@@ -59,7 +59,7 @@ impl Gathered {
             let log_end = if replica.error == NOT_REWOUND { Offset::MAX } else { replica.log_end_offset };
             self.log_ends.insert((node, key.clone()), log_end);
             if replica.error == DOWNLOADED {
-                self.downloaded.insert(node, key.clone());
+                self.downloaded.insert((node, key.clone()));
             }
             if replica.is_leader && view.image.leader_of(&key.0, key.1) == Some(node) {
                 self.leaders.insert(key, replica);

@@ -143,10 +143,9 @@ async fn read_until(
             history.notes.push("retention has deleted older changes".to_owned());
         } else if let Some(start_ms) =
             page.start_ms.filter(|start_ms| query.since_ms.is_some_and(|since_ms| since_ms < *start_ms))
+            && page.next_offset.is_none()
         {
-            if page.next_offset.is_none() {
-                history.notes.push(late_start(reports.now_ms - start_ms));
-            }
+            history.notes.push(late_start(reports.now_ms - start_ms));
         }
 
         let is_over = found >= limit || history.failure.is_some();

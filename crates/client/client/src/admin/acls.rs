@@ -101,9 +101,10 @@ impl Admin {
                 }
                 let found = response.resources.iter().flat_map(|resource| {
                     let entries = resource.acls.iter();
-                    let entry = |acl: &wire::describe_acls_response::Acl| {
-                        let codes = [resource.resource_type, resource.pattern_type, acl.operation, acl.permission_type];
-                        acl(codes, &resource.resource_name, &acl.principal, &acl.host)
+                    let entry = |found: &wire::describe_acls_response::Acl| {
+                        let codes =
+                            [resource.resource_type, resource.pattern_type, found.operation, found.permission_type];
+                        acl(codes, &resource.resource_name, &found.principal, &found.host)
                     };
                     entries.filter_map(entry).collect::<Vec<_>>()
                 });
@@ -165,9 +166,9 @@ impl Admin {
             let call = Call::new("delete_acls", is_controller_retry);
             self.rounds(call, Route::Any, filters, build, |filters, response| {
                 let outcomes = response.filter_results.into_iter().map(|result| {
-                    let deleted = result.matching_acls.iter().filter_map(|acl| {
-                        let codes = [acl.resource_type, acl.pattern_type, acl.operation, acl.permission_type];
-                        acl(codes, &acl.resource_name, &acl.principal, &acl.host)
+                    let deleted = result.matching_acls.iter().filter_map(|found| {
+                        let codes = [found.resource_type, found.pattern_type, found.operation, found.permission_type];
+                        acl(codes, &found.resource_name, &found.principal, &found.host)
                     });
                     let deleted = deleted.collect();
                     // If one ACL could not be deleted, the whole filter fails with its error.

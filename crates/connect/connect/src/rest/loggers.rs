@@ -85,7 +85,7 @@ impl Levels {
             let mut new: Vec<_> = state.loggers.iter().filter(|(_, (_, offset))| *offset >= since).collect();
             new.shared_sort_by_key(|(_, (_, offset))| offset);
             for (name, (level, _)) in new {
-                for level in level.parse() {
+                if let Ok(level) = level.parse() {
                     drop(self.set(name, level));
                 }
             }

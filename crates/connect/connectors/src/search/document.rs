@@ -38,10 +38,10 @@ pub(super) enum Action {
 impl Action {
     fn name(self) -> &'static str {
         match self {
-            Action::Create => Action::Create,
-            Action::Index => Action::Index,
-            Action::Update => Action::Update,
-            Action::Delete => Action::Delete,
+            Action::Create => "create",
+            Action::Index => "index",
+            Action::Update => "update",
+            Action::Delete => "delete",
         }
     }
 }

@@ -93,7 +93,7 @@ fn write_escaped<const SURROGATES: bool>(out: &mut Vec<u8>, text: &str) {
         while let Some(position) = rest.as_bytes().iter().position(needs_escape) {
             out.extend_from_slice(&rest.as_bytes()[..position]);
             let mut letters = rest[position..].chars();
-            for letter in letters.next() {
+            if let Some(letter) = letters.next() {
                 write_escape(out, letter);
             }
             rest = letters.as_str();

@@ -43,7 +43,7 @@ pub(super) fn quote(bytes: &[u8]) -> String {
             }
         }
         for byte in chunk.invalid().iter() {
-            write!(out, "\\{byte:03o}");
+            let _ = write!(out, "\\{byte:03o}");
         }
     }
     out + "\""

@@ -63,7 +63,7 @@ fn has_valid_end(block: &[u8]) -> Option<bool> {
         while continues {
             let byte = *block.get(*at)?;
             *at += 1;
-            length = length + usize::from(byte);
+            length += usize::from(byte);
             continues = byte == 0xff;
         }
         Some(length)

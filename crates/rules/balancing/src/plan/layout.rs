@@ -117,7 +117,7 @@ impl<'a> Layout<'a> {
             changed: BTreeMap::new(),
             steps: Cell::new(0),
         };
-        for partition in (0..layout.partitions.len()) {
+        for partition in 0..layout.partitions.len() {
             layout.account(partition, true);
         }
         layout

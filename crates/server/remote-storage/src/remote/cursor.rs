@@ -129,7 +129,7 @@ impl<'c> Cursor<'c> {
                 self.offsets.start = header.next_offset();
             }
 
-            open.position = open.position + header.size() as u32;
+            open.position += header.size() as u32;
             open.previous_end = Some(header.next_offset());
         }
         Ok(())

@@ -33,7 +33,7 @@ impl Inventory {
     pub(super) fn plan(&self) -> Plan {
         let spans: Vec<_> = self.segments.iter().map(|segment| span(segment)).collect();
         let mut plan = rebuild::plan(&spans, &self.sections, self.mark);
-        for stored in self.stored {
+        if let Some(stored) = self.stored {
             plan.compare_with(stored, self.mark);
         }
         plan

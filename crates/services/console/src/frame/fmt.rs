@@ -133,7 +133,7 @@ fn grouped(number: f64) -> String {
 fn scaled(mut number: f64, step: f64, units: &[&str]) -> String {
     let mut index = 0;
     while number.abs() >= step - 0.5 && index + 1 < units.len() {
-        number = number / step;
+        number /= step;
         index += 1;
     }
     three_digits(number) + units[index]

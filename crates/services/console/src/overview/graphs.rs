@@ -120,7 +120,7 @@ impl<'a> History<'a> {
             samples.iter().filter(|sample| (self.start_ms..self.end_ms).contains(&sample.at_ms) && value(sample) >= 0.0)
         {
             let (sum, count) = &mut sums[((sample.at_ms - self.start_ms) / self.step_ms) as usize];
-            *sum = *sum + value(sample);
+            *sum += value(sample);
             *count += 1.0;
         }
         sums.into_iter().map(|(sum, count)| (count > 0.0).then(|| sum / count)).collect()

@@ -109,7 +109,7 @@ impl Worker<'_> {
                     objects_of(id.kind, name_of(id)).iter().any(|other| other != id && owned.contains_key(other));
                 let is_kept = has_both && claim.transfer.is_some() && claim.presence == Presence::Orphaned;
                 if claim.is_orphaned() && !is_kept {
-                    declared.insert(id.clone(), Presence::Declared);
+                    declared.push((id.clone(), Presence::Declared));
                 }
             } else if let Some(Evidence { resource, version, is_doubted, witness, .. }) = evidence.filter(is_valid) {
                 let removal = Removal::new(id.kind, name_of(id).to_owned(), Instant::now());

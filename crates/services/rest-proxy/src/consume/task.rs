@@ -217,10 +217,10 @@ impl Task {
                 let page = self.read(&read, &mut reply).await;
                 self.was_superseded = matches!(page, Ok(None));
                 self.prefetch.renew();
-                if let Err(Ok(Some(Page { cursor: Some(_), .. }))) = reply.send(page) {
-                    if let Some(sent) = self.last_response.lock().as_ref() {
-                        sent.delivery.report(Outcome::Lost);
-                    }
+                if let Err(Ok(Some(Page { cursor: Some(_), .. }))) = reply.send(page)
+                    && let Some(sent) = self.last_response.lock().as_ref()
+                {
+                    sent.delivery.report(Outcome::Lost);
                 }
             }
             Command::Change(action, reply) => drop(reply.send(Box::pin(self.change(action)).await)),

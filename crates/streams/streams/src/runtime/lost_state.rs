@@ -315,7 +315,7 @@ impl<'a> Survey<'a> {
         if last_position(&latest, inputs, evidence) != Some(position) {
             return Err(Fault::Retry(format!("another member has committed to {}", evidence.changelog)));
         }
-        let problem = format!("{}, the changelog of store {}, {event}", it.changelog, it.store.name);
+        let problem = format!("{}, the changelog of store {}, {event}", evidence.changelog, evidence.store.name);
         if self.instance.config.lost_state == LostState::Stop {
             return Err(stop(self.instance, &problem));
         }
@@ -509,7 +509,8 @@ async fn compare_position(
     if is_newer && !is_repaired {
         return Ok(Some("is newer than the committed offsets, so records would count twice"));
     }
-    Ok((it.has_moved && count == 0 && records > 0 && offset >= it.range.start).then_some("lacks the last commit"))
+    Ok((evidence.has_moved && count == 0 && records > 0 && offset >= evidence.range.start)
+        .then_some("lacks the last commit"))
 }
 
 /// Appends all entries of the local copy to the changelog, and returns its new end. It can be repeated after a crash.

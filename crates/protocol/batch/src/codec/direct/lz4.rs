@@ -118,7 +118,7 @@ fn take_length(rest: &mut &[u8], nibble: u8) -> Option<usize> {
     let mut continues = nibble == 0x0f;
     while continues {
         let byte = *rest.split_off_first()?;
-        length = length + usize::from(byte);
+        length += usize::from(byte);
         continues = byte == 0xff;
     }
     Some(length)

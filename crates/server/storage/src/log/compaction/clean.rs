@@ -328,7 +328,7 @@ impl Run<'_> {
                     if fits && (segment.size() == 0 || next - 1 - group[0].base_offset <= i64::from(i32::MAX)) =>
                 {
                     group.push(segment.clone());
-                    for at in (0..3) {
+                    for at in 0..3 {
                         sizes[at] += more[at];
                     }
                 }

@@ -137,7 +137,7 @@ async fn simulate(seed: u64) -> &'static str {
             simulation.world.cluster.lock().fail_over(backup, &OUTPUTS);
             simulation.change_cluster();
         }
-        for index in (0..MACHINES.len()) {
+        for index in 0..MACHINES.len() {
             simulation.start(index);
         }
         simulation.recover().await;
