@@ -68,8 +68,7 @@ pub(super) async fn plan(
 
     source.config_warnings.clear();
     let mut described = configs::read(source, &names).await?;
-    let mut plan = Plan::default();
-    plan.notes = configs::take_warnings(source);
+    let mut plan = Plan { notes: configs::take_warnings(source), ..Plan::default() };
 
     for (name, topic) in topics {
         let configs = described.remove(name).transpose();

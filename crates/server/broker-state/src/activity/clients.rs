@@ -164,7 +164,7 @@ impl ClientUsage {
         for (key, oldest) in (0..).zip(&self.versions) {
             let version = oldest.load(Ordering::Relaxed);
             if version != UNUSED {
-                versions.push((key, i16::from(version)));
+                versions.insert(key, i16::from(version));
             }
         }
         versions

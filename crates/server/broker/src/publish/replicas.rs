@@ -330,7 +330,7 @@ impl ReplicaPublisher {
     fn change_role(&self, partition: &Arc<Partition>, registration: &PartitionRegistration, image: &ClusterImage) {
         self.context.activity.roles.raise();
         partition.set_placement(self.node, Some(registration));
-        for directory in self.directories.at(partition.directory()) {
+        if let Some(directory) = self.directories.at(partition.directory()) {
             mirrors::rewind(partition, directory);
         }
         if is_electable(registration, self.node) {

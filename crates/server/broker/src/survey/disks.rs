@@ -46,7 +46,7 @@ impl Disks {
         if now >= self.due {
             self.due = now + SAMPLE_INTERVAL;
             for (directory, bytes) in self.copies.sample(replicas(node)) {
-                for growth in self.growths.get_mut(directory) {
+                if let Some(growth) = self.growths.get_mut(directory) {
                     growth.disregard(bytes);
                 }
             }

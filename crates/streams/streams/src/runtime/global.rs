@@ -166,7 +166,7 @@ impl Globals {
         match polled.map_err(Fault::from) {
             Ok(records) => {
                 for (partition, records) in by_partition(&records) {
-                    for hosted in self.tasks.get_mut(partition) {
+                    if let Some(hosted) = self.tasks.get_mut(partition) {
                         hosted.add_records(0, records);
                     }
                 }

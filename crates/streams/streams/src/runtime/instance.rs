@@ -149,7 +149,7 @@ impl Instance {
             self.warn(warning.clone(), "");
         }
         for (key, value) in &self.config.topic_configs {
-            for warning in key_warnings::of_topic(key) {
+            if let Some(warning) = key_warnings::of_topic(key) {
                 self.warn(warning, "");
             }
             let internal = self.plan.topics.iter().filter(|topic| topic.kind != TopicKind::External);

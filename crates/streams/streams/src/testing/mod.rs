@@ -250,7 +250,7 @@ impl TestDriver {
             self.log.partition(name, *partition).try_for_each(|(_, record)| task.restore(store, record))?;
             task.restored(store, self.log.end(name, *partition))?;
         }
-        for offset in &committed {
+        for offset in committed.iter() {
             task.resume(offset);
         }
         task.start(self.options.wall_clock, self.waker.clone().into())?;

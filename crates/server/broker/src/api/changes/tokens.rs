@@ -29,7 +29,7 @@ impl Administrative for CreateDelegationTokenRequest {
             if let Some(earlier) = pending.get("").cloned().filter(|_| pending.is_repeated()) {
                 pending.record(earlier, ErrorCode::RequestTimedOut.code());
             }
-            for change in pending.get("") {
+            if let Some(change) = pending.get("") {
                 change.set(ID, None, Some(response.token_id.to_string()));
             }
         }

@@ -36,7 +36,7 @@ pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> Api
     if version >= 3 {
         let clients = &context.node.metrics.software;
         context.session.introduce(clients, &request.client_software_name, &request.client_software_version);
-        for json in request.caller() {
+        if let Some(json) = request.caller() {
             context.session.set_caller(json);
         }
     }

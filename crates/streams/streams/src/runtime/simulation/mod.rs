@@ -293,7 +293,7 @@ async fn simulate(seed: u64, guarantee: Guarantee) -> (BTreeMap<&'static str, u6
     let input = workload::input(&dice, TICKS_WITH_FAULTS);
     let expected = workload::expected(&topology, &input);
     let mut simulation = Simulation::new(topology.plan().unwrap(), guarantee, dice.clone());
-    for index in (0..=dice.below(MACHINES.len())) {
+    for index in 0..=dice.below(MACHINES.len()) {
         simulation.start(index);
     }
     let ticks_per_fault = 6 + dice.below(24);
