@@ -115,6 +115,7 @@ impl MetadataCache {
         self.0.departures.lock().values().any(|&at| tasks::now() - at < time)
     }
 
+    /// Notes the brokers that are active in the published image but not in `next`. Forgets the unregistered ones.
     fn record_departures(&self, next: &ClusterImage) {
         let image = self.image();
         let mut departures = self.0.departures.lock();
@@ -133,6 +134,7 @@ impl MetadataCache {
         let image = self.image();
         let quorum = (Str::from_static(KRAFT_VERSION), self.kraft_version());
         let others = image.features().iter().map(|(name, &level)| (name.clone(), level));
+        // Level 0 means that a feature is not finalized.
         others.chain([quorum]).filter(|(_, level)| *level > 0).collect()
     }
 

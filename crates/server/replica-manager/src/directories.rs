@@ -148,6 +148,8 @@ impl Directory<'_> {
 }
 
 impl Directories {
+    /// `damaged` has the logs that were too corrupt to load, and `logs` has all others. Each comes with the index of
+    /// its directory.
     pub fn new(
         all: LogDirectories,
         metadata: (Arc<LogDirectory>, Arc<Log>),
@@ -163,6 +165,8 @@ impl Directories {
             }
         }
 
+        // Where a disk ignores case, two names that differ only in case would share a partition directory. `spellings`
+        // gives each such name to one log.
         let ignores_case = all.all().iter().any(|directory| directory.ignores_case());
         let spellings = ignores_case.then(|| {
             // A clean stop also lists logs that have no directory yet. These must not take that of another.
@@ -171,10 +175,12 @@ impl Directories {
             loaded.retain(|name, (log, _)| log.log_end_offset() > 0 || spellings.claim(name).is_ok());
             spellings
         });
+
         let damaged = Mutex::new(damaged);
         let loaded = Mutex::new(loaded);
         let removals = Arc::default();
         let deleted_topics = Mutex::default();
+        // A directory whose list of missing segments cannot be read contributes nothing.
         let incomplete = all
             .all()
             .iter()
@@ -247,6 +253,7 @@ impl Directories {
     }
 
     /// Returns a partition's log: the one that was found at startup in any directory, or a new one.
+    /// The result also has the index of its directory.
     pub fn open(
         &self,
         name: &TopicPartition,
@@ -254,15 +261,20 @@ impl Directories {
         place: LogPlacement,
         options: Arc<LogOptions>,
     ) -> Result<(Arc<Log>, usize), StorageError> {
+        // These steps leave in `loaded` only a log of this topic that may be used. One that lacks a segment moves to
+        // `damaged`, and back again if the partition needs it as it is.
         self.clear_name(name, topic_id)?;
         self.check_segments(name, place)?;
         self.accept_incomplete(name, topic_id, place)?;
 
+        // What is recorded under this name describes the log of an earlier replica.
         if place.is_new {
             self.incomplete_ends.lock().remove(name);
             self.replaced.remove(name);
         }
         if self.is_damaged(&name.topic, name.partition) {
+            // A corrupt log may have the only copy of its records. It is renamed to make way for an empty log only if
+            // it belongs to an earlier topic, or if a leader can supply the records.
             if !place.is_new && !place.can_be_fetched {
                 return Err(StorageError::Offline {
                     reason: "the log is corrupt; its files were left unchanged".into(),
@@ -276,6 +288,7 @@ impl Directories {
             return Ok((log, index));
         }
 
+        // No log was found, so the replica starts with an empty one.
         let directory = self.directory_for(place).map_err(|reason| StorageError::Offline { reason })?;
         if let Some(spellings) = &self.spellings {
             spellings.claim(name)?;
@@ -292,7 +305,9 @@ impl Directories {
         match assigned.map(|directory| (directory, directory.failure())) {
             // A log without records has no files.
             Some((directory, None)) => Ok(directory),
+            // From here on, the assigned directory is offline or is not one of this node's.
             _ if place.is_new => choose(),
+            // The metadata has the directory LOST for a replica whose broker has reported its log as lost or corrupt.
             _ if place.assigned == Uuid::DIRECTORY_LOST && place.can_be_fetched => choose(),
             _ if place.assigned == Uuid::DIRECTORY_LOST => {
                 Err("the log was lost or corrupt; it is fetched again when another replica leads".into())
@@ -301,6 +316,7 @@ impl Directories {
             // Without further information, the log may be in any unreadable directory.
             None => match self.all.all().iter().find_map(|directory| directory.failure()) {
                 Some(reason) => Err(reason),
+                // A reserved id, such as UNASSIGNED, names no real directory, so none is missing.
                 None if place.assigned.is_reserved() || place.can_be_fetched => choose(),
                 None => Err(format!(
                     "no directory in log.dirs has the id {}; restore that directory and restart; if it is lost, elect \
@@ -326,6 +342,7 @@ impl Directories {
         }
     }
 
+    /// Releases the names of logs that have left the directory with this index, and removes their checkpointed offsets.
     fn forget(&self, index: usize, names: &[TopicPartition]) {
         if let Some(spellings) = &self.spellings {
             for name in names.iter() {
@@ -345,6 +362,7 @@ impl Directories {
         let mut gone: BTreeMap<usize, Vec<TopicPartition>> = BTreeMap::new();
         // Sort them, so that a simulation is repeatable.
         let strays: BTreeMap<_, _> = std::mem::take(&mut *self.loaded.lock()).into_iter().collect();
+        // Namesakes are further logs with the name of a loaded one, but with another topic id.
         let namesakes = std::mem::take(&mut *self.namesakes.lock());
         let namesakes = namesakes.into_values().flatten().map(|found| (found.0.partition().clone(), found));
 
@@ -364,6 +382,7 @@ impl Directories {
                 tracing::info!(partition = %name, "deleting a replica that was reassigned to other brokers");
                 self.remove(&log);
                 gone.entry(index).or_default().push(name);
+            // The metadata log belongs to no partition, so it is never claimed and must stay.
             } else if &*name.topic != CLUSTER_METADATA {
                 self.discard_or_set_aside(&log);
                 gone.entry(index).or_default().push(name);
@@ -394,6 +413,7 @@ impl Directories {
         }
     }
 
+    /// Renames a log's directory, and schedules the removal of its files.
     fn remove(&self, log: &Log) {
         match log.delete() {
             Ok(Some(removal)) => self.later(removal),
@@ -410,6 +430,7 @@ impl Directories {
             Err(error) => tracing::warn!(partition = %log.partition(), %error, "cannot delete old segments"),
         }
         if *log.partition().topic != *CLUSTER_METADATA {
+            // `vltava-run` lists the log's segments. The next start must not take the deleted ones for missing.
             log.record_end();
         }
     }
@@ -423,6 +444,7 @@ impl Directories {
                 logs.push(partition.log().clone());
             }
         }
+        // Until the partitions have claimed their logs, any log that was found at startup may still be needed.
         if !self.are_claimed() {
             for (log, index) in self.loaded.lock().values() {
                 grouped[*index].1.push(log.clone());
@@ -431,6 +453,7 @@ impl Directories {
                 grouped[index].1.push(log);
             }
         }
+
         let (directory, log) = &self.metadata;
         match grouped.iter_mut().find(|(other, _)| Arc::ptr_eq(other, directory)) {
             Some((_, logs)) => logs.push(log.clone()),

@@ -69,6 +69,8 @@ pub struct Rewind {
 }
 
 impl Rewind {
+    /// `removes` is what the failback may remove: `nothing`, the `tail` after the common records, or `all`. Returns
+    /// `None` if it removes nothing, or if the partition has no common end.
     fn of(topic: &MirroredTopic, removes: &str, partition: i32) -> Option<Rewind> {
         let common_end = offset_in(topic, key::COMMON_ENDS, partition).filter(|end| *end >= 0)?;
         let target = match removes {
@@ -104,6 +106,7 @@ impl MirrorState {
             (TopicState::Mirroring, &Phase::Mirroring { compactable_end, source_start, .. }) => {
                 Phase::Mirroring { topic, compactable_end, source_start }
             }
+            // Nothing may be compacted or deleted until the source has reported these offsets.
             (TopicState::Mirroring, _) => Phase::Mirroring { topic, compactable_end: 0, source_start: 0 },
             (TopicState::Stopped, _) => Phase::Stopped(topic),
             _ => Phase::Halted(topic),
@@ -144,6 +147,7 @@ impl MirrorState {
     pub fn compactable_end(&self) -> Offset {
         match &self.phase {
             Phase::Local => Offset::MAX,
+            // A failover suspends the cleanup until the source or an operator confirms the copied configs.
             Phase::Stopped(topic) if !topic.is_cleanup_suspended() => Offset::MAX,
             Phase::Mirroring { compactable_end, .. } => *compactable_end,
             Phase::Rewinding { .. } | Phase::Halted(_) | Phase::Stopped(_) => 0,
@@ -205,8 +209,10 @@ impl MirrorState {
     /// The step that the failback of a tiered topic is at, and whether it was done in this leader epoch.
     pub fn store_step(&self, partition: i32, epoch: LeaderEpoch) -> Option<(StoreStep, bool)> {
         let Phase::Rewinding { topic, is_rewound, finished } = &self.phase else { return None };
+        // The value has this prefix until the replicas have the affected records on their disks.
         let step = match topic.text(key::REMOVES).strip_prefix(key::AFTER_DOWNLOAD) {
             Some(removes) => StoreStep::Download(Rewind::of(topic, removes, partition)?),
+            // The store is changed only after the local truncation.
             None => StoreStep::Delete(self.rewind(partition).filter(|_| *is_rewound)?.target),
         };
         Some((step, *finished == Some((step, epoch))))
@@ -219,6 +225,7 @@ impl MirrorState {
     }
 
     /// A log that is short enough may still have a split transaction to save.
+    /// So this is true until this process has done the failback's truncation, wherever the log ends.
     pub fn awaits_rewind(&self, partition: i32) -> bool {
         matches!(self.phase, Phase::Rewinding { is_rewound: false, .. }) && self.rewind(partition).is_some()
     }

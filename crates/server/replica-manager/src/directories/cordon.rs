@@ -26,6 +26,7 @@ impl Directories {
             tracing::warn!(path, "cordoned.log.dirs names a directory that is not in log.dirs");
         }
         let named = self.iter().filter(|directory| entries.iter().any(|entry| is_named(directory.path(), entry)));
+        // A directory that failed before its id could be read has a reserved one.
         let ids: Vec<Uuid> = named.map(|directory| directory.id()).filter(|id| !id.is_reserved()).collect();
         *self.cordoned.lock() = Some(ids);
     }
@@ -42,7 +43,10 @@ impl Directories {
 
     /// The online directory for a new log. A cordoned one is the last choice: a replica that the controller has
     /// assigned must exist somewhere. New partitions are spread by number, and a copy goes to the emptiest disk.
+    /// `is_copy` means that a reassignment adds the replica. Returns `None` if all directories are offline.
     pub(super) fn choose(&self, is_copy: bool) -> Option<&Arc<LogDirectory>> {
+        // The used part of the disk, in `FULLNESS_STEPS`. Where it does not count it is 0 for all, so that the number
+        // of logs decides.
         let fullness = |directory: &LogDirectory| {
             let space = (is_copy && self.all.all().len() > 1).then(|| directory.free_space().ok()).flatten();
             space.map_or(0, |space| space.total.saturating_sub(space.available) / (space.total / FULLNESS_STEPS).max(1))

@@ -40,19 +40,24 @@ impl Directories {
     pub fn set_aside(&self, partition: &Partition) {
         let name = partition.log().partition();
         let index = partition.directory();
+        // The log is listed as replaced first, so that an election knows that its files may have more records than the
+        // new log.
         let listed = self.replaced.add(&self.all.all()[index], name, Some(partition.log_end()));
         match listed.and_then(|()| partition.log().rename_as_stray()) {
             Ok(kept) => {
                 log_replaced(name, &kept);
+                // This releases the log's name and removes its checkpointed offsets.
                 self.forget(index, std::slice::from_ref(name));
             }
             Err(error) => {
                 tracing::error!(%partition, %error, "cannot rename the directory of a corrupt log");
+                // The name is still taken, so the log stays offline like one that was corrupt at startup.
                 self.damaged.lock().insert(name.clone(), index);
             }
         }
     }
 
+    /// Removes a log from the lists of corrupt and incomplete logs.
     pub(super) fn forget_damaged(&self, name: &TopicPartition) {
         self.damaged.lock().remove(name);
         self.incomplete_ends.lock().remove(name);
@@ -69,6 +74,8 @@ impl Directories {
         let released = if is_gone(topic_id) || self.deleted_topics.lock().contains(&topic_id) {
             tracing::info!(partition = %name, "deleting a corrupt log that was deleted or reassigned");
             directory.delete_offline(name).map(|removal| self.later(removal))
+        // If another log with this name is loaded, the corrupt one stays, because it is unknown which of the two is
+        // newer.
         } else if !has_topic && !self.loaded.lock().contains_key(name) {
             directory.rename_as_stray(name).map(|kept| {
                 tracing::warn!(
@@ -90,9 +97,12 @@ impl Directories {
     }
 
     /// Renames a corrupt log, because a new topic has its name or the replica is fetched again.
+    /// An incomplete log, which lacks a closed segment, counts as corrupt here.
     pub(super) fn make_way_for(&self, name: &TopicPartition, place: LogPlacement) -> Result<(), StorageError> {
         let index = self.damaged.lock().get(name).copied();
         if let Some(directory) = index.and_then(|index| self.at(index)) {
+            // Until the replica is in the ISR again, an election must know that the old log may have more records. Only
+            // an incomplete log has a known end.
             if !place.is_new {
                 self.replaced.add(
                     directory,
@@ -100,6 +110,7 @@ impl Directories {
                     self.incomplete_end(&name.topic, name.partition).map(|end| end.offset),
                 )?;
             }
+
             let kept = directory.rename_as_stray(name)?;
             if place.is_new {
                 tracing::warn!(partition = %name, kept = %kept.display(), "set aside a corrupt log of an earlier topic with the same name");
@@ -116,6 +127,7 @@ impl Directories {
                 log_replaced(name, &kept);
             }
         }
+
         self.usable.lock().remove(name);
         self.damaged.lock().remove(name);
         Ok(())

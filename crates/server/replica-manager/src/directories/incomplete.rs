@@ -80,19 +80,25 @@ impl Directories {
 
     /// A loaded log that lacks a closed segment counts as corrupt if other replicas may have the records.
     pub(super) fn check_segments(&self, name: &TopicPartition, place: LogPlacement) -> Result<(), StorageError> {
+        // `segment` is the base offset of the segment that lacks records.
         let Some(segment) = self.incomplete.get(name) else { return Ok(()) };
         let Some((log, index)) = self.loaded.lock().get(name).cloned() else { return Ok(()) };
         let directory = &self.all.all()[index];
+        // No other replica can supply the records, so the log is used as it is.
         if !place.has_other_replicas {
             directory.record_missing_start(&log, *segment)?;
             return directory.accept_missing_segments(name);
         }
+
         tracing::error!(
             partition = %name, segment, directory = %directory.path().display(),
             "the log lacks records that it had: a segment is missing or shorter, or the log start offset was changed; \
              the replica is fetched again when another one leads"
         );
+        // The directory keeps the log's checkpointed offsets, because an election may put it back into use.
         directory.keep_offline(&log);
+        // The offsets that are missing between the segments: none if only the first segments are gone, and `None` if
+        // the log cannot be served.
         let holes = match *segment < log.local_start_offset() {
             true => Some(Vec::new()),
             // A segment that ends inside a batch is corrupt, and cannot be served past that.
@@ -101,6 +107,7 @@ impl Directories {
         if let Some(holes) = holes {
             self.usable.lock().insert(name.clone(), UsableLog { log: log.clone(), directory: index, holes });
         }
+
         self.incomplete_ends.lock().insert(name.clone(), IncompleteEnd::of(&log));
         self.loaded.lock().remove(name);
         self.damaged.lock().insert(name.clone(), index);
@@ -119,12 +126,15 @@ impl Directories {
         let Some(UsableLog { log, directory: index, holes }) = usable else { return Ok(()) };
         let Some(segment) = self.incomplete.get(name) else { return Ok(()) };
         let is_needed = place.is_elected || place.is_lost_everywhere && holes.is_empty();
+        // The log stays out of use if it belongs to an earlier topic, or if another log has its name by now.
         if !is_needed || !is_replica_of(&log, topic_id) || self.loaded.lock().contains_key(name) {
             return Ok(());
         }
 
         // The loss is durable before the log counts as whole.
         let directory = &self.all.all()[index];
+        // This records the loss of the offsets from the given one up to the log's start. A log with holes has lost none
+        // there.
         directory.record_missing_start(&log, if holes.is_empty() { *segment } else { log.log_start_offset() })?;
         for hole in &holes {
             directory.record_hole(&log, hole.clone())?;
@@ -152,6 +162,7 @@ impl Directories {
     }
 
     /// The same for a replica that was opened without its first segments, until its partition has a leader.
+    /// Until then, the metadata has the directory LOST for it.
     pub fn remains_of_open(
         &self,
         replica: &Partition,

@@ -53,12 +53,15 @@ impl LogReports {
     pub fn follow(&self, node: NodeId, changes: &Changes, image: &ClusterImage, offset: Offset) {
         let state = &mut *self.0.lock();
         let is_first = !std::mem::replace(&mut state.is_started, true);
+        // The first image is compared with an empty one, so that all partitions are visited.
         let everything = is_first.then(|| Changes::between(&ClusterImage::new(), image));
 
         for change in &everything.as_ref().unwrap_or(changes).topics {
             let Some(topic) = image.topic_by_id(change.id) else { continue };
             for number in &change.partitions {
                 let key = (change.id, *number);
+                // The registration, if this broker has one of several replicas. A sole replica needs no report, because
+                // there is no log to choose.
                 let here = topic
                     .partitions
                     .get(number)
@@ -69,6 +72,8 @@ impl LogReports {
                 } else {
                     state.leaderless.remove(&key);
                 }
+                // A replica is unconfirmed if it is electable only because of what an earlier process held. That ends
+                // when it is no longer electable, or is in the ISR of a live leader.
                 if here.is_none_or(|here| !is_electable(here, node) || here.has_leader() && here.isr.contains(&node)) {
                     state.unconfirmed.remove(&key);
                 } else if is_first {
@@ -83,6 +88,8 @@ impl LogReports {
             }
         }
 
+        // A broker is covered if it is fenced and this one has fsynced its committed records. An election need not wait
+        // for it.
         if let Some(inherited) = &mut state.inherited {
             // An entry for an earlier process of a broker shows that it was down when this one was last in the ISR.
             inherited
@@ -107,6 +114,7 @@ impl LogReports {
     pub fn has_unverified_replica(&self) -> bool {
         let state = self.0.lock();
         state.inherited.as_ref().is_some_and(|inherited| inherited.has_rebooted)
+            // Before the first image, it is unknown which replicas are electable, so any may be.
             && !(state.is_started && state.unconfirmed.is_empty())
     }
 
@@ -128,6 +136,7 @@ impl LogReports {
         let state = self.0.lock();
         let is_doubtful =
             state.inherited.as_ref().is_some_and(|inherited| inherited.completeness == Completeness::Doubtful);
+        // Before the first image, it is unknown which replicas are electable, so any may be.
         is_doubtful && !(state.is_started && state.unconfirmed.is_empty())
     }
 }

@@ -11,6 +11,7 @@ use types::{TopicPartition, Uuid, canary};
 
 use super::Directories;
 
+/// Whether a log belongs to this topic. The canary is a deliberate bug that only tests enable.
 pub(super) fn is_replica_of(log: &Log, topic_id: Uuid) -> bool {
     log.topic_id() == topic_id || log.topic_id().is_zero() && canary::planted("log-adopted-by-name")
 }
@@ -18,6 +19,7 @@ pub(super) fn is_replica_of(log: &Log, topic_id: Uuid) -> bool {
 impl Directories {
     /// Removes or sets aside the logs of other topics that have this name, so that at most this topic's log is left.
     pub(super) fn clear_name(&self, name: &TopicPartition, topic_id: Uuid) -> Result<(), StorageError> {
+        // `loaded` has one log of each name that was found at startup, and `namesakes` has the others.
         let first = self.loaded.lock().remove(name);
         let namesakes = self.namesakes.lock().remove(name).unwrap_or_default();
         let mut own = None;

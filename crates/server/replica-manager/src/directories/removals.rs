@@ -25,6 +25,7 @@ impl Directories {
         let (number, may_wait) = self.removals.lock().add(removal);
         let removals = self.removals.clone();
         tasks::spawn(async move {
+            // Above `MAX_WAITING`, a removal is due at once.
             if may_wait {
                 tasks::sleep(delay).await;
             }
@@ -98,6 +99,7 @@ impl Removals {
         !std::mem::replace(&mut self.under_way, true)
     }
 
+    /// Takes the next due removal. After `None`, the calling thread must end, and `fall_due` has a new one started.
     fn next_due(&mut self) -> Option<Removal> {
         let next = self.due.pop_front();
         self.under_way = next.is_some();

@@ -30,7 +30,10 @@ impl ReplacedLogs {
         name: &TopicPartition,
         end: Option<Offset>,
     ) -> Result<(), StorageError> {
+        // A replica can be replaced again before it rejoins the ISR. It then keeps its entry, with the highest end of
+        // its old logs.
         let (directory, earlier_end) = self.0.lock().get(name).cloned().unwrap_or_else(|| (directory.clone(), 0));
+        // A log with an unknown end may hold any offset.
         let end = end.unwrap_or(Offset::MAX).max(earlier_end);
         directory.set_replaced(name, Some(end))?;
         self.0.lock().insert(name.clone(), (directory, end));

@@ -87,12 +87,16 @@ impl ConsumerPartitions {
 
     /// Applies a request that names all partitions. Returns them in its order. The last of two equal entries counts.
     pub fn replace(&mut self, request: &FetchRequest, version: i16) -> Vec<SlotKey> {
+        // A slot's rank is its position in the order of reading. Each entry of the request takes the next one.
         let first_rank = self.next_rank;
-        let (mut named, repeated) = self.add(request, version, true);
+        let is_full = true;
+        let (mut named, repeated) = self.add(request, version, is_full);
         if repeated > 0 {
+            // A slot has the rank of its last entry, so the earlier duplicates do not match.
             let mut ranks = first_rank..;
             named.retain(|key| self.slots.get(key).map(|slot| slot.rank) == ranks.next());
         }
+        // A slot that still has an older rank is not in this request.
         if named.len() < self.len() {
             let unnamed = self.slots.iter().filter(|(_, slot)| slot.rank < first_rank).map(|(key, _)| *key).collect();
             self.remove(unnamed);
@@ -102,7 +106,8 @@ impl ConsumerPartitions {
 
     /// Applies an incremental request.
     pub fn update(&mut self, request: &FetchRequest, version: i16) {
-        self.add(request, version, false);
+        let is_full = false;
+        self.add(request, version, is_full);
         let mut forgotten = Vec::new();
         for topic in &request.forgotten_topics_data {
             if let Some(&number) = self.numbers.get(&TopicRef::of(version, topic.topic_id, &topic.topic)) {
@@ -115,7 +120,9 @@ impl ConsumerPartitions {
     }
 
     /// Returns the request's entries, and how many of them repeat an earlier one.
+    /// Adds a slot for each new partition and updates the others. A full request also puts them into its own order.
     fn add(&mut self, request: &FetchRequest, version: i16, is_full: bool) -> (Vec<SlotKey>, usize) {
+        // Another mode can change the result of any partition, so the idle slots are read again.
         let mode = (request.isolation_level, version, !request.rack_id.is_empty());
         if std::mem::replace(&mut self.mode, mode) != mode {
             self.activate_all();
@@ -139,6 +146,7 @@ impl ConsumerPartitions {
                     }
                     Entry::Occupied(entry) => {
                         let slot = entry.into_mut();
+                        // An idle slot becomes active when its fetch parameters change.
                         if slot.wanted != wanted && !std::mem::replace(&mut slot.is_active, true) {
                             self.active.push(key);
                         }
@@ -158,13 +166,16 @@ impl ConsumerPartitions {
         (named, repeated)
     }
 
+    /// The number of a topic, which is added if it is new.
     fn number_of(&mut self, reference: TopicRef) -> u32 {
         *self.numbers.entry(reference).or_insert_with_key(|reference| {
+            // Any unused number will do. Ranks only grow, so the next rank is almost always one.
             let mut number = self.next_rank as u32;
             while self.topics.contains_key(&number) {
                 number = number.wrapping_add(1);
             }
             let reference = reference.clone();
+            // The topic counts as unknown until it has been looked up and authorized.
             let access = Access::Rejected(ErrorCode::UnknownTopicOrPartition);
             self.topics
                 .insert(number, ConsumerTopic { reference, partitions: 0, name: None, local: Weak::new(), access });
@@ -172,6 +183,7 @@ impl ConsumerPartitions {
         })
     }
 
+    /// Removes these slots, and the topics that have none left.
     fn remove(&mut self, keys: Vec<SlotKey>) {
         for key in keys.iter().filter(|key| self.slots.remove(*key).is_some()) {
             let Some(topic) = self.topics.get_mut(&key.0) else { continue };
@@ -181,7 +193,9 @@ impl ConsumerPartitions {
                 self.topics.remove(&key.0);
             }
         }
+
         self.active.retain(|key| self.slots.contains_key(key));
+        // The memory is limited by counting partitions, so the capacity must follow their number.
         self.active.shrink_to(2 * self.slots.len());
         self.slots.shrink_to(2 * self.slots.len());
     }
@@ -198,6 +212,7 @@ impl ConsumerPartitions {
         &mut self,
         mut visit: impl FnMut(SlotKey, &ConsumerTopic, &mut ConsumerSlot, &Waiter) -> bool,
     ) {
+        // A watch reports only one change of its partition. The slot is active from then on.
         for key in self.waiter.take_changed() {
             let Some(slot) = self.slots.get_mut(&key) else { continue };
             slot.watch = None;
@@ -205,6 +220,7 @@ impl ConsumerPartitions {
                 self.active.push(key);
             }
         }
+
         self.active.sort_by_cached_key(|key| self.slots.get(key).map(|slot| slot.rank));
         self.active.retain(|key| {
             let Some((topic, slot)) = self.topics.get(&key.0).zip(self.slots.get_mut(key)) else { return false };
@@ -220,6 +236,7 @@ impl ConsumerPartitions {
 
     /// Notes a partition's result, and returns whether an incremental response must include it. A partition with
     /// records moves behind the others, so that none starves.
+    /// `offsets` is `None` for an error, which every response reports.
     pub fn note_sent(&mut self, key: SlotKey, offsets: Option<Offsets>, has_records: bool) -> bool {
         let Some(slot) = self.slots.get_mut(&key) else { return true };
         if has_records {

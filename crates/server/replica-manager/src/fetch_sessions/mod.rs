@@ -113,6 +113,8 @@ impl Limit {
 
 impl Consumer {
     /// Returns false if the partitions must not be kept.
+    /// Counts the consumer's partitions against `limit`, in place of their earlier count. They must not be kept if they
+    /// exceed the limit, if there are none, or if a topic name is too long.
     fn count_in(&mut self, limit: &Arc<Limit>) -> bool {
         let size = self.partitions.len();
         if !self
@@ -165,6 +167,8 @@ struct Entry {
 }
 
 impl FetchSessions {
+    /// `slots` limits the number of sessions, and `partitions` their partitions. Connections without a session may keep
+    /// half as many partitions in addition.
     pub fn new(slots: usize, partitions: usize, random: Random) -> FetchSessions {
         let [in_sessions, in_connections] =
             [partitions, partitions / 2].map(|max| Arc::new(Limit { count: 0.into(), max }));
@@ -202,9 +206,11 @@ impl FetchSessions {
         now: Duration,
     ) -> Result<(SharedConsumer, Option<Vec<SlotKey>>), ErrorCode> {
         let without_session = kept.without_session.take();
+        // Any other epoch makes the fetch incremental.
         if !matches!(request.session_epoch, -1 | 0) {
             return self.update(request, version, kept, now);
         }
+        // A full fetch ends the session that it names, and reuses the slots that the connection has kept.
         self.end(request.session_id);
         let shared = without_session.unwrap_or_default();
         let mut consumer = shared.lock();
@@ -215,6 +221,7 @@ impl FetchSessions {
         Ok((shared, Some(named)))
     }
 
+    /// Applies an incremental request to its session. The result is as that of `apply`.
     fn update(
         &self,
         request: &FetchRequest,
@@ -242,6 +249,7 @@ impl FetchSessions {
             return Err(ErrorCode::InvalidRequest);
         }
 
+        // The epoch wraps around to 1, because 0 and -1 request a full fetch.
         consumer.next_epoch = request.session_epoch.checked_add(1).unwrap_or(1);
         consumer.has_long_name = has_long_name(request);
         consumer.partitions.update(request, version);
@@ -249,7 +257,9 @@ impl FetchSessions {
         let is_kept = consumer.count_in(&self.in_sessions);
         drop(consumer);
 
+        // The session continues only in the second case.
         let ended = match size {
+            // The client has removed its last partition, and gets an empty full response.
             0 => Ok((SharedConsumer::default(), Some(Vec::new()))),
             1..=MAX_PARTITIONS if is_kept => return Ok((shared, None)),
             // The client starts again, perhaps without a session.
@@ -260,8 +270,10 @@ impl FetchSessions {
         ended
     }
 
+    /// Removes a session. The id 0 means none.
     fn end(&self, id: i32) {
         if id != 0 {
+            // The session is dropped after the lock of the table is released.
             let ended = self.sessions.lock().remove(&id);
             drop(ended);
         }
@@ -273,6 +285,7 @@ impl FetchSessions {
     }
 
     /// Starts a session after a full response. Returns 0 if the cache is full.
+    /// Otherwise it returns the session id. The result is also 0 for a consumer that cannot have a session.
     pub fn begin(&self, shared: &SharedConsumer, now: Duration) -> i32 {
         let mut consumer = shared.lock();
         let size = consumer.partitions.len();
@@ -281,18 +294,21 @@ impl FetchSessions {
         }
 
         let mut sessions = self.sessions.lock();
+        // Sessions are evicted until there is a free slot, and the limit on partitions admits this one.
         while sessions.len() >= self.slots || !consumer.count_in(&self.in_sessions) {
             let is_old = |since: Duration| now.saturating_sub(since) > EVICTABLE_AFTER;
             let idle = sessions.iter().filter(|(_, entry)| is_old(*entry.used.lock()));
             let idle = idle.min_by_key(|(_, entry)| *entry.used.lock());
             // A session is worth more to a client with more partitions.
             let smaller = sessions.iter().filter(|(_, entry)| is_old(entry.begun) && entry.size < size);
+            // A session that is still in use is evicted only for its slot, and never for its partitions.
             let smaller = smaller.min_by_key(|(_, entry)| entry.size).filter(|_| sessions.len() >= self.slots);
             let Some(id) = idle.or(smaller).map(|(&id, _)| id) else { return 0 };
             sessions.remove(&id);
             self.evictions.add(1);
         }
 
+        // A session id is positive, because 0 means no session.
         let id = loop {
             let id = (self.random.next_u64() & 0x7fff_ffff) as i32;
             if id != 0 && !sessions.contains_key(&id) {

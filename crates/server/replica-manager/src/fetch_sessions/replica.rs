@@ -111,6 +111,7 @@ impl ReplicaSession {
     }
 
     /// Removes partitions. Returns those for which this broker had reported no error.
+    /// The follower has withdrawn from these by its own decision.
     pub fn forget(&mut self, keys: impl Iterator<Item = PartitionRef>) -> Vec<Arc<Partition>> {
         let before = self.len();
         let mut withdrawn = Vec::new();
@@ -122,6 +123,7 @@ impl ReplicaSession {
         }
 
         if self.len() < before {
+            // `memory` counts only the slots, so the capacity must follow their number.
             let capacity = 2 * self.len();
             self.active.retain(|number| self.slots.contains_key(number));
             self.slots.shrink_to(capacity);
@@ -132,6 +134,7 @@ impl ReplicaSession {
 
     /// Adds a partition that a request lists, or updates the follower's position in it.
     pub fn set(&mut self, key: PartitionRef, wanted: Wanted) {
+        // A slot's number identifies it in the marks that appends leave. Only a new partition takes the next one.
         self.next_number += 1;
         let number = *self.numbers.entry(key.clone()).or_insert(self.next_number);
         let slot = self.slots.entry(number).or_insert_with(|| Slot {
@@ -146,6 +149,7 @@ impl ReplicaSession {
         });
 
         // A follower drops the responses that arrive while it changes to a new leader epoch.
+        // So the offsets are sent again.
         if slot.wanted.current_leader_epoch != wanted.current_leader_epoch {
             slot.sent = NOTHING_SENT;
         }
@@ -188,6 +192,7 @@ impl ReplicaSession {
 
     /// Visits the active slots in their order for the response, and arranges them for the next request.
     pub fn finish_request(&mut self, mut respond: impl FnMut(&mut Slot) -> NextRead) {
+        // `buffer` collects the slots that move to the end.
         self.active.retain(|number| {
             let Some(slot) = self.slots.get_mut(number) else { return false };
             let next_read = respond(slot);

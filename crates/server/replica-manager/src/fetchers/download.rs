@@ -72,6 +72,7 @@ pub(super) struct TimeSlice {
 }
 
 impl TimeSlice {
+    /// Counts the bytes that the caller processes next. Yields first if they exceed the current slice.
     pub(super) async fn spend(&mut self, bytes: usize) {
         self.bytes += bytes;
         if self.bytes > TIME_SLICE_BYTES {
@@ -129,8 +130,11 @@ impl Downloads {
     }
 
     /// The bytes that a fetcher's next response may refer to. A leader exceeds them by up to one section.
+    /// It is the measured window, but at least `max_bytes`. A section holds the records of one partition in a WAL
+    /// object.
     pub(super) fn offer(&self, state: &DownloadState) -> u32 {
         // A download that waits for another one's memory could time out.
+        // So the fetchers divide three quarters of the budget. One of the references is this struct's own.
         let sharers = (Arc::strong_count(&self.sharers) - 1).max(1);
         let bytes = state.window.bytes().min(self.budget.limit() / 4 * 3 / sharers);
         u32::try_from(bytes).unwrap_or(u32::MAX).max(self.max_bytes())
@@ -141,6 +145,8 @@ impl Downloads {
         self.download(references, BASE_GETS).await
     }
 
+    /// Returns a result for each reference, in their order, and the permit for their memory. At most `max_gets` GETs
+    /// run at once.
     async fn download(&self, references: &[Reference], max_gets: usize) -> (Vec<Result<Bytes, StoreError>>, Permit) {
         let mut order: Vec<usize> = (0..references.len()).collect();
         order.sort_by_key(|index| (references[*index].object, references[*index].position));
@@ -149,6 +155,7 @@ impl Downloads {
 
         // Sections that lie close together in one object share a GET. `spare` limits the unwanted bytes between them.
         let mut gets = Vec::<(String, Range<u64>)>::new();
+        // For each reference, the index of the GET that has its section.
         let mut get_of = vec![0; references.len()];
         for index in order {
             let name = references[index].object.to_string();
@@ -166,11 +173,12 @@ impl Downloads {
         let total: u64 = gets.iter().map(|(_, range)| range.end - range.start).sum();
         let permit = self.budget.acquire((total as usize).min(self.budget.limit())).await;
         let mut bodies = Vec::new();
-        for some in gets.chunks(max_gets) {
-            let requests: Vec<_> = some.iter().map(|(name, range)| self.store.get_range(name, range.clone())).collect();
+        for wave in gets.chunks(max_gets) {
+            let requests: Vec<_> = wave.iter().map(|(name, range)| self.store.get_range(name, range.clone())).collect();
             bodies.extend(tasks::join_all(requests).await);
         }
 
+        // Cuts a section out of the body of its GET, and checks its CRC.
         let check = |reference: &Reference, get: usize| {
             let (name, range) = &gets[get];
             let body = bodies[get].clone()?;
@@ -200,6 +208,7 @@ impl Downloads {
         state: &mut DownloadState,
         log_end: impl Fn(Key) -> Option<Offset>,
     ) -> Resolved {
+        // `all` has the references of all partitions, and each target has its own range in it.
         let mut all = Vec::new();
         let mut targets = Vec::new();
         for topic in &mut response.responses {
@@ -219,19 +228,24 @@ impl Downloads {
         let began = tasks::now();
         let offered = u64::from(self.offer(state));
         let bytes: u64 = all.iter().map(|reference| u64::from(reference.length)).sum();
+        // A leader fills the offer if it can. So a smaller response refers to all sections that this follower lacks.
         let previous = std::mem::replace(&mut state.caught_up_at, (bytes < offered).then_some(began));
         let Some(last) = all.last() else { return Resolved::default() };
         // The objects of a backlog can have any age.
+        // If the previous response left no backlog, these objects were uploaded after it.
         if let Some(at) = previous {
             self.note_upload(at);
         }
 
+        // From its first download on, this fetcher counts among those that divide the budget.
         state.share.get_or_insert_with(|| self.sharers.clone());
         // The offer may have been larger, before another fetcher began to download.
         let max_offer = state.window.bytes().min(self.budget.limit()).max(2 * BASE_BYTES);
+        // A leader may exceed the offer by its last section. A larger response counts as a failed download.
         let fits = bytes - u64::from(last.length) <= max_offer as u64;
         let max_gets = BASE_GETS.max(self.budget.limit() / BYTES_PER_GET);
         let downloaded = if fits { tasks::timeout(TIMEOUT, self.download(&all, max_gets)).await } else { None };
+
         let has_failed = !downloaded.as_ref().is_some_and(|(sections, _)| sections.iter().all(Result::is_ok));
         self.failures.add(u64::from(has_failed));
         let elapsed = tasks::now().saturating_duration_since(began);
@@ -264,6 +278,7 @@ fn put_records(
         fetched.set_gap_limits(GapLimitsField { known: 0, inherited: 0 });
     }
 
+    // The canaries are deliberate bugs that only tests enable.
     let hides_gap = canary::planted("download-hides-dropped-batch");
     if (hides_gap || canary::planted("download-drops-batch"))
         && let Ok(size) = BatchView::parse_stored(&first).map(|batch| batch.size())

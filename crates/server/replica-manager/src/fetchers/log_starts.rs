@@ -7,6 +7,7 @@ use storage::StorageError;
 use super::{FetcherParts, Followed, Key};
 
 /// Writes each directory's files once, and has the segments before the new starts deleted.
+/// Returns each partition with the result of its directory's write.
 pub(super) fn store(
     parts: &FetcherParts,
     moved: Vec<(Key, Followed)>,
@@ -24,6 +25,7 @@ pub(super) fn store(
         });
         if stored.is_ok() {
             for (_, (partition, _)) in moved.iter() {
+                // From now on, a fetch may confirm the new log start offset.
                 partition.note_stored_log_start();
             }
         }

@@ -65,6 +65,8 @@ impl FetchReceiver {
         }
     }
 
+    /// The response size that this fetcher may receive without a reservation. The allowances divide one half of the
+    /// memory, and `oversized` has the size of the other, equal half.
     fn allowance(&self) -> usize {
         (self.memory.oversized.limit() / self.memory.active.load(Relaxed).max(1)).max(MIN_ALLOWANCE)
     }
@@ -88,11 +90,13 @@ impl FetchReceiver {
             () = alarm.at(tasks::now() + silence) => return Err(PeerError::TimedOut),
         };
         self.first_byte_at = Some(tasks::now());
+        // A repeated call can already have its reservation.
         if length > self.allowance() && self.reservation.is_none() {
             self.reservation = Some(Box::pin(self.memory.oversized.acquire(length)).await);
         }
         self.buffer.set(length.max(self.buffer.bytes()));
 
+        // A response that stalls gives up its reservation, and is then received without one.
         if self.reservation.is_some() {
             match connection.receive_unless_silent::<R>(version, STALL_TIMEOUT, alarm).await {
                 Err(PeerError::TimedOut) => self.reservation = None,

@@ -19,6 +19,7 @@ const REPLICA_STATE_SINCE: i16 = 15;
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
+/// Builds the Fetch request. `window` is the response size that the fetcher's measurements call for.
 pub(super) fn fetch_request(
     fetch: &SessionFetch<Key>,
     options: &FetcherOptions,
@@ -28,6 +29,7 @@ pub(super) fn fetch_request(
     version: i16,
 ) -> FetchRequest {
     let (max_bytes, partition_max_bytes) = options.limits(window);
+    // The partitions are sorted by their key of topic id and number, so those of one topic are adjacent.
     let topics = fetch.partitions.chunk_by(|(a, _), (b, _)| a.0 == b.0).map(|of_topic| {
         let partitions = of_topic.iter().map(|((_, number), position)| FetchPartition {
             partition: *number,
@@ -45,12 +47,14 @@ pub(super) fn fetch_request(
         partitions: of_topic.iter().map(|key| key.1).collect(),
         ..Default::default()
     });
+
     let (replica_id, replica_state) = match version {
         REPLICA_STATE_SINCE.. => {
             (NO_NODE, ReplicaState { replica_id: options.node, replica_epoch: broker_epoch, ..Default::default() })
         }
         _ => (options.node, ReplicaState::default()),
     };
+
     let mut request = FetchRequest {
         replica_id,
         replica_state,
@@ -63,6 +67,8 @@ pub(super) fn fetch_request(
         forgotten_topics_data: forgotten.collect(),
         ..Default::default()
     };
+    // A new session tells the leader that this follower adopts its log start offsets. Apache Kafka applies retention by
+    // itself.
     if fetch.session_epoch == 0 {
         request.set_matches_log_starts(true);
     }
@@ -70,6 +76,7 @@ pub(super) fn fetch_request(
 }
 
 /// The leader's log start offset and log end offset of a partition.
+/// The outer error is that of the connection, and the inner one is the leader's for the partition.
 pub(super) async fn offset_range(
     leader: &mut Connection,
     node: NodeId,
@@ -78,14 +85,14 @@ pub(super) async fn offset_range(
 ) -> Result<Result<(Offset, Offset), ErrorCode>, PeerError> {
     let mut range = [0; 2];
     for (offset, timestamp) in range.iter_mut().zip([EARLIEST, LATEST]) {
-        let asked = list_offsets_request::Partition {
+        let query = list_offsets_request::Partition {
             partition_index: partition.number(),
             current_leader_epoch: epoch,
             timestamp,
             ..Default::default()
         };
         let name = partition.topic_name().into();
-        let topics = vec![list_offsets_request::Topic { name, partitions: vec![asked], ..Default::default() }];
+        let topics = vec![list_offsets_request::Topic { name, partitions: vec![query], ..Default::default() }];
         let response = leader.ask(&ListOffsetsRequest { replica_id: node, topics, ..Default::default() }).await?;
         match response.topics.first().and_then(|topic| topic.partitions.first()) {
             Some(found) if found.error_code != 0 => return Ok(Err(ErrorCode::from_code(found.error_code))),

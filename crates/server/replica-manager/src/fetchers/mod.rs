@@ -86,6 +86,7 @@ impl FetcherOptions {
             memory: FetchMemory::new(memory),
             max_backoff: tasks::millis(settings.get_int(config::key!("replica.fetch.backoff.ms")).max(1)),
             socket_timeout,
+            // The fetcher gives up on a silent connection before the socket's own limit for a half-open one.
             max_silence: crate::peers::half_open_limit(settings).map_or(socket_timeout, |limit| limit * 3 / 4),
         }
     }
@@ -152,6 +153,7 @@ struct Mailbox {
 }
 
 impl Mailbox {
+    /// Passes a change to the fetcher and wakes it. `None` removes the partition.
     fn post(&self, key: Key, change: Option<Followed>) {
         self.is_used.store(true, Ordering::Relaxed);
         self.changes.lock().insert(key, change);
@@ -166,6 +168,7 @@ impl Mailbox {
     /// Takes a partition away. The fetcher does not write to it after this returns, even with a response in flight.
     fn take_away(&self, key: Key) {
         self.post(key, None);
+        // This waits for a write that is in progress. Later ones see the change and are skipped.
         drop(self.writing.lock());
     }
 
@@ -224,6 +227,8 @@ fn fetchers_per_leader(settings: &Settings, workers: usize) -> (u64, i32) {
     let partition_bytes = settings
         .get_int(config::key!("replica.fetch.max.bytes"))
         .max(settings.get_int(config::key!("message.max.bytes")));
+    // There is one fetcher for every two workers, but each one's part of the response limit must still hold a
+    // partition's largest fetch.
     let count = ((workers / 2).min(MAX_DEFAULT_FETCHERS) as i32).min(max_bytes / partition_bytes.max(1)).max(1);
     (count as u64, max_bytes / count)
 }
@@ -287,12 +292,18 @@ impl Fetchers {
         if table.assigned.get(&key).is_some_and(|assigned| (assigned.leader, assigned.followed.1) == (leader, epoch)) {
             return;
         }
+
+        // A partition that stays with this leader also stays with its fetcher, so that two fetchers never write to it
+        // at once.
         let current = table.current_fetcher(&key, leader).filter(|_| !Diskless::of(partition).is_on());
         let home = match (&current, table.assigned.get(&key)) {
+            // It keeps the home that it has.
             (Some(current), Some(assigned)) if Arc::ptr_eq(current, &assigned.mailbox) => assigned.home.clone(),
+            // Its removal is still pending. While the partitions are spread, that fetcher becomes its home.
             (Some(current), _) if table.only_fetcher(leader).is_none() => current.clone(),
             _ => self.next_fetcher(&mut table, leader, partition),
         };
+        // The partition belongs to `target`. If another fetcher has it, that one hands it over between two fetches.
         let target = home.or_merged(table.only_fetcher(leader).as_ref());
         let mailbox = current.unwrap_or_else(|| target.clone());
         if !Arc::ptr_eq(&mailbox, &target) {
@@ -302,6 +313,7 @@ impl Fetchers {
         let followed = (partition.clone(), epoch);
         let assigned = Assigned { leader, followed: followed.clone(), home, mailbox: mailbox.clone() };
         if let Some(previous) = table.assigned.insert(key, assigned) {
+            // If the fetcher stays the same, the next line replaces this removal.
             previous.mailbox.post(key, None);
         }
         mailbox.post(key, Some(followed));
@@ -341,6 +353,7 @@ impl Fetchers {
         for pool in table.pools.values() {
             pool.reset(is_adaptive);
         }
+        // The assignments are taken out, because `next_fetcher` borrows the whole table.
         let mut all = std::mem::take(&mut table.assigned);
         for assigned in all.values_mut() {
             assigned.home = self.next_fetcher(&mut table, assigned.leader, &assigned.followed.0);
@@ -371,6 +384,7 @@ impl Fetchers {
         }
     }
 
+    /// Gives a partition a new home, and moves it at once instead of by a handover.
     fn reassign(&self, table: &mut Table, key: Key, assigned: &mut Assigned) {
         assigned.home = self.next_fetcher(table, assigned.leader, &assigned.followed.0);
         let mailbox = assigned.home.or_merged(table.only_fetcher(assigned.leader).as_ref());

@@ -36,6 +36,8 @@ impl Pool {
     }
 
     /// Returns true if the fetcher's next fetch should be a probe.
+    /// Passes the measurements of a fetch to the scaler, which may change the number of fetchers. A probe is a fetch
+    /// that the leader does not park, so that it shows the round trip time.
     pub(super) fn note_round(&self, leader: NodeId, round: &Round, now: Duration) -> bool {
         let mut guard = self.scaler.lock();
         let Some(scaler) = guard.as_mut() else { return false };

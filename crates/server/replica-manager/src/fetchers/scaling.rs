@@ -122,6 +122,7 @@ impl Scaler {
     }
 
     /// Takes a round that has just ended.
+    /// Returns the change that it causes, if any.
     pub(super) fn note_round(&mut self, round: &Round, now: Duration) -> Option<Change> {
         let Some(need) = self.measure(round, now) else { return self.merge_if_quiet(now) };
         self.needed_at = now;
@@ -130,6 +131,7 @@ impl Scaler {
         }
 
         let Thresholds { min_quiet, max_quiet, .. } = self.thresholds;
+        // If the need returns soon after a merge, the next merge waits twice as long.
         let was_premature = self.merged_at.is_some_and(|at| now.saturating_sub(at) < max_quiet);
         self.quiet = if was_premature { max_quiet.min(self.quiet * 2) } else { min_quiet };
         self.is_spread = true;
@@ -141,9 +143,12 @@ impl Scaler {
         round.bytes > 0 && self.distance.take_probe(now)
     }
 
+    /// Feeds a round to all meters. Returns why one fetcher is not enough, or `None` if it is.
     fn measure(&mut self, round: &Round, now: Duration) -> Option<Need> {
+        // The load of spread fetchers counts double, so they stay spread down to half of the load that spread them.
         let weight: u32 = if self.is_spread { 2 } else { 1 };
         // Short rounds of several fetchers would add up to slow rounds of one.
+        // So spread fetchers count all their work, and a single fetcher counts only its slow rounds.
         let work = if self.is_spread || round.work >= SLOW_ROUND { round.work } else { Duration::ZERO };
 
         let is_burst = self.burst.note(u64::from(weight) * round.bytes as u64, self.thresholds.burst_bytes, now);
@@ -237,10 +242,12 @@ impl DistanceMeter {
         self.slow_probes >= SLOW_PROBES
     }
 
+    /// Returns true if a probe is due, and schedules the next one.
     fn take_probe(&mut self, now: Duration) -> bool {
         if now < self.next_probe {
             return false;
         }
+        // If the leader turns out to be near, `note` postpones the next probe.
         self.next_probe = now + if self.is_distant() { DISTANT_PROBE_INTERVAL } else { DOUBT_PROBE_INTERVAL };
         true
     }

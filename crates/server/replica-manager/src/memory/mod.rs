@@ -79,6 +79,8 @@ impl Memory {
             |name, large| connections.add(name, Account::with_large_queue(request_limit, USUAL_REQUEST, large));
         let responses = |name| connections.child(name, limit(key!("vltava.answer.memory.bytes")));
 
+        // Half of the work memory is for large work, a quarter is divided among the threads, and a quarter is for the
+        // controller.
         let work_limit = limit(key!("vltava.work.memory.bytes"));
         let large_work = node.add("large_work", Account::read_mostly(work_limit / 2));
         let work = WorkScheduler::new(work_limit / 4 / threads, large_work);
@@ -106,6 +108,7 @@ impl Memory {
             logs: LogAccounts::new(&node, log_limits),
             replica_fetches: node.child("replica_fetches", limit(key!("vltava.replica.fetch.memory.bytes"))),
             max_response_bytes: node.limit() / 8,
+            // So all threads together allocate at most 1/32 of the limit between two checks.
             heap_check_bytes: node.limit() / 32 / threads,
             node,
         }
@@ -113,6 +116,7 @@ impl Memory {
 
     /// Memory for a request that waits for an event, which may take minutes. Half of the account stays free for new
     /// requests: one of them would otherwise wait for that event, and all others behind it.
+    /// Returns `None` if these bytes do not fit into the other half.
     pub fn try_park(&self, bytes: usize) -> Option<Permit> {
         let most_used = (self.requests.limit() / 2).checked_sub(bytes)?;
         if self.requests.is_above(most_used) { None } else { self.requests.try_acquire(bytes) }

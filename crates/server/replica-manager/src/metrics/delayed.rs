@@ -34,6 +34,7 @@ impl Delayed {
 
     /// Prints the number of waiting requests, under Kafka's name for the operation.
     pub fn print(&self, operation: &str, page: &mut Page) {
+        // Read first, so that every request that counts as ended also counts as begun.
         let ended = self.ended.value();
         let labels = [("delayedOperation", operation)];
         let waiting = self.begun.value().saturating_sub(ended) as f64;

@@ -64,6 +64,7 @@ impl Default for Requests {
 }
 
 impl Requests {
+    /// The metrics of an API, which are created at its first use. `None` for Vltava's own APIs.
     fn of(&self, api: Api) -> Option<&OfApi> {
         let slot = self.0.get(usize::try_from(api.code()).ok()?)?;
         Some(slot.get_or_init(|| Box::new(OfApi::new(api))))
@@ -91,6 +92,7 @@ impl Requests {
         let mut is_faulty = false;
         each_error(&mut |code| {
             if let Some(counts) = self.of(api) {
+                // `from_code` maps an unknown code to a known one, so every code has a counter.
                 let known = if code == NEWER_ERROR.0 { code } else { ErrorCode::from_code(code).code() };
                 counts.errors[place_of(known)].add(1);
                 is_faulty = true;
@@ -115,6 +117,7 @@ impl Requests {
         let slots = apis.iter().filter_map(|api| self.0.get(usize::try_from(api.code()).ok()?));
         let fetches = self.1.iter().filter(|_| apis.contains(&Api::Fetch));
         for counts in slots.chain(fetches).filter_map(OnceLock::get) {
+            // The second summary has the times before the first wait.
             let [_, local, _] = &counts.waited;
             all.record_all(&counts.at_once);
             all.record_all(local);
@@ -142,6 +145,7 @@ impl Requests {
                 continue;
             }
 
+            // Fetch is recorded separately for consumers and followers. Kafka reports each of them, and their sum.
             let all = OfApi::new(Api::Fetch);
             for part in [counts, self.fetches(false), self.fetches(true)] {
                 all.add(part);
@@ -158,6 +162,7 @@ fn error_names() -> impl Iterator<Item = (i16, &'static str)> {
     ErrorCode::ALL.iter().map(|code| (code.code(), code.name())).chain([NEWER_ERROR])
 }
 
+/// The index of an error code's counter. The codes start at -1.
 fn place_of(code: i16) -> usize {
     usize::try_from(code + 1).unwrap_or(0)
 }
@@ -172,6 +177,7 @@ impl OfApi {
         match answered.worked {
             None => self.at_once.record(micros(answered.took)),
             Some(worked) => {
+                // As in Kafka, the local time is that of the processing, and the remote time is that of the wait.
                 let [all, local, remote] = &self.waited;
                 all.record(micros(answered.took));
                 local.record(micros(worked));
@@ -228,10 +234,11 @@ impl OfApi {
         page.sizes(&format!("{GROUP}_requestbytes"), &labels, &self.bytes);
         let [all, local, remote] = &self.waited;
         let total = together(&self.at_once, all);
-        let with_zeros = |some: &Summary| {
+        // Adds a zero for each request that has no sample, so that the quantiles are those of all requests.
+        let with_zeros = |samples: &Summary| {
             let zeros = Summary::default();
-            zeros.record_often(0, total.count().saturating_sub(some.count()));
-            together(some, &zeros)
+            zeros.record_often(0, total.count().saturating_sub(samples.count()));
+            together(samples, &zeros)
         };
 
         let mut times = |name: &str, times: &Summary| page.times(&format!("{GROUP}_{name}"), &labels, times);
@@ -251,8 +258,9 @@ impl OfApi {
             let labels = [("request", self.api.name()), ("error", error)];
             page.counter("kafka_network_requestmetrics_errors_total", &labels, count);
         };
-        let answers: u64 = self.versions.iter().map(Counter::value).sum();
-        count(ErrorCode::None.name(), answers.saturating_sub(self.faulty.value()));
+        // Successes are not counted by themselves: they are the responses without any error.
+        let responses: u64 = self.versions.iter().map(Counter::value).sum();
+        count(ErrorCode::None.name(), responses.saturating_sub(self.faulty.value()));
         for (code, name) in error_names() {
             match self.errors[place_of(code)].value() {
                 0 => {}

@@ -67,6 +67,7 @@ impl Partition {
         }
 
         let decided = tasks::timeout_at(deadline, self.commits.wait_for(end, check)).await;
+        // The records may have been committed just at the deadline.
         decided.or_else(check).unwrap_or(Err(ErrorCode::RequestTimedOut))
     }
 
@@ -76,6 +77,7 @@ impl Partition {
     }
 
     /// `None` while the records are not committed and still can be.
+    /// Otherwise the result has the size of the ISR that has committed them, or the error for the producer.
     #[inline]
     fn commit_state(&self, term: Term, end: Offset) -> Option<Result<usize, ErrorCode>> {
         match &*self.role.lock() {
@@ -88,9 +90,11 @@ impl Partition {
                     Some(Err(ErrorCode::NotEnoughReplicasAfterAppend))
                 }
             }
+            // The term has ended, but the records were committed before that.
             Role::Follower { last_term: Some(ended), .. } if ended.term == term && ended.high_watermark >= end => {
                 Some(Ok(ended.in_sync))
             }
+            // The canary is a deliberate bug that only tests enable.
             _ if canary::planted("wait-ignores-term") => (self.log.high_watermark() >= end).then_some(Ok(2)),
             _ => Some(Err(ErrorCode::NotLeaderOrFollower)),
         }
@@ -108,6 +112,7 @@ impl Partition {
 
     /// Waits until every follower that could be elected has stored a log start offset of at least `offset`.
     pub async fn deleted_on_followers(&self, offset: Offset, deadline: Instant) -> ErrorCode {
+        // The low watermark is the lowest log start offset of those followers, and `None` if there is none.
         let state = || match self.as_leader(|leader| leader.low_watermark()) {
             Some(lowest) => lowest.is_none_or(|lowest| lowest >= offset).then_some(ErrorCode::None),
             None => Some(ErrorCode::NotLeaderOrFollower),
@@ -121,6 +126,7 @@ impl Partition {
             return Some(found);
         }
         let waiter = Waiter::default();
+        // The waiter is registered before the next check, so that no change in between is missed.
         let _entered = self.waiters.enter(&waiter);
         loop {
             if let Some(found) = look() {

@@ -75,6 +75,7 @@ impl Partition {
         if !is_enabled {
             self.note_acknowledged(records);
         }
+        // With `acks=all`, the whole ISR has the records. Only a successor from outside the ISR could lack them.
         is_enabled && (!records.needs_isr || self.can_elect_outside_isr())
     }
 
@@ -86,6 +87,8 @@ impl Partition {
         let holds = lease.holds(now);
         match &*self.role.lock() {
             Role::Leader(current, leader) if *current == term => {
+                // The records are safe if a follower in the ISR has confirmed them, if the lease holds, or if every
+                // replica that could be elected has them.
                 let is_safe = needs_isr && leader.in_sync().len() > 1
                     || holds && has_enough_followers(leader, lease.follower_timeout, now)
                     || self.successors(leader).all(|successor| successor.log_end >= end);
@@ -94,6 +97,7 @@ impl Partition {
                 }
                 is_safe.then_some(ErrorCode::None)
             }
+            // The term has ended, but the records were committed on a follower too before that.
             Role::Follower { last_term: Some(ended), .. }
                 if ended.term == term && ended.high_watermark >= end && ended.in_sync > 1 =>
             {
@@ -110,6 +114,7 @@ impl Partition {
         self.commits.wait(records.end, has_result).await;
     }
 
+    /// Remembers how far records were acknowledged without the ISR, so that a truncation can report their loss.
     fn note_acknowledged(&self, records: Unacknowledged) {
         if !records.needs_isr {
             self.acks_1_end.fetch_max(records.end, Ordering::Relaxed);
@@ -119,6 +124,7 @@ impl Partition {
     /// Follows a truncation of the log that ended at `from`. A restarted broker does not know what it has acknowledged.
     pub(super) fn report_lost_acks(&self, from: Offset) {
         let first_offset = self.log_end();
+        // The acknowledged end falls to the new log end. The records between that and its old value are lost.
         let end = self.acks_1_end.fetch_min(first_offset, Ordering::Relaxed).min(from);
         if end <= first_offset {
             return;
@@ -138,7 +144,9 @@ impl Partition {
 
 /// The controller replaces a leader that would be left alone or below `min.insync.replicas`, if the ISR is large enough
 /// for another member to do better.
+/// Returns true if the controller has no such reason.
 fn has_enough_followers(leader: &Leader, timeout: Duration, now: Duration) -> bool {
     let required = leader.required_in_sync().max(2);
+    // The leader itself is the additional member.
     leader.in_sync().len() < required || leader.responsive_followers(timeout, now) + 1 >= required
 }

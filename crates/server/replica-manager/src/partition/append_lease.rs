@@ -66,9 +66,12 @@ impl Partition {
     /// May the leader take a producer's write? One that a follower must confirm needs no lease.
     #[inline]
     pub(super) fn has_append_lease(&self, leader: &Leader, needs_isr: bool) -> bool {
+        // Without followers, no other replica can have become the leader.
         leader.followers().is_empty() || needs_isr && leader.in_sync().len() > 1 || self.is_still_leader(leader)
     }
 
+    /// Whether it is certain that no other replica leads: the lease holds, or all possible successors still fetch from
+    /// here.
     fn is_still_leader(&self, leader: &Leader) -> bool {
         let now = self.context.clock.monotonic();
         if self.context.lease.holds(now) || types::canary::planted("lease-never-expires") {

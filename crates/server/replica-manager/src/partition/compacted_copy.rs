@@ -13,6 +13,8 @@ use wire::tags::PurgedOffsetField;
 use super::Partition;
 
 /// What the leader of this epoch has purged above the fetch offset.
+/// The purged offset is the one below which a log may lack tombstones and markers. `cleaned` is the offset up to which
+/// it is compacted. Both are 0 without the field.
 pub(super) fn from_field(field: Option<PurgedOffsetField>, epoch: LeaderEpoch) -> Purged {
     let offset = field.map_or(0, |field| field.offset);
     let cleaned = field.and_then(|field| field.cleaned_to).unwrap_or(0);
@@ -22,6 +24,7 @@ pub(super) fn from_field(field: Option<PurgedOffsetField>, epoch: LeaderEpoch) -
 impl Partition {
     /// The purged offset that a follower with this fetch offset must be sent.
     pub fn purged_above(&self, offset: Offset) -> Option<Offset> {
+        // If the purged offset cannot be read, all closed segments count as purged.
         let purged = self.log.purged_offset().unwrap_or_else(|_| self.log.closed_end());
         // An unclean election can choose a replica that had not copied the log up to its purged offset.
         (purged > offset).then(|| purged.min(self.log_end()))
@@ -34,12 +37,15 @@ impl Partition {
 
     /// Nothing is missing from the records that come next. They are from the leader of `source`, which may have
     /// compacted less than the earlier ones.
+    /// So this lowers the purged offset to the log end, and the log no longer counts as an unfinished copy.
     pub(super) fn cap_purged_offset(&self, source: LeaderEpoch) -> Result<(), StorageError> {
         if self.log.purged_offset()? == 0 {
             return Ok(());
         }
         let own = self.log.purged()?;
         let end = self.log_end();
+        // Nothing changes if the log has passed its purged offset, and the copy is either finished or continues from
+        // the same leader.
         if own.offset <= end && (own.cleaned <= end || own.copied_in == source) {
             return Ok(());
         }
@@ -48,16 +54,20 @@ impl Partition {
     }
 
     /// Returns whether fetched records may be appended.
+    /// `leader` is what the leader has purged. If that reaches beyond the log end, this log must first adopt it or
+    /// start again.
     pub(super) fn follow_purged_offset(
         &self,
         directory: &Arc<LogDirectory>,
         leader_start: Offset,
         leader: Purged,
     ) -> Result<bool, StorageError> {
+        // The leader has every tombstone and marker from this log's end on.
         if leader.offset == 0 || leader.offset <= self.log_end() || canary::planted("follower-ignores-purged-offset") {
             return self.cap_purged_offset(leader.copied_in).map(|()| true);
         }
         let own = self.log.purged()?;
+        // This log is a copy that was started from the same leader, which has purged nothing more since.
         if own.copied_in == leader.copied_in && own.offset >= leader.offset {
             return Ok(true);
         }
@@ -66,6 +76,8 @@ impl Partition {
         tasks::block_in_place(|| self.change_source(directory, leader_start, own, leader)).map(|()| false)
     }
 
+    /// Prepares the log for a leader that has purged records beyond its end. The log continues if that is safe, and
+    /// otherwise starts again at `leader_start`.
     fn change_source(
         &self,
         directory: &Arc<LogDirectory>,
@@ -73,6 +85,7 @@ impl Partition {
         own: Purged,
         leader: Purged,
     ) -> Result<(), StorageError> {
+        // The log has no record that could be inconsistent with the leader's.
         if self.log_end() <= leader_start || self.log.size() == 0 {
             return self.log.update_purged(|purged| *purged = leader);
         }
@@ -84,14 +97,18 @@ impl Partition {
 
         // Earlier versions stored no such offset. A log is compacted at least as far as it is purged.
         let cleaned = if own.cleaned == 0 { own.offset } else { own.cleaned };
+        // The log is an unfinished copy: it was started empty from a compacted log, and still ends in the compacted
+        // range.
         let is_copy = own.copied_in != NO_EPOCH && self.log_end() < cleaned;
+        // No copied value has a tombstone below `cleaned`, so this leader has purged none that the copy needs.
         if is_copy && leader.offset <= cleaned {
-            if let Some(open) =
+            // The marker of an open transaction may be purged, so the log is truncated to the start of the first one.
+            if let Some(first_open) =
                 self.log.active_producers()?.iter().filter_map(|producer| producer.transaction_start).min()
-                && open.max(self.log_start()) < self.log_end()
+                && first_open.max(self.log_start()) < self.log_end()
             {
                 // This can open an earlier transaction, which the next response deals with.
-                let truncated = self.log.truncate_to(open.max(self.log_start()));
+                let truncated = self.log.truncate_to(first_open.max(self.log_start()));
                 self.note_truncation(directory);
                 return truncated.map(drop);
             }
@@ -100,6 +117,8 @@ impl Partition {
             return self.log.update_purged(|purged| *purged = merged);
         }
 
+        // A copy that has not reached its purged offset was never consistent. The records of any other log are saved
+        // before they are discarded.
         if is_copy && self.log_end() < own.offset {
             tracing::info!(target: "replication", partition = %self, copied = self.log_end(), purged = leader.offset,
                 "restarting the copy of a compacted log, because this leader has removed more tombstones than the last");

@@ -100,6 +100,7 @@ impl Partition {
     pub fn begin_syncs<'p>(wanted: impl Iterator<Item = (&'p Arc<Partition>, Offset)>) {
         let mut by_directory: BTreeMap<usize, Vec<Arc<Partition>>> = BTreeMap::new();
         for (partition, end) in wanted {
+            // `request` returns false if the log's running fsync will start the next one.
             if partition.log.synced_offset() < end && partition.syncs.request(end) {
                 by_directory.entry(partition.directory()).or_default().push(partition.clone());
             }
@@ -129,6 +130,7 @@ impl Partition {
         self.finish_sync()
     }
 
+    /// Ends an fsync and wakes its waiters. Returns true if the caller must run another.
     fn finish_sync(&self) -> bool {
         self.syncs.finish(|| self.log.synced_offset())
     }
@@ -136,6 +138,8 @@ impl Partition {
 
 /// Starts the fsyncs that [`thread_handover::SyncRequests::request`] has left to the caller.
 fn schedule(directory: usize, mut partitions: Vec<Arc<Partition>>) {
+    // A round, which is one fsync of the journal for many logs, would skip these: they have rolled or have too much new
+    // data.
     for partition in partitions.extract_if(.., |partition| partition.log.bypasses_journal()) {
         sync_alone(partition, directory);
     }
@@ -144,6 +148,7 @@ fn schedule(directory: usize, mut partitions: Vec<Arc<Partition>>) {
     match context.sync_turns.schedule(directory, partitions, |partition| partition.log.prefers_journal()) {
         Next::Alone(partitions) => sync_each_alone(partitions, directory),
         Next::Round(round) => tasks::spawn_blocking(move || sync_in_rounds(&context, round, directory)),
+        // The logs join the next round of a thread that is already running.
         Next::Wait => {}
     }
 }
@@ -154,6 +159,8 @@ fn sync_each_alone(partitions: Vec<Arc<Partition>>, directory: usize) {
     }
 }
 
+/// Fsyncs one log directly. That needs one of the directory's limited turns. If none is free, the log is queued for the
+/// thread that ends one.
 fn sync_alone(partition: Arc<Partition>, directory: usize) {
     if partition.context.sync_turns.take(directory, || partition.clone()) {
         tasks::spawn_blocking(move || sync_in_turn(partition, directory));
@@ -183,11 +190,13 @@ fn sync_in_rounds(context: &PartitionContext, mut round: Vec<Arc<Partition>>, di
     loop {
         let logs: Vec<_> = round.iter().map(|partition| partition.log.clone()).collect();
         let result = storage::sync_through_journal(&logs);
+        // The journal fills up unless this flush runs, on another thread.
         if let Some(flush) = result.flush {
             // A failure takes the directory offline, which reports it.
             tasks::spawn_blocking(move || drop(flush.run()));
         }
 
+        // A log that the round has skipped is fsynced directly. One with further requests joins the next round.
         let mut again = Vec::new();
         for (partition, is_durable) in round.into_iter().zip(result.is_durable) {
             if !is_durable {

@@ -59,6 +59,8 @@ impl Partition {
         let records = (!records.is_empty() && space.is_ok()).then_some(records);
 
         let appended = self.as_follower(epoch, || {
+            // The log may first have to start again, for example because the leader has purged tombstones beyond its
+            // end. The response is then outdated.
             if self.reconcile_with_leader(directory, records, leader.start, leader.purged)? == FetchedData::Discard {
                 return Ok(());
             }
@@ -66,6 +68,7 @@ impl Partition {
             if let Some(records) = records {
                 self.append_from_leader(epoch, records, leader.gap_limits, leader.high_watermark)?;
                 self.truncations.fetched_end.store(self.log_end(), Ordering::Relaxed);
+                // What a replica copies to catch up is no traffic of the partition.
                 if self.is_in_isr() {
                     self.count_written(records.len());
                 }
@@ -78,19 +81,24 @@ impl Partition {
         if (self.high_watermark(), self.log_start()) != before {
             self.context.activity.high_watermarks.raise();
             self.waiters.wake();
+            // The canary is a deliberate bug that only tests enable.
             if canary::planted("wait-ignores-term") {
                 self.commits.wake_up_to(self.high_watermark());
             }
         }
 
         appended?;
+        // A replica that was offline for the controller until its first fetch can come online.
         self.note_fetched();
         Ok(space?)
     }
 
     /// A follower stops at the free-space threshold at which a leader would, which leaves the rest to the metadata log.
     pub fn check_free_space(&self, directory: &LogDirectory) -> Result<(), StorageError> {
+        // Internal topics stop only at the last threshold, as the coordinators' writes do.
         let limit = if types::is_internal(self.topic_name()) { SpaceLevel::Exhausted } else { SpaceLevel::Scarce };
+        // The catalog of remote segments never stops, because a segment can leave the disk only after its upload is
+        // recorded there.
         if directory.space_level() < limit || self.topic_name() == storage::CATALOG_TOPIC {
             Ok(())
         } else {
@@ -107,6 +115,7 @@ impl Partition {
     ) -> Result<(), AppendError> {
         self.as_follower(epoch, || {
             let own = self.log.epoch_end_offset(common_epoch)?;
+            // `None` if this log knows no end for that epoch.
             let own_end = (own.epoch != NO_EPOCH).then_some(own.end_offset);
             self.truncate(directory, truncation_offset(leader_end, own_end, self.log_end()))
         })
@@ -124,6 +133,7 @@ impl Partition {
             end if end < leader_start => {
                 tracing::info!(target: "replication", partition = %self, end, leader_start, "the leader has deleted the records after this replica's log end offset; restarting at the \
                      leader's log start offset");
+                // The leader may have lost those records instead of deleting them, in which case they are saved first.
                 self.keep_lost_start(directory, LogStart { offset: leader_start, deletion: None })?;
                 self.restart_log(directory, leader_start)
             }
@@ -148,6 +158,7 @@ impl Partition {
                 return Err(AppendError::NotLeader);
             }
             let written = write();
+            // `vltava-run` lists the log's segments, and must follow a roll or a truncation, also after an error.
             self.log.record_end();
             Ok(written?)
         })

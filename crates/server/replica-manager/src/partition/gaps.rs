@@ -16,6 +16,8 @@ pub fn to_field(limits: GapLimits) -> GapLimitsField {
 }
 
 /// A log's limits. Inherited gaps count as known if `cleaner-offset-checkpoint` shows an earlier compaction.
+/// A log may have gaps below `known` for a known reason, such as compaction. Below `inherited`, its records come from a
+/// broker that does not record gaps, so a gap there may be a loss.
 pub fn explained(log: &Log, directory: Option<&LogDirectory>) -> Result<GapLimits, StorageError> {
     let mut limits = log.gap_limits()?;
     if let Some(directory) = directory.filter(|_| limits.known < limits.inherited)
@@ -36,6 +38,7 @@ impl Partition {
             .then(|| GapLimits { known: limits.known.min(log_end), inherited: limits.inherited.min(log_end) })
     }
 
+    /// Whether new gaps are normal: compaction leaves them, and a mirror copies those of its source.
     fn expects_gaps(&self) -> bool {
         self.log.options().compact || self.has_foreign_batches()
     }
@@ -49,6 +52,7 @@ impl Partition {
         high_watermark: Offset,
     ) -> Result<(), StorageError> {
         let mut unexplained = None;
+        // The closure gets each gap. It returns limits that cover the gap, or `None` to reject the batches.
         self.log.append_with_gaps(records, epoch, |gap| {
             let limits = leader_limits.or_else(|| self.assumed_limits(&gap, high_watermark))?;
             if gap.end > limits.known {
@@ -56,6 +60,7 @@ impl Partition {
             }
             Some(limits)
         })?;
+        // The gap is accepted, but it may be a loss, so it is compared with the other replicas.
         if let Some(offset) = unexplained {
             self.note_inherited_gap(offset);
         }

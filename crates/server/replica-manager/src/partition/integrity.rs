@@ -32,14 +32,18 @@ impl Partition {
     /// Starts a repair if this error of a read means corruption.
     pub fn note_damage(&self, error: &StorageError) {
         if let StorageError::Corrupt { path, .. } = error {
+            // If the path names no segment, the active one counts as corrupt.
             let segment = storage::inspect::base_offset(path).unwrap_or_else(|| self.log.closed_end());
+            // With `Gaps::Allowed`, a gap within the log's gap limits does not count as lost records.
             self.note_corruption(segment, Gaps::Allowed, error);
         }
     }
 
     /// Starts the repair of the segment with this base offset.
+    /// `gaps` says whether a read of it must treat every gap as lost records.
     pub fn note_corruption(&self, segment: Offset, gaps: Gaps, error: &dyn Display) {
         let mut integrity = self.integrity.lock();
+        // A known finding is replaced only by a stricter one.
         if integrity.corrupt.get(&segment).is_none_or(|known| *known < gaps) {
             integrity.corrupt.insert(segment, gaps);
             self.note_alert();
@@ -65,6 +69,8 @@ impl Partition {
         integrity.corrupt.remove(&segment);
         integrity.is_replaceable &= !integrity.corrupt.is_empty();
         self.damaged.store(!integrity.corrupt.is_empty(), Ordering::Relaxed);
+        // This wakes the task that reports the replica's directory to the controller. A replaceable log is reported as
+        // LOST.
         self.context.activity.directories.notify_one();
     }
 

@@ -86,6 +86,8 @@ impl Partition {
     /// Applies the log start of a fetch response. The caller holds the write gate.
     pub(super) fn follow_log_start(&self, leader: LogStart) -> Result<(), StorageError> {
         let own = self.log_start();
+        // This follower starts later than its leader. A background task queries the leader about the records in
+        // between.
         if (0..own).contains(&leader.offset) {
             let mut later = self.followed_start.later.lock();
             if later.is_none() {
@@ -93,9 +95,11 @@ impl Partition {
                 self.context.activity.later_starts.notify_one();
             }
         } else if leader.offset > own {
+            // Fetches confirm the old log start offset until the new one is on the disk.
             self.followed_start.stored.fetch_min(own, Ordering::Relaxed);
             self.log.advance_log_start(leader.offset.min(self.high_watermark()))?;
         }
+        // A deletion says that a leader has removed records that retention would keep. A new one must be stored too.
         if leader.deletion.is_some_and(|deletion| self.log.record_deletion(deletion)) {
             self.followed_start.stored.fetch_min(own, Ordering::Relaxed);
         }
@@ -109,6 +113,7 @@ impl Partition {
             return Ok(());
         }
         let end = leader.offset.min(self.log_end());
+        // Records that a leader has deleted on purpose are not lost.
         let is_deleted = leader.deletion.is_some_and(|deletion| deletion.offset >= end);
         if end <= self.local_start() || is_deleted {
             return Ok(());
@@ -116,6 +121,7 @@ impl Partition {
 
         tasks::block_in_place(|| {
             let has_expired = self.log.has_expired_before(end, self.context.clock.now_ms()).unwrap_or(false);
+            // No copy is needed if retention allows the deletion, or if this log has lost the same segments.
             if has_expired || self.log.missing_start_end().is_some_and(|first| first >= end) {
                 return Ok(());
             }
@@ -170,9 +176,11 @@ impl Partition {
 
     /// Moves a leader's log start offset towards a follower's, as far as the records are deleted or have expired.
     pub fn adopt_log_start(&self, directory: &LogDirectory, follower: LogStart) -> Result<(), ErrorCode> {
+        // This broker must lead, in any epoch.
         self.check_leader(NO_EPOCH)?;
         let before = self.log_start();
         let adopted = self.delete_like(follower);
+        // The start can have moved before an error, and must then be stored all the same.
         if self.log_start() > before {
             tracing::info!(target: "replication", partition = %self, from = before, to = self.log_start(),
                 "moved the log start offset past records that an earlier leader deleted or that have expired");
@@ -186,6 +194,8 @@ impl Partition {
     /// The high watermark is no limit here: it may wait for this follower, and only committed records are ever deleted.
     fn delete_like(&self, follower: LogStart) -> Result<(), StorageError> {
         let is_ahead = |offset: Offset| (self.log_start() + 1..=self.log_end()).contains(&offset);
+        // The follower's deletion applies only to the records that it covered. After an unclean election, records of a
+        // newer epoch can have the same offsets.
         if let Some(deletion) = follower.deletion.filter(|deletion| is_ahead(deletion.offset))
             && self.epoch_before(deletion.offset)? <= deletion.epoch
         {

@@ -60,6 +60,7 @@ impl Partition {
     /// The same for any offset.
     pub fn with_epoch(&self, offset: Offset) -> (Offset, LeaderEpoch) {
         let current = self.as_leader(|leader| (leader.epoch(), leader.start()));
+        // A mirror's batches keep the source's epochs, so the current epoch covers only the leader's own records.
         let current =
             current.filter(|&(epoch, start)| self.start_of_own_records(epoch, start) <= offset).map(|(epoch, _)| epoch);
         (offset, current.or_else(|| self.log.epoch_of(offset).ok().flatten()).unwrap_or(NO_EPOCH))
@@ -78,8 +79,10 @@ impl Partition {
         if !(0..current).contains(&epoch) {
             return Ok((NO_EPOCH, NO_OFFSET));
         }
+
         let start = self.start_of_own_records(current, start);
         // Read first: an append can add the current epoch to the log at any time.
+        // `latest` is the log's last epoch, if the requested one is later.
         let latest = self.log.latest_epoch().filter(|latest| *latest < epoch);
         let end = self.log.epoch_end_offset(epoch).map_err(|error| error.code())?;
         let log_start = self.log_start();
@@ -87,6 +90,7 @@ impl Partition {
             NO_EPOCH if types::canary::planted("empty-epoch-unknown") => (NO_EPOCH, NO_OFFSET),
             // No record of an earlier epoch is left.
             _ if start <= log_start => (epoch, log_start),
+            // The log has no end for the epoch, so it lasted until the current one started.
             NO_EPOCH => (latest.unwrap_or(epoch), start),
             found => (found, end.end_offset.min(start)),
         })
@@ -95,7 +99,10 @@ impl Partition {
     /// Advances the log start offset, and returns the new one. −1 means the high watermark.
     pub fn delete_records(&self, before: Offset) -> Result<Offset, ErrorCode> {
         self.check_leader(NO_EPOCH)?;
-        if !self.rules.load().deletes || self.check_writable(false).is_err() {
+        let is_marker = false;
+        // Records cannot be deleted from a topic that is only compacted, or from a mirror's read-only
+        // copy.
+        if !self.rules.load().deletes || self.check_writable(is_marker).is_err() {
             return Err(ErrorCode::PolicyViolation);
         }
         let committed = self.log.high_watermark();
@@ -103,7 +110,9 @@ impl Partition {
         if before < 0 || before > committed {
             return Err(ErrorCode::OffsetOutOfRange);
         }
+
         self.log.delete_records_before(before).map_err(|error| error.code())?;
+        // The followers' fetches and the backup in the object store must learn the new log start offset.
         self.replica_fetches.mark();
         self.log_start_moved();
         Ok(self.log.log_start_offset())
@@ -133,6 +142,7 @@ impl Partition {
 
 /// Searches a batch. If it decompresses to a large size, the search is repeated as large work. A stored batch is read
 /// whatever its size.
+/// `within` runs the search with a limit on the decompressed bytes.
 fn search(
     work: &WorkScheduler,
     within: impl Fn(u64) -> Result<Option<OffsetAndTimestamp>, StorageError>,

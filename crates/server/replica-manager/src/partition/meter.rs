@@ -58,6 +58,7 @@ impl Meter {
     /// `is_observing` says for each counter whether this replica would have seen the partition's traffic.
     fn sample(&self, now: Duration, window: Duration, is_observing: impl FnOnce() -> [bool; 2]) {
         let reading = self.read(now);
+        // A replica without any traffic needs no history.
         if reading.bytes == [0; 2] {
             return;
         }
@@ -66,6 +67,7 @@ impl Meter {
         let history = history.get_or_insert_with(|| Box::new(History::new(self.opened, now, window, is_observing)));
 
         let added = history.since_last(reading, is_observing);
+        // Buckets that have left the window are dropped, and a new one begins when the last has reached its length.
         while history.buckets.pop_front_if(|(start, _)| seconds(*start) + window <= now).is_some() {}
         if history.buckets.back().is_none_or(|(start, _)| now >= seconds(*start) + window / BUCKETS) {
             history.buckets.push_back((now.as_secs() as u32, Default::default()));
@@ -76,6 +78,7 @@ impl Meter {
         history.before_last = std::mem::replace(&mut history.last, reading);
     }
 
+    /// The traffic up to now, including what has not been sampled yet.
     fn measure(&self, now: Duration, window: Duration, is_observing: [bool; 2]) -> Measured {
         let reading = self.read(now);
         if reading.bytes == [0; 2] {
@@ -95,6 +98,8 @@ impl Meter {
         for (_, bucket) in history.buckets.iter() {
             add(&mut means, *bucket);
         }
+        // The rate starts at the sample before the last, so that it does not cover only a moment. At least one second
+        // counts.
         let time = now.saturating_sub(history.before_last.at).as_secs_f32().max(1.0);
         let recent = [WRITTEN, SERVED]
             .map(|kind| reading.bytes[kind].saturating_sub(history.before_last.bytes[kind]) as f32 / time);
@@ -110,6 +115,7 @@ impl History {
     fn new(opened: Duration, now: Duration, window: Duration, is_observing: [bool; 2]) -> History {
         let last = Reading { at: now.saturating_sub(History::INTERVAL).max(opened), bytes: [0; 2] };
         let mut buckets = VecDeque::with_capacity(BUCKETS as usize + 1);
+        // The buckets are filled with idle time, from the start of the window or the opening of the replica on.
         let mut start = now.saturating_sub(window).max(opened);
         while start < last.at {
             let end = (start + (window / BUCKETS).max(History::INTERVAL)).min(last.at);
@@ -131,6 +137,7 @@ fn seconds(count: u32) -> Duration {
     Duration::from_secs(count.into())
 }
 
+/// The time counts towards the mean only if this replica would have seen the traffic.
 fn observed(bytes: u64, time: Duration, is_observing: bool) -> Mean {
     Mean { bytes: bytes as f32, seconds: if is_observing { time.as_secs_f32() } else { 0.0 } }
 }
@@ -169,6 +176,7 @@ impl Partition {
         self.meter.measure(now, window, self.is_observing())
     }
 
+    /// A member of the ISR sees all writes, and only the leader is sure to see the reads.
     fn is_observing(&self) -> [bool; 2] {
         [self.is_in_isr(), self.is_leader()]
     }

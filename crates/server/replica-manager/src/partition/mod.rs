@@ -135,6 +135,7 @@ impl Partition {
         rules: Arc<TopicRules>,
         context: Arc<PartitionContext>,
     ) -> Partition {
+        // A replica starts as a follower without a leader, and retention deletes nothing above its log start offset.
         log.set_follows_leader(true);
         Partition {
             name: log.partition().clone(),

@@ -46,6 +46,7 @@ impl Partition {
             registration.is_some_and(|registration| !registration.eligible_leader_replicas.is_empty()),
             Ordering::Relaxed,
         );
+        // Without a registration, no leader epoch counts as clean.
         self.placement
             .clean_since
             .store(registration.map_or(LeaderEpoch::MAX, |registration| registration.clean_since), Ordering::Relaxed);
@@ -57,11 +58,15 @@ impl Partition {
             registration.is_some_and(|registration| !registration.adding_replicas.is_empty()),
             Ordering::Relaxed,
         );
+        // A reassignment is the balancer's if it has a reason.
         self.set_balancer_move(node, registration.filter(|registration| registration.balancer_reason.is_some()));
     }
 
+    /// Starts, keeps or ends the state of the balancer's move. `registration` is `None` if there is no such move.
     fn set_balancer_move(&self, node: NodeId, registration: Option<&PartitionRegistration>) {
         let mut moving = self.placement.balancer_move.lock();
+        // The state, with its throttle credit, carries over only while the leader epoch and the added replicas stay the
+        // same.
         let before = moving
             .take()
             .zip(registration)
@@ -98,9 +103,11 @@ impl Partition {
     }
 
     /// The part of the bytes sent to a new replica that counts towards the balancer's throttle.
+    /// That is the backlog: what is sent beyond the bytes that producers have written meanwhile.
     pub fn backlog_in_sent(&self, bytes: usize) -> usize {
         let written = self.written_bytes();
         let backlog = self.with_balancer_move(|moving| {
+            // Each new replica needs its own copy of the new records.
             moving.credit.spend(written.saturating_mul(moving.adding.len() as u64), bytes as u64)
         });
         backlog.map_or(bytes, |backlog| backlog as usize)
@@ -109,6 +116,7 @@ impl Partition {
     /// An estimate of the same on the new replica, which knows the leader's new records only by their offsets.
     pub(crate) fn backlog_in_fetched(&self, bytes: usize, offsets: u64, high_watermark: u64) -> usize {
         let backlog = self.with_balancer_move(|moving| moving.credit.spend(high_watermark, offsets)).unwrap_or(offsets);
+        // The backlog in offsets is converted to bytes by the average record size of this fetch.
         (bytes as u128 * u128::from(backlog) / u128::from(offsets.max(1))) as usize
     }
 

@@ -118,6 +118,8 @@ impl Partition {
         // Without a `compression.type`, only a batch with wrong offsets is recompressed, which is not worth the clock.
         let began = rules.produce.compression.is_some().then(|| self.context.clock.monotonic());
         let batch = match &rules.schemas {
+            // The first attempt has the memory limit that every thread may use at once. `None` means that no schema ids
+            // are scanned.
             None => match validate(records, &rules, from, work, work.small_limit().decompressed_bytes(), None) {
                 Ok(batch) => batch,
                 Err(error) => self.validate_again(error, records, &rules, from, work, None)?,
@@ -129,8 +131,10 @@ impl Partition {
             bytes: batch.size(),
         });
 
+        // The leader epoch is set under the write gate.
         let mut append = Append { batch, leader_epoch: types::NO_EPOCH, origin: Origin::Client, guard };
-        self.queue_batch(None, needs_isr, &mut append, conversion)
+        let any_term = None;
+        self.queue_batch(any_term, needs_isr, &mut append, conversion)
     }
 
     /// The same steps for a topic with schema validation.
@@ -143,6 +147,7 @@ impl Partition {
         from: &ProduceFrom,
         work: &WorkScheduler,
     ) -> Result<ValidatedBatch, AppendError> {
+        // The outer error is that of the batch itself, and `checked` has the result for its schema ids.
         let checked = schemas.validate(from.now_ms, |scan| {
             validate(records, rules, from, work, work.small_limit().decompressed_bytes(), Some(scan))
                 .or_else(|error| self.validate_again(error, records, rules, from, work, Some(scan)))
@@ -151,7 +156,8 @@ impl Partition {
         checked.or_else(|error| {
             // A follower or a mirror's copy reports that first, and starts no lookup.
             self.check_role_early(records, from.acks == -1)?;
-            self.check_writable(false)?;
+            let is_marker = false;
+            self.check_writable(is_marker)?;
             Err(error.into())
         })
     }
@@ -180,8 +186,11 @@ impl Partition {
         }
     }
 
+    /// Fails if the role or the ISR would reject the batch now. It does not take the write gate, so success guarantees
+    /// nothing.
     fn check_role_early(&self, records: &Bytes, needs_isr: bool) -> Result<(), AppendError> {
-        let Err(error) = self.term_to_append(None, needs_isr) else { return Ok(()) };
+        let any_term = None;
+        let Err(error) = self.term_to_append(any_term, needs_isr) else { return Ok(()) };
         if let Ok(batch) = BatchView::parse(records) {
             self.note_rejected(batch.header());
         }
@@ -190,6 +199,7 @@ impl Partition {
 
     /// Starts to verify that a producer's transaction includes this partition; `None` if it is already open here.
     /// With `adds`, the client uses version 2 of transactions, in which the verification also adds the partition.
+    /// `producer` is its id and its epoch.
     pub fn begin_verification(
         &self,
         producer: (i64, i16),
@@ -197,6 +207,7 @@ impl Partition {
         adds: bool,
     ) -> Result<Option<VerificationGuard>, ErrorCode> {
         self.check_leader(types::NO_EPOCH)?;
+        // The verification can be turned off, unless it also adds the partition.
         if !adds && !self.log.options().transaction_verification {
             return Ok(None);
         }
@@ -220,6 +231,7 @@ impl Partition {
         append: &mut Append,
         conversion: Option<Conversion>,
     ) -> Result<QueuedBatch, AppendError> {
+        // Other brokers have taken over, and this one has not been able to apply that.
         if self.context.activity.is_replaced.load(Ordering::Relaxed) && self.log.is_slow() {
             // The batch would wait for a disk that hangs, and its producer would not look for the new leader.
             self.note_rejected(append.batch.header());
@@ -239,6 +251,7 @@ impl Partition {
         })
     }
 
+    /// Checks the role and queues the batch, both under the write gate. Returns the term that the batch belongs to.
     #[inline]
     fn queue_as_leader(
         &self,
@@ -250,7 +263,9 @@ impl Partition {
         let _gate = self.lock_write_gate();
         let header = append.batch.header();
         let (term, epoch) = self.term_to_append(term, needs_isr).inspect_err(|_| self.note_rejected(header))?;
+        // A diskless topic rejects batches while its uploads are too far behind.
         self.admit_bytes(append.batch.size()).inspect_err(|_| self.note_rejected(header))?;
+        // A mirror's read-only copy rejects local batches.
         self.check_writable(header.is_control())?;
 
         append.leader_epoch = epoch;
@@ -297,18 +312,22 @@ impl Partition {
         let batch = ValidatedBatch::trusted(batch)?;
         let mut append = Append { batch, leader_epoch: types::NO_EPOCH, origin, guard };
 
-        let queued = self.queue_batch(term, true, &mut append, None)?;
+        let needs_isr = true;
+        let no_conversion = None;
+        let queued = self.queue_batch(term, needs_isr, &mut append, no_conversion)?;
         self.write_queued(&Precedence::default());
         queued.written()
     }
 
     /// The term and the leader epoch in which a batch would be appended now.
+    /// A term is an unbroken period in which this broker leads. With `Some`, the append must fall into that term.
     #[inline(always)]
     pub fn term_to_append(&self, term: Option<Term>, needs_isr: bool) -> Result<(Term, LeaderEpoch), AppendError> {
         match &*self.role.lock() {
             Role::Follower { .. } => Err(AppendError::NotLeader),
             Role::Leader(current, _) if term.is_some_and(|term| term != *current) => Err(AppendError::NotLeader),
             Role::Leader(_, leader) if needs_isr && !leader.has_enough_in_sync() => Err(not_enough(leader)),
+            // A leader that may have been replaced rejects the write. A coordinator, which names its term, is exempt.
             Role::Leader(_, leader) if term.is_none() && !self.has_append_lease(leader, needs_isr) => {
                 Err(AppendError::NotLeader)
             }

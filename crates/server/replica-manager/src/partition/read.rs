@@ -56,6 +56,7 @@ impl Partition {
 
     /// Like [`Partition::read`], for the partitions of a fetch, which share `buffer`.
     pub fn read_into(&self, request: &ReadRequest, buffer: &mut ReadBuffer) -> Result<Read, ReadError> {
+        // The result is true on the leader, and false on a follower in the ISR.
         match self.check_readable(request.current_leader_epoch)? {
             true => self.check_divergence(request.offset, request.last_fetched_epoch)?,
             false if request.allows_follower => {}
@@ -78,6 +79,7 @@ impl Partition {
         let read = self.read_log(offset, max_bytes, at_least_one, storage::Isolation::LogEnd, buffer);
         // Checked after the read, so that the offsets are those of this epoch.
         self.check_leader(epoch)?;
+        // The offset is in the log, but only the object store still has it.
         if read.is_err() && (self.log_start()..self.local_start()).contains(&offset) {
             return Err(ErrorCode::OffsetMovedToTieredStorage.into());
         }
@@ -130,11 +132,14 @@ impl Partition {
     ) -> Result<ReadResult, StorageError> {
         let mut read = || {
             let read = self.log.read_into(offset, max_bytes, at_least_one, isolation, buffer);
+            // The read has passed a gap without a known cause, which is then compared with the other replicas.
             if let Some(offset) = self.log.take_passed_gap() {
                 self.note_inherited_gap(offset);
             }
             read
         };
+        // A consumer must not get corrupt batches. Only followers read up to the log end, and they check what they
+        // append.
         if self.is_damaged() && isolation != storage::Isolation::LogEnd {
             return tasks::block_in_place(|| self.intact_prefix(offset, read()?));
         }
@@ -148,10 +153,12 @@ impl Partition {
         let mut corrupt = self.corrupt_segments();
         corrupt.retain(|&base, _| base < read.next_offset && ends_after_offset(base));
         // A hole that other replicas have shown must not be skipped either.
+        // So the strictest rule for gaps among the corrupt segments of this read applies.
         let Some(gaps) = corrupt.into_values().max() else { return Ok(read) };
 
         let reason = loop {
             match self.log.read_verified(offset..read.next_offset, slice.length as usize, gaps)? {
+                // The rest of this segment has no batch, so the check continues in the next.
                 Verified::Intact { records, next_offset } if records.is_empty() && next_offset < read.next_offset => {
                     offset = next_offset;
                 }
@@ -159,6 +166,7 @@ impl Partition {
                     if records.is_empty() || !slice.read().is_ok_and(|bytes| bytes.starts_with(&records)) {
                         break format!("the search for offset {offset} ends at a corrupt batch");
                     }
+                    // The slice is cut to the verified batches.
                     slice.length = records.len() as u32;
                     slice.bytes = None;
                     read.next_offset = next_offset;
@@ -191,6 +199,7 @@ impl Partition {
             return Ok(());
         }
         match self.epoch_end(last_fetched_epoch)? {
+            // The reader's epoch is unknown here, or is later than the current one.
             (NO_EPOCH, _) => Err(ReadError::Refused(ErrorCode::OffsetOutOfRange)),
             _ if offset < self.log_start() => Err(ReadError::Refused(ErrorCode::OffsetOutOfRange)),
             (epoch, end_offset) if epoch == last_fetched_epoch && end_offset >= offset => Ok(()),

@@ -28,10 +28,14 @@ impl Partition {
         leader_start: LogStart,
         leader_purged: Purged,
     ) -> Result<FetchedData, StorageError> {
+        // The checkpoints must not stay above a truncated log end once new records take those offsets.
         self.checkpoint_truncation()?;
+        // If the leader may have lost the first records, they are saved before this log follows its start offset.
         self.keep_lost_start(directory, leader_start)?;
 
         let Some(records) = records else { return Ok(FetchedData::Apply) };
+        // The leader may have removed tombstones or markers beyond this log's end. The log must then adopt that state
+        // or start again.
         if !self.follow_purged_offset(directory, leader_start.offset, leader_purged)? {
             return Ok(FetchedData::Discard);
         }
@@ -42,11 +46,13 @@ impl Partition {
     /// DeleteRecords can leave the leader's log start offset inside a batch, which is fetched whole. An empty log then
     /// restarts at that batch.
     fn restart_at_first_batch(&self, directory: &Arc<LogDirectory>, records: &Bytes) -> Result<(), StorageError> {
+        // A log with remote records is not empty, even if it has no local ones.
         if let Ok(first) = BatchView::parse_stored(records)
             && (0..self.log_end()).contains(&first.base_offset())
             && self.log.size() == 0
             && !self.is_remote(self.log_start())
         {
+            // A corrupt batch must not move the log.
             first.check_crc()?;
             self.restart_log(directory, first.base_offset())?;
             self.checkpoint_truncation()?;

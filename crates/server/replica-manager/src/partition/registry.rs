@@ -50,7 +50,9 @@ impl Topic {
 
     /// Is `flush.ms` or `flush.messages` set for it?
     pub fn has_flush_rule(&self) -> bool {
+        // All partitions of a topic have the same options, so the first one stands for them.
         let options = self.partitions.load().iter().flatten().next().map(|partition| partition.log().options());
+        // `i64::MAX` is the default of both.
         options.is_some_and(|options| options.flush_ms.min(options.flush_messages) < i64::MAX)
     }
 
@@ -168,13 +170,14 @@ impl Partitions {
             }
         };
 
+        // Requests read the list without a lock, so a changed copy replaces it.
         let mut all = Vec::clone(&topic.partitions.load());
         for partition in partitions {
-            let place = partition.number().max(0) as usize;
-            if all.len() <= place {
-                all.resize(place + 1, None);
+            let number = partition.number().max(0) as usize;
+            if all.len() <= number {
+                all.resize(number + 1, None);
             }
-            all[place] = Some(partition);
+            all[number] = Some(partition);
         }
 
         topic.partitions.store(Arc::new(all));
@@ -191,6 +194,7 @@ impl Partitions {
             index.by_name.remove(topic.name());
         }
         self.publish(index);
+        // The topic's counts move to `elsewhere`, so that the broker's totals never decrease.
         self.elsewhere.add(&topic.counts);
         Some(topic)
     }

@@ -46,6 +46,8 @@ impl ChangedSlots {
     /// follower still followed after its previous fetch.
     pub fn note_fetch(&self, follower: NodeId, max_wait: Duration, now: Duration) {
         let mut last = self.last_fetch.lock();
+        // So the time counts from the previous fetch. It allows for both fetches to be parked, and the first fetch of a
+        // session does not count.
         let counts_until = last.map_or(Duration::ZERO, |previous| previous.at + 2 * max_wait + LEASE_GRACE);
         *last = Some(LastFetch { follower, at: now, counts_until });
     }
@@ -83,6 +85,7 @@ struct Subscriber {
 }
 
 impl Subscriber {
+    /// Adds the slot to its session's changed slots, unless it is among them.
     fn mark(&mut self) {
         let mut marks = self.session.marks.lock();
         if self.marked_in_round == Some(marks.round) {
@@ -93,6 +96,7 @@ impl Subscriber {
         let is_first = marks.slots.len() == 1;
         drop(marks);
 
+        // Only the first mark must wake the session, which then takes all of them.
         if is_first {
             self.session.notify.notify_one();
         }
@@ -203,6 +207,7 @@ impl Partition {
     ) -> Result<(), ReadError> {
         let is_replica =
             self.role.lock().leader_in(leader_epoch)?.followers().iter().any(|follower| follower.node == fetch.node);
+        // `leader_in` accepts a fetch without an epoch, but its offset cannot count as an acknowledgement.
         if leader_epoch == NO_EPOCH {
             return Err(ErrorCode::NotLeaderOrFollower.into());
         }

@@ -62,6 +62,7 @@ impl Partition {
     /// Applies a registration in which this broker leads. Returns the term if it is a new one.
     pub fn become_leader(self: &Arc<Partition>, view: LeaderView) -> Option<Term> {
         let now = self.context.clock.monotonic();
+        // The leader epoch is unchanged, so only the ISR or the replicas have changed.
         if self.check_leader(view.epoch).is_ok() {
             self.update_isr_and_high_watermark(|leader| leader.update(view, now));
             return None;
@@ -69,6 +70,8 @@ impl Partition {
 
         let gate = self.write_gate.lock();
         self.log.write_queued();
+        // The follower's work ends: a pending truncation is checkpointed, and a log start offset above the old leader's
+        // no longer matters.
         self.finish_following();
         self.forget_later_start();
         self.log.set_follows_leader(false);
@@ -77,17 +80,21 @@ impl Partition {
         let mut role = self.role.lock();
         let end = self.log.log_end_offset();
         let committed = self.log.high_watermark();
+        // A new leader epoch under the same leader continues the term.
         let new_term = matches!(*role, Role::Follower { .. }).then_some(Term(view.epoch));
         let term = if let Role::Leader(term, _) = *role { term } else { Term(view.epoch) };
+        // A diskless topic withholds the records from `released` on from its followers, until they are uploaded.
         let released = self.before_leading(view.epoch, view.is_recovering).unwrap_or(end);
         let epoch = view.epoch;
         let leader = Leader::withholding(view, released..end, committed, self.rules.load().min_in_sync, now);
         *role = Role::Leader(term, Box::new(leader));
         drop(role);
 
+        // A leader that has missed a mirror's switch appends the final markers before any other batch.
         let has_grown = self.append_opening_batches(epoch);
         drop(gate);
 
+        // The high watermark is reported as moved, so that the log takes it and the waiters are woken.
         self.update_isr_and_high_watermark(|leader| Some(leader.high_watermark()));
         if has_grown {
             self.log_has_grown(&Precedence::default());
@@ -111,6 +118,7 @@ impl Partition {
     /// Applies a registration in which another broker leads, or none. Returns true if that ends a term.
     pub fn become_follower(&self, leader: NodeId, epoch: LeaderEpoch) -> bool {
         let gate = self.write_gate.lock();
+        // The canary is a deliberate bug that only tests enable.
         if !canary::planted("queue-outlives-leadership") {
             self.log.write_queued();
         }
@@ -124,6 +132,7 @@ impl Partition {
             Role::Leader(term, led) => {
                 let ended =
                     EndedTerm { term: *term, high_watermark: led.high_watermark(), in_sync: led.in_sync().len() };
+                // With too small an ISR, no acknowledgement was due.
                 (true, Some(ended).filter(|_| led.has_enough_in_sync()))
             }
             Role::Follower { last_term, .. } => (false, *last_term),
@@ -132,6 +141,7 @@ impl Partition {
         self.before_following();
         drop((role, gate));
 
+        // All waiting Produce requests, consumers and followers must see the new role.
         self.commits.wake_up_to(Offset::MAX);
         self.waiters.wake();
         self.replica_fetches.mark();
@@ -151,11 +161,13 @@ impl Partition {
             self.log.advance_high_watermark(offset);
         }
 
+        // True once for each ISR change that the leader proposes.
         if leader.take_unsent() {
             // The receiver ends with the broker.
             let _ = self.context.isr_changes.send(self.clone());
         }
         let is_new_isr = leader.view().partition_epoch != partition_epoch;
+        // The flag makes the periodic check for lagging followers visit the partitions.
         if leader.needs_lag_check() {
             self.context.activity.lag.raise();
         }
@@ -175,6 +187,7 @@ impl Partition {
         }
     }
 
+    /// Wakes the followers' fetches, and starts an fsync if this replica is the last one in the ISR.
     fn isr_changed(self: &Arc<Partition>) {
         self.replica_fetches.mark();
         // Records that were acknowledged on two replicas must not stay in the memory of the last one. A new leader does
@@ -187,13 +200,16 @@ impl Partition {
 
     /// The leader's log has grown, so followers can fetch and the high watermark may move.
     pub fn log_has_grown(&self, readers: &Precedence) {
+        // `vltava-run` lists the log's segments, and must follow a roll.
         self.log.record_end();
+        // A diskless topic may withhold the records, and then replicates them after their upload.
         if !self.withhold_appended() {
             self.replicate(readers);
         }
     }
 
     /// Offers the followers all records that no feature withholds.
+    /// If the high watermark moves, `readers` counts the woken fetches until they have run.
     pub fn replicate(&self, readers: &Precedence) {
         let has_moved = match &mut *self.role.lock() {
             Role::Leader(_, leader) => {
@@ -207,6 +223,7 @@ impl Partition {
             }
             Role::Follower { .. } => return,
         };
+        // The followers' fetches are woken, and the followers are behind until they have fetched.
         self.replica_fetches.mark();
         self.context.activity.lag.raise();
         if has_moved {

@@ -34,11 +34,13 @@ impl Truncations {
 }
 
 impl Partition {
+    /// Removes the records from `offset` on. Those that are or may be committed are first copied to another directory.
     pub fn truncate(&self, directory: &Arc<LogDirectory>, offset: Offset) -> Result<(), StorageError> {
         let from = self.log_end();
         if let Some(reason) = self.reason_to_keep(offset).filter(|_| (0..from).contains(&offset)) {
             self.keep_copy(directory, offset, reason)?;
             // Compaction may have removed older values in favour of the records that are truncated now.
+            // So the whole log is fetched again. A member of the ISR keeps its log, because it could be elected.
             if self.log.options().compact
                 && !self.is_in_isr()
                 && offset > self.log_start()
@@ -50,6 +52,7 @@ impl Partition {
         }
 
         let result = self.log.truncate_to(offset);
+        // Records that this broker acknowledged with `acks=1` as the leader may be among them.
         self.report_lost_acks(from);
         if self.log_end() < from {
             self.note_truncation(directory);
@@ -70,16 +73,21 @@ impl Partition {
 
     /// A leader knows which of its own appends it has committed. A replica that is still in the ISR follows a leader
     /// from the ISR, which has all committed records. So has any leader after clean elections only.
+    /// Returns why the records from this offset on must be copied, or `None` if they cannot have been committed.
     fn reason_to_keep(&self, offset: Offset) -> Option<Truncation> {
         let is_below = |end: &AtomicI64| offset < end.load(Ordering::Relaxed);
         if offset < self.high_watermark() {
             return Some(Truncation::Committed);
         }
+        // Records of an earlier process, or those fetched before this replica left the ISR, may have been committed
+        // without its knowledge.
         let is_unknown =
             is_below(&self.truncations.loaded_end) || (is_below(&self.truncations.fetched_end) && !self.is_in_isr());
         if !is_unknown || canary::planted("truncation-trusts-high-watermark") {
             return None;
         }
+        // Every leader after the epoch `clean_since` had all committed records. So this leader lacks only uncommitted
+        // ones from then on.
         let is_clean =
             self.log.epoch_of(offset).is_ok_and(|epoch| epoch.is_some_and(|epoch| epoch >= self.clean_since()));
         // Mirrored batches have the source's epochs, and the leader copies them again.
@@ -90,6 +98,8 @@ impl Partition {
         Some(if self.has_doubtful_election() { Truncation::AfterOutage } else { Truncation::Unconfirmed })
     }
 
+    /// Durably copies the records from `offset` on, and logs where they are. After an error, the log must not be
+    /// truncated.
     pub(super) fn keep_copy(
         &self,
         directory: &LogDirectory,
@@ -118,12 +128,14 @@ impl Partition {
         Ok(())
     }
 
+    /// Empties the log, which then starts at `offset`.
     pub fn restart_log(&self, directory: &Arc<LogDirectory>, offset: Offset) -> Result<(), StorageError> {
         let result = self.log.truncate_fully_and_start_at(offset);
         self.note_truncation(directory);
         result
     }
 
+    /// Follows each truncation. It marks the directory's checkpoint files to be lowered before the next append.
     pub fn note_truncation(&self, directory: &Arc<LogDirectory>) {
         let Truncations { loaded_end, fetched_end, pending, is_pending } = &self.truncations;
         loaded_end.fetch_min(self.log_end(), Ordering::Relaxed);
@@ -159,10 +171,13 @@ impl Partition {
     /// Completes the follower's work before this replica leads.
     pub(super) fn finish_following(&self) {
         if let Err(error) = self.checkpoint_truncation() {
+            // The checkpoints are still above the log end, so the directory goes offline instead of taking appends.
             for directory in self.truncations.pending.lock().iter() {
                 directory.fail(&error);
             }
         }
+        // An unfinished copy of a compacted log can have a purged offset above its end. This leader's own records will
+        // lack no tombstones, so it is lowered.
         if self.log.options().compact
             && self.log_end() > 0
             && let Err(error) = self.cap_purged_offset(NO_EPOCH)

@@ -62,6 +62,7 @@ impl Connection {
 
     /// Can this idle connection carry another request?
     pub fn is_usable(&mut self) -> bool {
+        // Nothing is due on an idle connection, so a ready result is a close or an error.
         !self.is_expiring() && self.link.poll_receive(&mut Context::from_waker(Waker::noop())).is_pending()
     }
 
@@ -80,6 +81,7 @@ impl Connection {
         let ours = api.stable_versions();
         let theirs = self.versions.iter().find(|(key, ..)| *key == api.code());
         let common = theirs.map(|&(_, lowest, highest)| (lowest, highest.min(*ours.end())));
+        // The highest version that neither node exceeds must also reach the lowest version of both.
         let usable = common.filter(|(lowest, version)| version >= lowest && ours.contains(version));
         usable.map(|(_, version)| version).ok_or(PeerError::Unsupported(api))
     }
@@ -143,6 +145,7 @@ impl Connection {
         let frame = poll_fn(|context| self.link.poll_receive(context)).await?;
         // The link has removed the frame's length field.
         self.transferred.received += (size_of::<i32>() + frame.len()) as u64;
+        // A response starts with its correlation id.
         if frame.first_chunk() != Some(&self.next_received.to_be_bytes()) {
             return Err(PeerError::Malformed("the response has another request's correlation id".to_owned()));
         }

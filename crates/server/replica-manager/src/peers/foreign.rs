@@ -42,6 +42,7 @@ impl Transport for Foreign {
         let dialer = self.dialer.lock().get_or_insert_with(new).clone();
         Box::pin(async move {
             let raw = dialer.connect(&address.to_string(), SETUP_TIMEOUT).await.map_err(|error| {
+                // A final error comes from wrong settings or credentials, which a retry does not correct.
                 if !error.reason.is_final() {
                     return PeerError::Unreachable(error.to_string());
                 }

@@ -45,9 +45,11 @@ impl LostBrokers {
     pub fn lost(&self, node: NodeId, was_refused: bool) {
         let image = self.cluster.image();
         let mut losses = self.losses.lock();
+        // A loss ends when the controller fences the broker, or when the broker registers again.
         losses.retain(|&id, loss| is_unfenced(&image, id, loss));
         let Some(broker) = image.broker(node).filter(|broker| !broker.fenced) else { return };
         let now = tasks::now();
+        // A repeated loss keeps its first time, so that it does not extend the delays.
         let loss = losses.entry(node).or_insert(Loss { broker_epoch: broker.epoch, since: now, refused: None });
         loss.refused = was_refused.then_some(now).or(loss.refused);
     }
@@ -70,10 +72,10 @@ impl LostBrokers {
     /// Returns when no recently lost broker is still unfenced, or after a short time. The result is the wait.
     pub async fn await_failover(&self) -> Duration {
         let is_settled = |image: &ClusterImage| {
-            let is_open = |(&id, loss): (&NodeId, &Loss)| {
+            let awaits_fencing = |(&id, loss): (&NodeId, &Loss)| {
                 tasks::now() - loss.since < DELAY_PERIOD && is_unfenced(image, id, loss)
             };
-            !self.losses.lock().iter().any(is_open)
+            !self.losses.lock().iter().any(awaits_fencing)
         };
         if is_settled(&self.cluster.image()) {
             return Duration::ZERO;
@@ -85,6 +87,8 @@ impl LostBrokers {
                 biased;
                 () = self.cluster.wait_for(is_settled) => break,
                 () = tasks::sleep_until(began + MAX_DELAY) => break,
+                // A broker has accepted a connection again, which the metadata does not show. The loop repeats the
+                // test.
                 () = found => {}
             }
         }

@@ -39,6 +39,7 @@ pub const SOFTWARE_NAME: &str = "vltava-node";
 pub const CLIENT_SOFTWARE_NAME: &str = "vltava-client";
 
 /// A connection whose peer acknowledges nothing for this long is replaced. `None` without failure detection.
+/// It is five times the detection timeout, between 4 seconds and an hour.
 pub(crate) fn half_open_limit(settings: &Settings) -> Option<Duration> {
     let timeout = tasks::millis(settings.get_int(key!("vltava.failure.detection.timeout.ms")));
     (!timeout.is_zero()).then(|| (timeout * 5).clamp(Duration::from_secs(4), Duration::from_secs(3_600)))

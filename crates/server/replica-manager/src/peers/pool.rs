@@ -73,12 +73,14 @@ impl Pool {
         Ok(response)
     }
 
+    /// The semaphore that limits the connections to an address.
     fn permits(&self, address: &Address) -> Arc<Semaphore> {
         let mut slots = self.slots.lock();
         if !slots.contains_key(address) {
             // Forget the addresses of nodes that are gone.
             slots.retain(|_, slot| {
                 slot.idle.retain_mut(|(connection, _)| connection.is_usable());
+                // Any further reference to the semaphore belongs to a caller that has or awaits a connection.
                 !slot.idle.is_empty() || Arc::strong_count(&slot.permits) > 1
             });
         }
@@ -86,6 +88,8 @@ impl Pool {
         slots.entry(address.clone()).or_insert_with(empty).permits.clone()
     }
 
+    /// An idle connection, which is tested with ApiVersions v0 if it was idle for long. `None` if there is none or the
+    /// test fails.
     async fn take_working(&self, address: &Address) -> Option<Connection> {
         let (mut connection, used) = self.take_idle(address)?;
         if tasks::now() - used > MAX_UNTESTED_IDLE {
@@ -94,6 +98,8 @@ impl Pool {
         Some(connection)
     }
 
+    /// The most recently used connection that is still open, with the time of its last response. Unusable ones are
+    /// dropped.
     fn take_idle(&self, address: &Address) -> Option<(Connection, Instant)> {
         let mut slots = self.slots.lock();
         let idle = &mut slots.get_mut(address)?.idle;

@@ -18,6 +18,7 @@ impl Partition {
         let mut request = OffsetForLeaderEpochRequest::default();
         request.set_replica_query(&ReplicaQuery { topic_id: self.topic_id(), partition: self.number(), ..query });
         let response = brokers.ask(node, &request).await?;
+        // The peer has skipped the query, as Apache Kafka and earlier versions do.
         if !response.has_replica_report() {
             return Err(PeerError::Unsupported(Api::OffsetForLeaderEpoch));
         }

@@ -88,6 +88,8 @@ pub fn client_config(settings: &Settings, role: Role) -> Result<ClientConfig, St
             settings.explicit(key!("replica.socket.receive.buffer.bytes")).unwrap_or("-1").to_owned(),
         ),
     ];
+
+    // A key with the listener's value as text, if it has one. The value can be specific to a SASL mechanism.
     let value = |mechanism, key: &'static str| match settings.listener_value(name, mechanism, key) {
         Value::Text(text) => Some((key, text)),
         Value::Int(number) => Some((key, number.to_string())),
@@ -96,6 +98,7 @@ pub fn client_config(settings: &Settings, role: Role) -> Result<ClientConfig, St
         Value::List(items) if !items.is_empty() => Some((key, items.join(","))),
         _ => None,
     };
+
     if protocol.has_tls() {
         pairs.extend(TLS_KEYS.iter().filter_map(|key| value(None, key)));
     }
@@ -112,6 +115,7 @@ pub fn client_config(settings: &Settings, role: Role) -> Result<ClientConfig, St
         pairs.push(("sasl.mechanism", mechanism.to_owned()));
         pairs.extend(SASL_KEYS.iter().filter_map(|key| value(Some(mechanism), key)));
     }
+
     let (config, _) = AdminConfig::from_properties(pairs)
         .map_err(|error| format!("the settings of listener {name} do not allow connections to other nodes: {error}"))?;
     Ok(config.client)

@@ -36,6 +36,7 @@ impl Tcp {
         Tcp(Mutex::new(State { settings, dialers: [None, None] }))
     }
 
+    /// The dialer for a role, with the settings that it was made from.
     fn dialer(&self, role: Role) -> Result<(RawDialer, Arc<Settings>), PeerError> {
         let State { settings, dialers } = &mut *self.0.lock();
         let dialer = match dialers[role as usize].take() {
@@ -59,13 +60,15 @@ impl Transport for Tcp {
             let (dialer, settings) = self.dialer(role)?;
             let setup_timeout = tasks::millis(settings.get_long(key!("socket.connection.setup.timeout.ms")));
             let raw = dialer.connect(&address.to_string(), setup_timeout).await.map_err(|error| {
+                // A final error comes from wrong settings or credentials, which a retry does not correct.
                 if error.reason.is_final() {
                     // The operator may replace a key store, so the next attempt reads the files again.
                     self.0.lock().dialers[role as usize] = None;
                 }
                 explain(&error, &settings, role)
             })?;
-            let link = link(raw.stream, usize::MAX);
+            let unlimited_frame_bytes = usize::MAX;
+            let link = link(raw.stream, unlimited_frame_bytes);
             Ok(Dialed { link, api_versions: raw.api_versions, lifetime: raw.session_lifetime })
         })
     }
@@ -134,6 +137,7 @@ impl TcpLink {
     fn poll_read(&mut self, context: &mut Context<'_>, mut max_bytes: usize) -> Poll<Result<(), PeerError>> {
         if self.buffer.is_empty() {
             // Start at the front of the allocation, so that the next large frame fits without a move.
+            // `try_reclaim` moves the start only if the request exceeds the present capacity.
             let _ = self.buffer.try_reclaim(self.buffer.capacity() + 1);
             max_bytes = max_bytes.max(self.buffer.capacity());
         }
@@ -141,6 +145,7 @@ impl TcpLink {
         let mut window = (&mut self.buffer).limit(max_bytes);
         Poll::Ready(match ready!(tokio_util::io::poll_read_buf(Pin::new(&mut self.stream), context, &mut window)) {
             Err(error) if error.kind() == std::io::ErrorKind::TimedOut => Err(PeerError::TimedOut),
+            // A read of 0 bytes is the end of the stream.
             Ok(0) | Err(_) => Err(PeerError::Closed),
             Ok(_) => Ok(()),
         })
@@ -157,7 +162,8 @@ impl Link for TcpLink {
 
     fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<Result<Bytes, PeerError>> {
         loop {
-            let room = match self.missing()? {
+            let max_bytes = match self.missing()? {
+                // The frame is complete.
                 Some((length, 0)) => {
                     self.buffer.advance(LENGTH_SIZE);
                     return Poll::Ready(Ok(self.buffer.split_to(length).freeze()));
@@ -166,7 +172,7 @@ impl Link for TcpLink {
                 Some((_, missing)) => missing.min(MAX_RESERVE) + 1,
                 None => FIRST_READ,
             };
-            ready!(self.poll_read(context, room))?;
+            ready!(self.poll_read(context, max_bytes))?;
         }
     }
 

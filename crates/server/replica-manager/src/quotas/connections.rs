@@ -106,6 +106,7 @@ impl Connections {
             settings.get_int(key!("quota.window.num")),
             settings.get_int(key!("quota.window.size.seconds")),
         );
+        // When the table is full, further addresses share the entry of 0.0.0.0.
         let from = Usage::new(windows, |_| IpAddr::from([0; 4]));
         let rules = ArcSwap::from_pointee(Rules::of(settings));
         Connections(Arc::new(Shared { quotas, windows, rules, open: Mutex::default(), from }))
@@ -114,6 +115,7 @@ impl Connections {
     /// Applies changed settings.
     pub fn take_up(&self, settings: &Settings) {
         self.0.rules.store(Arc::new(Rules::of(settings)));
+        // The last rejection refers to the old limits.
         self.0.open.lock().rejection = None;
     }
 
@@ -132,6 +134,7 @@ impl Connections {
     ) -> AcceptDecision<ConnectionSlot> {
         let shared = &self.0;
         let rules = self.0.rules.load();
+        // An IPv4 address counts as the same one when it is mapped into IPv6.
         let address = address.to_canonical();
         let bounds = rules.listeners.get(&**listener).copied().unwrap_or(rules.node);
         let per_address = rules.of_address.get(&address).copied().unwrap_or(rules.per_address);
@@ -145,6 +148,7 @@ impl Connections {
 
         if from_address >= per_address {
             // An override, or a limit of zero beside overrides, is meant to keep this address out.
+            // So only other rejections are recorded as a problem.
             if per_address > 0 && !rules.of_address.contains_key(&address) {
                 *rejection = rejected(key!("max.connections.per.ip"), per_address, None);
             }
@@ -161,19 +165,22 @@ impl Connections {
         on_listener.created += 1;
         node.open += usize::from(counts_for_node);
         *addresses.entry(address).or_default() += 1;
-        let place = ConnectionSlot { shared: shared.clone(), listener: listener.clone(), counts_for_node, address };
+        let slot = ConnectionSlot { shared: shared.clone(), listener: listener.clone(), counts_for_node, address };
 
-        let too_fast = shared.pause_of(address, now);
-        on_listener.waits_for_address = too_fast;
-        if !too_fast.is_zero() {
-            return AcceptDecision::Throttle(place, too_fast);
+        // Above the rate of its address, the connection keeps its slot for the delay and is then closed.
+        let address_delay = shared.pause_of(address, now);
+        on_listener.waits_for_address = address_delay;
+        if !address_delay.is_zero() {
+            return AcceptDecision::Throttle(slot, address_delay);
         }
 
+        // Above the rate of the listener or the node, this connection is served, and the listener pauses before the
+        // next.
         let mut pause = on_listener.record_arrival(bounds.per_second, now, shared.windows);
         if counts_for_node {
             pause = pause.max(node.record_arrival(rules.node.per_second, now, shared.windows));
         }
-        AcceptDecision::Accept(place, pause)
+        AcceptDecision::Accept(slot, pause)
     }
 
     /// The last connection that was closed at a limit.
@@ -217,6 +224,7 @@ impl Shared {
         let Some(limit) = self.quotas.connection_rate(address) else { return Duration::ZERO };
         self.from.of(&address, now, |used, windows| {
             used.rate.record(1.0, now, windows);
+            // As in Kafka, the delay is at most one quota window.
             let pause = used.rate.pause(limit, now, windows).min(windows.length());
             if !pause.is_zero() {
                 // A rejected connection does not count towards the rate.
@@ -245,10 +253,11 @@ impl Rules {
         };
         let of_listener = |name: &str| bounds(&|key| settings.listener_value(name, None, key).int() as i32);
         let listeners = settings.listeners().all.iter();
-        let of_brokers =
+        // The inter-broker listener is exempt from the node's limits only if clients have another one.
+        let broker_listeners =
             listeners.clone().filter(|listener| !settings.listeners().is_controller(&listener.name)).count();
         Rules {
-            protected: (of_brokers > 1).then(|| settings.listeners().inter_broker_name.clone()),
+            protected: (broker_listeners > 1).then(|| settings.listeners().inter_broker_name.clone()),
             node: bounds(&|key| settings.get_int(key)),
             listeners: listeners.map(|listener| (listener.name.clone(), of_listener(&listener.name))).collect(),
             per_address: usize::try_from(settings.get_int(key!("max.connections.per.ip"))).unwrap_or(0),

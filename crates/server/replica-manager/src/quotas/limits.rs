@@ -50,6 +50,7 @@ impl Limits {
         // forever.
         let limit = |key: QuotaKey| quotas?.get(key.name()).copied().filter(|value| *value > 0.0);
         match entity.0.get(IP) {
+            // An IP entity without a name is the default for all addresses.
             Some(None) => self.other_addresses = limit(QuotaKey::ConnectionCreationRate),
             Some(Some(address)) => self.set_address(address, limit(QuotaKey::ConnectionCreationRate)),
             None => {
@@ -60,6 +61,8 @@ impl Limits {
         }
     }
 
+    /// Sets or removes the limit of an IP entity. The limits are kept by spelling, so that removing one entity leaves
+    /// another one for the same address in effect.
     fn set_address(&mut self, text: &Str, limit: Option<f64>) {
         let Ok(address) = text.parse::<IpAddr>().map(|address| address.to_canonical()) else { return };
         let spellings = self.addresses.entry(address).or_default();
@@ -102,6 +105,8 @@ impl Limits {
         let id = Part::One(client.client_id.clone());
         let of_user = || Client { client_id: Str::EMPTY, ..client.clone() };
         let of_id = || Client { user: Str::EMPTY, ..client.clone() };
+        // Each entry has the user and the client id of an entity, and the identity under which its clients share the
+        // quota.
         let order: [(&Part, &Part, &dyn Fn() -> Client); 8] = [
             (&user, &id, &|| client.clone()),
             (&user, &Part::Others, &|| client.clone()),

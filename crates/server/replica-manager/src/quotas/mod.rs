@@ -172,6 +172,7 @@ impl Quotas {
         if let Some((end, _)) = shared.client_id.char_indices().nth(MAX_CLIENT_ID_CHARS) {
             shared.client_id = Str::from(&shared.client_id[..end]);
         }
+        // The connection rate is no quota of clients, and has no index.
         let index = MEASURED.iter().position(|(measured, ..)| *measured == key)?;
         Some(Quota { key, index, limit, shared })
     }
@@ -211,6 +212,8 @@ fn bit(key: QuotaKey) -> u8 {
 impl Quotas {
     /// Charges partition mutations to a client's token bucket. Returns its throttle time or, if it is rejected, the
     /// time after which it may retry.
+    /// A strict request, whose version has THROTTLING_QUOTA_EXCEEDED, is rejected while the bucket is in debt. Any
+    /// other is accepted and throttled. A negative number of partitions is a refund.
     pub fn mutate(
         &self,
         client: &Client,
@@ -232,6 +235,7 @@ impl Quotas {
             let debt = used.bucket.pause(limit, now, windows);
             // The entry must not expire before the debt is paid. A refund may shorten that time.
             used.last = now + debt;
+            // A strict client is not throttled for its debt, because its next request is rejected instead.
             if is_strict {
                 return Ok(Duration::ZERO);
             }

@@ -22,6 +22,7 @@ pub struct Windows {
 impl Windows {
     pub fn new(count: i32, seconds: i32) -> Windows {
         let count = usize::try_from(count).unwrap_or(1).max(1);
+        // This many configured windows are merged into one.
         let together = count.div_ceil(MAX_WINDOWS);
         let length = Duration::from_secs(u64::try_from(seconds).unwrap_or(1).max(1));
         Windows { count: count.div_ceil(together), length: length * together as u32 }
@@ -39,6 +40,7 @@ impl Windows {
 
     /// The burst that this limit allows.
     pub(crate) fn burst(&self, per_second: f64) -> f64 {
+        // A rate is averaged over at least all windows but one.
         per_second * self.length.as_secs_f64() * self.count.saturating_sub(1).max(1) as f64
     }
 }
@@ -80,6 +82,7 @@ impl Rate {
         if rate <= limit {
             return Duration::ZERO;
         }
+        // This is the time in which the limit covers the excess.
         pause_of((rate - limit) / limit * self.span(now, windows).as_secs_f64())
     }
 
@@ -110,6 +113,7 @@ impl Bucket {
     /// The remaining tokens. A negative number is a debt.
     pub fn left(&mut self, limit: f64, now: Duration, windows: Windows) -> f64 {
         let full = limit * windows.all().as_secs_f64();
+        // A new bucket starts full.
         let since = self.filled.map_or(f64::INFINITY, |filled| now.saturating_sub(filled).as_secs_f64());
         self.filled = Some(now);
         self.tokens = (self.tokens + limit * since).min(full);

@@ -88,6 +88,7 @@ impl Throttle {
     }
 
     fn set_rate(&self, rate: u64) {
+        // The bucket is not maintained without a limit, so a new limit starts with a full one.
         if self.rate.swap(rate, Ordering::Relaxed) == UNLIMITED {
             *self.bucket.lock() = Bucket::default();
         }
@@ -109,6 +110,7 @@ impl Throttle {
         if tokens >= 1.0 {
             return Ok(tokens as usize);
         }
+        // The time until the bucket has one byte again. The conversion fails for a rate of 0.
         Err(Duration::try_from_secs_f64((1.0 - tokens) / rate)
             .map_or(MAX_DELAY, |delay| delay.clamp(MIN_DELAY, MAX_DELAY)))
     }
@@ -119,6 +121,7 @@ impl Throttle {
         let Some(rate) = self.rate() else { return };
         let mut bucket = self.bucket.lock();
         let tokens = bucket.refill(rate, self.window_seconds, now);
+        // The cap is the rate of all quota windows, or the present debt if that is larger.
         let floor = if is_in_sync { tokens.min(-rate * self.window_seconds * self.windows) } else { f64::MIN };
         bucket.tokens = (tokens - bytes as f64).max(floor);
     }
@@ -135,6 +138,7 @@ pub(crate) struct Credit {
 impl Credit {
     /// `total` grows with what producers add. Returns the part of `copied` that the credit does not cover.
     pub(crate) fn spend(&mut self, total: u64, copied: u64) -> u64 {
+        // The first call only sets the baseline.
         let added = total.saturating_sub(self.last_total.replace(total).unwrap_or(total));
         self.balance = self.balance.saturating_add(added);
         let covered = self.balance.min(copied);
@@ -144,6 +148,8 @@ impl Credit {
 }
 
 impl Bucket {
+    /// Adds the tokens since the last refill, up to those of one window, and returns the balance. A new bucket starts
+    /// full.
     fn refill(&mut self, rate: f64, window_seconds: f64, now: Duration) -> f64 {
         let elapsed = self.refilled.map_or(window_seconds, |before| now.saturating_sub(before).as_secs_f64());
         self.refilled = self.refilled.max(Some(now));

@@ -81,6 +81,7 @@ impl<K: Clone + Eq + Hash> Usage<K> {
         if let Some(used) = self.shard(client).lock().get_mut(client) {
             return work(used);
         }
+        // The shard is unlocked here, because `has_room` may lock all of them.
         let key = if self.has_room(now) { client.clone() } else { (self.others)(client) };
         let mut shard = self.shard(&key).lock();
         work(shard.entry(key).or_insert_with(|| {

@@ -55,6 +55,7 @@ impl Cache {
         if late_ms > OVERDUE_MS {
             return Cached::Overdue;
         }
+        // The next refresh is postponed, so that only this caller starts one.
         due_ms.store(now_ms + REFRESH_RETRY_MS, Ordering::Relaxed);
         Cached::Stale
     }
@@ -93,6 +94,7 @@ impl Entries {
     fn evict(&mut self) {
         let all = self.subjects.values().flat_map(|schemas| schemas.values());
         let mut times: Vec<TimestampMs> = all.map(|due_ms| due_ms.load(Ordering::Relaxed)).collect();
+        // The latest due time that is evicted.
         let (_, &mut last_ms, _) = times.select_nth_unstable(self.count / 4);
 
         self.subjects.retain(|_, schemas| {

@@ -102,6 +102,7 @@ pub struct SchemaRules {
 impl SchemaRules {
     /// `None` if the topic validates nothing.
     pub fn of(topic: &str, options: SchemaOptions, validator: &Arc<SchemaValidator>) -> Option<Arc<SchemaRules>> {
+        // Returns unless the keys or the values are validated.
         options.key.or(options.value)?;
 
         let subject = |part, strategy| Subject { topic: topic.into(), part, strategy };
@@ -118,6 +119,7 @@ impl SchemaRules {
         now_ms: TimestampMs,
         validate: impl FnOnce(&mut SchemaScan<'_>) -> Result<ValidatedBatch, E>,
     ) -> Result<Result<ValidatedBatch, SchemaError>, E> {
+        // The uses that have no schema id, or one that is not in the cache.
         let mut doubtful = Vec::new();
         let mut judge = |found: SchemaUse| {
             let subject = self.subject(found.part);
@@ -132,6 +134,7 @@ impl SchemaRules {
         Ok(if doubtful.is_empty() { Ok(batch) } else { Err(self.error_for(doubtful)) })
     }
 
+    /// A record without a schema id rejects the batch at once. Otherwise the ids must be looked up.
     #[cold]
     fn error_for(self: &Arc<Self>, doubtful: Vec<SchemaUse>) -> SchemaError {
         match doubtful.iter().find(|found| found.schema.is_none()) {
@@ -202,6 +205,7 @@ impl RequestLookups {
             }
 
             let result = rules.validator.look_up(&key.0, schema, self.deadline).await;
+            // `None` means that the registry has not responded in time, and false that the schema is not registered.
             if !result.ok_or(SchemaError::Unavailable(schema))? {
                 self.unregistered.insert(key);
                 return Err(rules.rejection(uses, found));

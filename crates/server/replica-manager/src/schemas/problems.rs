@@ -59,13 +59,16 @@ impl RejectedRecords {
 }
 
 impl Problems {
+    /// Records that a lookup which started at `began` has failed.
     pub(super) fn note_failure(&mut self, key: &(Subject, SchemaRef), began: Instant, cause: String) {
         let now = tasks::now();
         self.forget_old(now);
+        // If all earlier failures have expired, a new outage begins with this lookup.
         let silent_since = self.silent_since.filter(|_| !self.outages.is_empty()).unwrap_or(began);
         self.silent_since = Some(silent_since);
 
         if self.outages.len() < MAX_OUTAGES || self.outages.contains_key(key) {
+            // A lookup that was failing before keeps its own start, even if the registry has responded to others since.
             let since = self.outages.get(key).map_or(silent_since, |outage| outage.since);
             self.outages.insert(key.clone(), Outage { since, last: now, cause });
         }
@@ -87,6 +90,7 @@ impl Problems {
         (tasks::now() < outage.last + MAX_FAILURE_GAP).then_some(outage.since)
     }
 
+    /// Records a rejected batch. Above `MAX_TOPICS`, further topics are not reported.
     pub(super) fn note_rejection(&mut self, topic: &str, part: RecordPart, producer: &str, error: String) {
         if self.rejections.len() < MAX_TOPICS || self.rejections.contains_key(topic) {
             let last = tasks::now();
@@ -94,6 +98,7 @@ impl Problems {
             let batches = earlier.as_ref().map_or(0, |earlier| earlier.batches) + 1;
 
             let mut producers = earlier.map(|earlier| earlier.producers).unwrap_or_default();
+            // The producer moves to the front of the list.
             producers.retain(|(other, _)| other != producer);
             producers.truncate(MAX_OTHERS);
             producers.insert(0, (producer.to_owned(), last));

@@ -137,6 +137,7 @@ impl SchemaValidator {
     pub(super) fn accepts(self: &Arc<Self>, subject: &Subject, schema: SchemaRef, now_ms: TimestampMs) -> bool {
         let cached = self.cache.get(subject, schema, now_ms);
         if cached == Cached::Stale {
+            // The refresh runs in the background, and the entry counts meanwhile.
             self.join_lookup(&(subject.clone(), schema), MAX_PENDING_FOR_REFRESH);
         }
         matches!(cached, Cached::Yes | Cached::Stale)
@@ -150,6 +151,7 @@ impl SchemaValidator {
         deadline: Instant,
     ) -> Option<bool> {
         let key = (subject.clone(), schema);
+        // An overdue entry was unused for a while after its refresh was due. Its schema may have been deleted.
         if self.cache.get(subject, schema, self.clock.now_ms()) == Cached::Overdue {
             self.refresh(&key, deadline).await;
         }
@@ -161,6 +163,8 @@ impl SchemaValidator {
             }
             // A request that does not wait still starts a lookup, which notices the end of the outage.
             let lookup = self.join_lookup(&key, MAX_PENDING)?;
+            // A negative result counts only if the lookup starts after this request arrived. The schema may have been
+            // registered since an earlier start.
             let is_current = has_waited || lookup.get() == Progress::Queued;
 
             let time_left = self.time_left(&key, deadline)?;
@@ -170,6 +174,7 @@ impl SchemaValidator {
                 Progress::Done(Some(true)) => return Some(true),
                 Progress::Done(Some(false)) if is_current => return Some(false),
                 Progress::Done(None) => tasks::sleep(RETRY_BACKOFF.min(self.time_left(&key, deadline)?)).await,
+                // The negative result may be outdated, so the loop starts another lookup.
                 _ => {}
             }
             has_waited = true;
@@ -213,6 +218,7 @@ impl SchemaValidator {
         Some(lookup)
     }
 
+    /// Queries the registry within the limits on concurrency and rate, and publishes the result.
     async fn run_lookup(self: Arc<Self>, registry: Arc<dyn SchemaRegistry>, key: Key, lookup: Arc<Watched<Progress>>) {
         let _permit = self.running.acquire().await;
         let delay = self.take_turn();
@@ -225,6 +231,7 @@ impl SchemaValidator {
         let response = tasks::timeout(LOOKUP_TIMEOUT, registry.is_registered(&key.0, key.1)).await;
         let response = response.unwrap_or_else(|| Err(format!("there is no response within {LOOKUP_TIMEOUT:?}")));
         let result = self.note_result(&key, began, response);
+        // Only lookups that confirm no schema count towards the rate limit.
         if result == Some(true) {
             self.return_turn();
         }
@@ -238,6 +245,7 @@ impl SchemaValidator {
     fn take_turn(&self) -> Duration {
         let now = tasks::now();
         let mut lookups = self.lookups.lock();
+        // Each lookup books one interval. It waits only as far as the bookings are more than `BURST` ahead.
         let paid_until = lookups.paid_until.map_or(now, |until| until.max(now)) + LOOKUP_INTERVAL;
         lookups.paid_until = Some(paid_until);
         (paid_until - now).saturating_sub(BURST)
@@ -250,6 +258,8 @@ impl SchemaValidator {
         }
     }
 
+    /// Updates the cache, the counters and the outages. Returns whether the schema is registered, or `None` if the
+    /// lookup has failed.
     fn note_result(&self, key: &Key, began: Instant, response: Result<bool, String>) -> Option<bool> {
         let (subject, schema) = key;
         let is_registered = match response {

@@ -28,6 +28,8 @@ pub(super) struct AppendedResponse {
 }
 
 impl Fetcher {
+    /// Applies each partition of a response to its log. An error of one partition delays only that partition, and the
+    /// returned error is that of the connection.
     pub(super) async fn append_partitions(&mut self, downloaded: Downloaded) -> Result<AppendedResponse, PeerError> {
         let Downloaded { response, referrals, mut resolved } = downloaded;
         let mut appended = AppendedResponse::default();
@@ -37,11 +39,15 @@ impl Fetcher {
             for mut fetched in topic.partitions {
                 let key = (topic.topic_id, fetched.partition_index);
                 let Some(followed) = self.partitions.get(&key).cloned() else { continue };
+                // For a diskless partition, the leader reports the offset below which the bucket has all records.
                 let stored_end = referrals.get(&key).map_or(NO_OFFSET, |referral| referral.stored_end);
+                // The response has the first downloaded WAL section of a partition, and these follow it.
                 let later_sections = resolved.later_sections.remove(&key);
                 let is_downloaded = later_sections.is_some();
+                // The balancer's throttle needs the number of offsets that a replica gains while the balancer adds it.
                 let end_before = followed.0.is_balanced_here().then(|| followed.0.log_end());
 
+                // The result has the number of bytes appended.
                 let result = match ErrorCode::from_code(fetched.error_code) {
                     ErrorCode::None => {
                         let mut result = self.append_unless_moved(&key, &followed, &fetched, stored_end);
@@ -60,6 +66,7 @@ impl Fetcher {
                     ErrorCode::OffsetMovedToTieredStorage => self.skip_remote(&key, &followed).map(|()| 0),
                     code => Err(PartitionError::Leader(code)),
                 };
+                // The downloaded objects lack records, so the next fetches request them from the leader itself.
                 if is_downloaded && matches!(result, Err(PartitionError::Gap { .. })) {
                     self.reject_download();
                 }
@@ -67,6 +74,7 @@ impl Fetcher {
             }
         }
 
+        // The downloaded records are in the logs, so their memory returns to the budget.
         drop(resolved.memory);
         Ok(appended)
     }
@@ -90,6 +98,7 @@ impl Fetcher {
         self.parts.metrics.bytes_in.add(appended.bytes as u64);
         self.parts.metrics.fetches.add(1);
         self.mailbox.max_lag.store(appended.max_lag, Ordering::Relaxed);
+        // An idle fetcher keeps no receive buffer.
         if appended.bytes == 0 {
             self.receiver.free_buffer(self.connection.as_mut());
         }
@@ -119,7 +128,9 @@ impl Fetcher {
             Some(Records::Bytes(records)) => records,
             _ => &Bytes::new(),
         };
+        // The epoch is -1 unless the leader has found that this log diverges from its own.
         let is_diverging = fetched.diverging_epoch.epoch >= 0;
+        // A truncation or an append must change the fetch position. An empty response need not.
         let must_move_from = (is_diverging || !records.is_empty()).then(|| partition.position(*epoch));
 
         if is_diverging {
@@ -138,6 +149,7 @@ impl Fetcher {
     }
 
     /// `result` has the bytes appended. `end_before` is the earlier log end of a replica that the balancer adds.
+    /// Records a partition's result in `appended`, and then either delays the partition or advances its fetch position.
     fn note_partition(
         &mut self,
         appended: &mut AppendedResponse,
@@ -167,6 +179,8 @@ impl Fetcher {
             appended.throttled.push(key);
         }
 
+        // The next fetch confirms the log start offset. So the position advances only after `finish_response` has
+        // stored it.
         if partition.has_unstored_log_start() {
             appended.moved_log_starts.push((key, followed));
         } else {
@@ -176,6 +190,7 @@ impl Fetcher {
 
     /// The next fetch has the partition's new position.
     fn note_success(&mut self, key: Key, (partition, epoch): &Followed) {
+        // Dropping the entry clears the condition that was raised for the failing partition.
         if !self.stuck.is_empty() {
             self.stuck.remove(&key);
         }
@@ -206,6 +221,7 @@ impl Fetcher {
             let directory = parts.directories.at(partition.directory()).ok_or(PartitionError::NoProgress)?;
             let before = partition.log_end();
             let write = || tasks::block_in_place(|| partition.move_into_range(*epoch, directory, range));
+            // The mailbox skips the write if this fetcher is about to lose the partition.
             self.mailbox.write(key, write).transpose()?;
             if partition.log_end() == before { Err(PartitionError::NoProgress) } else { Ok(()) }
         }))
@@ -218,7 +234,10 @@ impl Fetcher {
         let write = || tasks::block_in_place(|| Tiered::of(partition).skip_remote(*epoch, directory));
 
         match self.mailbox.write(key, write).transpose()? {
+            // The producer state and the epochs at the new start are not loaded yet, so the partition backs off and
+            // retries.
             Some(false) => Err(PartitionError::Leader(ErrorCode::OffsetMovedToTieredStorage)),
+            // `None` means that this fetcher is about to lose the partition.
             Some(true) | None => Ok(()),
         }
     }

@@ -28,6 +28,8 @@ pub(super) enum PartitionError {
 impl From<AppendError> for PartitionError {
     fn from(error: AppendError) -> PartitionError {
         match error {
+            // A batch with a plausible range of offsets starts after the log end, so the offsets in between are
+            // missing.
             AppendError::Storage(StorageError::UnexpectedOffset { first, last, log_end })
                 if log_end < first && (first..Offset::MAX - 1).contains(&last) =>
             {
@@ -39,20 +41,26 @@ impl From<AppendError> for PartitionError {
 }
 
 impl Fetcher {
+    /// Reports an error of the connection, and waits before the next attempt.
     pub(super) async fn back_off(&mut self, error: &PeerError) {
+        // The failure detector probes the leader until it responds.
         self.parts.detector.check(self.leader);
         if *error == PeerError::TimedOut {
+            // The leader may only be slow, so it gets longer for the next response.
             self.max_silence = (self.max_silence * 2).min(self.parts.options.socket_timeout);
         }
         if matches!(error, PeerError::Closed | PeerError::Refused) {
+            // The leader's process may have ended. Metadata responses then wait briefly for the failover.
             self.parts.lost.lost(self.leader, *error == PeerError::Refused);
         }
 
         let condition = LEADER_UNREACHABLE.because(error).node(self.leader);
+        // A lasting failure needs an operator and is reported at once. A passing one is reported only if it persists.
         let delay = match error {
             PeerError::Misconfigured(_) | PeerError::Unsupported(_) => self.retry.lasting(condition),
             _ => self.retry.passing(condition),
         };
+        // The first failure is retried at once, and a change of the partitions ends the wait.
         if self.retry.failures() > 1 {
             tasks::timeout(delay, self.mailbox.changed.notified()).await;
         }
@@ -62,7 +70,9 @@ impl Fetcher {
     #[cold]
     pub(super) fn delay_partition(&mut self, key: Key, (partition, epoch): &Followed, error: &PartitionError) {
         let now = self.parts.clock.monotonic();
+        // The number of this partition's errors in a row.
         let errors = self.session.delay(&key, partition.position(*epoch), self.parts.options.max_backoff, now);
+        // A gap may mean lost records, so it is logged before the condition is raised.
         if errors < ERRORS_BEFORE_CONDITION && matches!(error, PartitionError::Gap { .. }) {
             tracing::warn!(target: "replication", %partition, leader = self.leader, %error, "fetching records again");
         }

@@ -22,6 +22,7 @@ impl Fetcher {
     pub(super) async fn exchange(&mut self, flushed: Flushed) -> Result<Option<Accepted>, PeerError> {
         let Flushed(planned) = flushed;
         let Some(response) = self.request_with_timeout(&planned).await? else {
+            // The response to an abandoned fetch could still arrive, so the connection cannot be used again.
             self.connection = None;
             return Ok(None);
         };
@@ -33,6 +34,7 @@ impl Fetcher {
                 Ok(Some(Accepted(response)))
             }
             ErrorCode::FetchSessionIdNotFound | ErrorCode::InvalidFetchSessionEpoch if is_incremental => {
+                // The next fetch is a full one, which starts a new session.
                 self.session.reset();
                 Ok(None)
             }
@@ -46,6 +48,7 @@ impl Fetcher {
         let alarm = self.alarm.clone();
         let leader = self.leader;
         let socket_timeout = parts.options.socket_timeout;
+        // The leader may park the fetch until then, so the response is late only from then on.
         let due = tasks::now() + planned.max_wait;
 
         let overdue = async {
@@ -61,9 +64,11 @@ impl Fetcher {
         let Some(response) = response else { return Ok(None) };
 
         let delay = tasks::now().saturating_duration_since(due);
+        // This answers the check that `overdue` has started.
         if delay >= CHECK_AFTER {
             parts.detector.reached(leader);
         }
+        // Timeouts double the tolerated silence, and a timely response restores the configured value.
         if delay < parts.options.max_silence {
             self.max_silence = parts.options.max_silence;
         }
@@ -89,6 +94,7 @@ impl Fetcher {
 
         let connection = self.connection.as_mut().ok_or(PeerError::Closed)?;
         let alarm = &self.alarm;
+        // The fetch times out if no byte arrives for this long.
         let silence = planned.max_wait + self.max_silence;
         let sent_at = tasks::now();
         self.sent_at = Some(sent_at);
@@ -106,9 +112,11 @@ impl Fetcher {
         }
 
         // A parked fetch would hide the new partitions. Vltava releases it when another request arrives.
+        // With Apache Kafka, the only way to end the parked fetch is to abandon it with its connection.
         if !connection.is_vltava() {
             return Ok(None);
         }
+        // ApiVersions v0 serves only as that other request. Its response follows that of the fetch, and is discarded.
         connection.send(0, &ApiVersionsRequest::default()).await?;
         let response = self.receiver.receive::<FetchRequest>(connection, version, silence, alarm).await?;
         connection.receive_unless_silent::<ApiVersionsRequest>(0, silence, alarm).await?;
@@ -126,6 +134,7 @@ impl Fetcher {
             () = has_new_partitions(&self.mailbox) => return Ok(false),
         };
 
+        // The leader no longer counts as a broker whose process may have ended.
         parts.lost.found(self.leader);
         // An expiring connection has stayed open until now, or the leader would suspect this follower.
         self.connection = Some(connection);
@@ -135,13 +144,17 @@ impl Fetcher {
     fn build_request(&self, planned: &PlannedFetch, version: i16) -> FetchRequest {
         let parts = &self.parts;
         let broker_epoch = parts.cluster.broker_epoch();
+        // The window is the response size that the measured rate and round trip time call for.
         let window = self.window.bytes();
         let mut request =
             messages::fetch_request(&planned.content, &parts.options, broker_epoch, planned.max_wait, window, version);
 
         request.max_bytes = request.max_bytes.min(self.receiver.max_bytes());
+        // A probe measures the round trip time, and the first fetch after partitions have moved between fetchers delays
+        // the leader's lease. With `min_bytes` 0, the leader responds at once.
         let may_park = !self.is_probe && !self.is_after_handover;
         request.min_bytes = if may_park { request.min_bytes.min(request.max_bytes) } else { 0 };
+        // A fetcher of diskless partitions offers to download their records from the object store.
         self.offer_download(&mut request);
         request
     }

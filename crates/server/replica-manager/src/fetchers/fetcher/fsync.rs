@@ -14,7 +14,10 @@ pub(super) struct Flushed(pub(super) PlannedFetch);
 
 impl Fetcher {
     /// `None` if an fsync has failed.
+    /// The fetch is then outdated. Otherwise its logs are fsynced as far as required.
     pub(super) async fn fsync_if_required(&mut self, planned: PlannedFetch) -> Option<Flushed> {
+        // An incremental fetch lists only the partitions whose position has changed, so an empty one acknowledges
+        // nothing new.
         if planned.content.partitions.is_empty() {
             return Some(Flushed(planned));
         }
@@ -38,6 +41,7 @@ impl Fetcher {
         let timeout = self.parts.options.socket_timeout;
         let mut failed = Vec::new();
         for partition in due {
+            // `is_none` tests for the error code NONE.
             if !wait_for_fsync(partition, timeout).await.is_none() {
                 failed.push(partition.key());
             }

@@ -21,6 +21,7 @@ const LINGER: Duration = Duration::from_secs(5);
 impl Fetcher {
     /// Gives away the partitions that belong to other fetchers, as far as those are connected.
     pub(super) fn hand_over(&mut self) {
+        // The pool's version rises whenever a fetcher may have partitions to hand over.
         let version = self.pool.version();
         if version != self.pool_version && self.try_hand_over() {
             self.pool_version = version;
@@ -33,6 +34,7 @@ impl Fetcher {
         let shared = self.table.clone();
         let Some(mut guard) = shared.try_lock() else { return false };
         let table = &mut *guard;
+        // Set while the load is low, and one fetcher copies all partitions of the leader.
         let only_fetcher = table.only_fetcher(self.leader);
 
         let mut moved = 0;
@@ -40,11 +42,14 @@ impl Fetcher {
             if !Arc::ptr_eq(&assigned.mailbox, &self.mailbox) {
                 continue;
             }
+            // A partition belongs to that fetcher if there is one, and otherwise to its home: its own fetcher under
+            // high load.
             let target = assigned.home.or_merged(only_fetcher.as_ref());
             if Arc::ptr_eq(&target, &self.mailbox) {
                 continue;
             }
             if !target.is_connected.load(Ordering::SeqCst) {
+                // The target connects, and then has this check repeated.
                 target.is_awaited.store(true, Ordering::SeqCst);
                 target.changed.notify_one();
                 continue;
@@ -60,6 +65,7 @@ impl Fetcher {
 
         if moved > 0 {
             table.handovers += moved;
+            // A new session drops the moved partitions without listing them as forgotten.
             self.session.reset();
             self.note_handover();
         }
@@ -84,6 +90,7 @@ impl Fetcher {
         }
     }
 
+    /// Keeps the next fetch from being parked, and the connection open until the other fetcher has had time to fetch.
     fn note_handover(&mut self) {
         self.is_after_handover = true;
         self.linger_until = self.parts.clock.monotonic() + self.parts.options.max_wait + LINGER;

@@ -76,9 +76,14 @@ pub(super) struct Fetcher {
 }
 
 impl Fetcher {
+    /// Fetches for as long as the broker runs.
     pub(super) async fn run(mut self) {
+        // This waits until the other brokers have reached this one. A replica that joined an ISR earlier could be
+        // elected although it is unreachable.
         self.parts.detector.introduced().await;
         loop {
+            // The fetcher gives away the partitions that belong to other fetchers, takes its new ones, and publishes
+            // whether it is connected.
             self.hand_over();
             self.apply_changes();
             self.announce_connection();
@@ -104,6 +109,7 @@ impl Fetcher {
                 // The next connection may take another route.
                 self.window = FetchWindow::default();
             }
+            // The response is gone, so its memory is released.
             self.receiver.finish(self.connection.as_mut());
 
             match result {
@@ -115,6 +121,7 @@ impl Fetcher {
 
     /// A step that returns `None` has outdated the fetch, and the loop plans another one.
     async fn fetch(&mut self, planned: PlannedFetch) -> Result<(), PeerError> {
+        // Rounds are measured only if the number of fetchers follows the load.
         let began = self.pool.is_adaptive().then(tasks::now);
         let Some(flushed) = self.fsync_if_required(planned).await else { return Ok(()) };
 
@@ -127,12 +134,14 @@ impl Fetcher {
 
         self.is_after_handover = false;
         let round = began.and_then(|began| self.finished_round(began));
+        // The pool decides from the measurements whether the next fetch is a probe of the round trip time.
         self.is_probe =
             round.is_some_and(|round| self.pool.note_round(self.leader, &round, self.parts.clock.monotonic()));
         Ok(())
     }
 
     /// The measurements of the fetch that has just ended.
+    /// `None` if the time of the request or of the response is unknown.
     fn finished_round(&self, began: Instant) -> Option<Round> {
         let wait = self.receiver.first_byte_at?.saturating_duration_since(self.sent_at?);
         let bytes = self.window.last_response_bytes();

@@ -32,6 +32,8 @@ impl Fetcher {
         self.receiver.set_active(!self.partitions.is_empty());
     }
 
+    /// Applies the changes in the mailbox. Each has a partition with the leader epoch to follow, or `None` to remove
+    /// it.
     #[cold]
     fn take_changes(&mut self) {
         let changes = std::mem::take(&mut *self.mailbox.changes.lock());
@@ -47,12 +49,14 @@ impl Fetcher {
         }
     }
 
+    /// Drops all that this fetcher knows about a partition.
     pub(super) fn remove(&mut self, key: &Key) {
         self.session.remove(key);
         self.partitions.remove(key);
         self.throttled.remove(key);
         self.stuck.remove(key);
         if self.partitions.is_empty() {
+            // No partition needs the leader any more, so the backoff and the condition of an unreachable leader end.
             self.retry.succeeded();
         }
     }
@@ -66,6 +70,7 @@ impl Fetcher {
         let now = self.parts.clock.monotonic();
         let throttled_until = self.resume_throttled(now);
         let content = self.session.next_fetch(now);
+        // For the metrics: the partitions that back off after an error.
         self.mailbox.failed.store(self.session.delayed_count(), Ordering::Relaxed);
 
         let next_due = self.session.deadline().into_iter().chain(throttled_until).min();
@@ -74,12 +79,17 @@ impl Fetcher {
 
         // A parked fetch must not delay a partition that is due. The request truncates the time to milliseconds.
         let max_wait = self.parts.options.max_wait;
+        // So one is added, or the fetch would return just before the partition is due.
         let max_wait = next_retry.map_or(max_wait, |due| max_wait.min(due + Duration::from_millis(1)));
         Plan::Fetch(PlannedFetch { content, max_wait })
     }
 
+    /// Sleeps until the partitions change, or until `next_retry` has passed.
     pub(super) async fn wait_for_partitions(&mut self, next_retry: Option<Duration>) {
+        // After a handover of partitions between fetchers, the connection stays open for this long. The leader would
+        // take an early close for a failure.
         let linger = self.linger_until.checked_sub(self.parts.clock.monotonic()).filter(|left| !left.is_zero());
+        // Throttled partitions are still behind and resume soon, so they keep their lag and the connection.
         if self.throttled.is_empty() {
             self.mailbox.max_lag.store(0, Ordering::Relaxed);
             if linger.is_none() && next_retry.is_none_or(|wait| wait > MAX_CONNECTED_BACKOFF) {

@@ -15,6 +15,8 @@ pub(super) struct Downloaded {
 }
 
 impl Fetcher {
+    /// Tells the leader how many bytes of WAL objects it may refer to. For a while after a failed download there is no
+    /// offer, so the leader sends the records itself.
     pub(super) fn offer_download(&self, request: &mut FetchRequest) {
         let Some(downloads) = &self.parts.downloads else { return };
         if self.mailbox.is_diskless && self.parts.clock.monotonic() >= self.direct_until {
@@ -38,6 +40,8 @@ impl Fetcher {
             self.direct_until = now + DIRECT_AFTER_FAILURE;
         }
         if now < self.direct_until {
+            // The fetcher does not see the leader's uploads during this time, so its next download says nothing about
+            // their age.
             self.download.caught_up_at = None;
         }
         Downloaded { response, referrals, resolved }

@@ -20,6 +20,7 @@ pub(super) struct Appended {
 }
 
 /// The time for which this replica must not fetch.
+/// `None` if no throttle applies to it, if the throttle has bytes left, or if the replica is in the ISR.
 fn delay_of(throttles: &Throttles, partition: &Partition, now: Duration) -> Option<Duration> {
     let throttle: &Throttle = match partition.is_balanced_here() {
         true => &throttles.balancer_follower,
@@ -31,6 +32,7 @@ fn delay_of(throttles: &Throttles, partition: &Partition, now: Duration) -> Opti
 impl Fetcher {
     /// Counts appended bytes towards a throttle. Returns whether the throttle may delay the replica.
     pub(super) fn charge_throttle(&self, partition: &Partition, appended: Appended, high_watermark: Offset) -> bool {
+        // A replica that the balancer adds has the balancer's throttle instead of the configured one.
         let is_balanced = partition.is_balanced_here();
         if !is_balanced && !partition.is_throttled_as_follower() {
             return false;
@@ -42,10 +44,12 @@ impl Fetcher {
         if !is_balanced {
             throttles.follower.record(appended.bytes, is_in_isr, now);
         } else if !is_in_isr {
+            // That throttle counts only the backlog: what is copied beyond the records that producers have added
+            // meanwhile.
             // The estimate is too low if the new records are smaller than the old ones.
             let estimate = partition.backlog_in_fetched(appended.bytes, appended.offsets, high_watermark.max(0) as u64);
             let backlog = appended.leaders_backlog.map_or(estimate, |bytes| appended.bytes.min(bytes as usize));
-            throttles.balancer_follower.record(backlog, false, now);
+            throttles.balancer_follower.record(backlog, is_in_isr, now);
         }
         // A replica that has reached the high watermark is about to join the ISR.
         !is_in_isr && high_watermark > partition.log_end()
@@ -58,6 +62,7 @@ impl Fetcher {
             let Some((partition, _)) = self.partitions.get(&key) else { continue };
             let Some(delay) = delay_of(&self.parts.throttles, partition, now) else { continue };
 
+            // All throttled partitions are checked together, when the first one is due.
             self.throttled_until =
                 if self.throttled.is_empty() { now + delay } else { self.throttled_until.min(now + delay) };
             self.session.remove(&key);

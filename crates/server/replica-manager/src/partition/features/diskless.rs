@@ -42,6 +42,7 @@ impl<'p> Diskless<'p> {
     pub fn configure(partition: &Arc<Partition>, mode: Option<DirectMode>, max_backlog: Duration) {
         let diskless = Diskless::of(partition);
         let slot = &partition.features.diskless;
+        // The write gate keeps the role and the log end from changing meanwhile.
         let gate = partition.write_gate.lock();
         let epoch = partition.as_leader(|leader| leader.epoch());
 
@@ -52,6 +53,7 @@ impl<'p> Diskless<'p> {
             (Some(mode), enabled) => {
                 let state = DisklessState::new(mode, max_backlog, epoch, diskless.log_offsets(), partition.log.size());
                 *enabled = Some(Box::new(Enabled { state, partition: Arc::downgrade(partition) }));
+                // The partition has just become diskless, which the metadata backup in the bucket must record.
                 diskless.uploads().has_diskless.store(true, Ordering::Relaxed);
                 diskless.uploads().needs_backup.notify_one();
             }
@@ -124,6 +126,8 @@ impl<'p> Diskless<'p> {
     }
 
     /// Adds what the leader of this epoch knows to be in the bucket to the next receipt.
+    /// A receipt is an object in which a broker records its uploads, so that a restore notices a missing one.
+    /// `tiered_end` is the end of the partition's remote segments.
     pub fn note_stored(self, leader_epoch: LeaderEpoch, tiered_end: Option<Offset>) {
         let Some(end) = self.stored_end().max(tiered_end) else { return };
         let log = StoredLog { leader_epoch, end, start: self.0.log_start() };
@@ -137,10 +141,12 @@ impl<'p> Diskless<'p> {
     #[inline]
     pub(super) fn admit(self, bytes: usize) -> Result<(), AppendError> {
         let is_admitted = self.with_enabled(|enabled| {
+            // Set if this broker cannot write to the store, and one that can is about to take over.
             let awaits_successor = self.uploads().await_successor.load(Ordering::Relaxed);
             Some(enabled.state.admits_append(awaits_successor, || self.now()))
         });
         match is_admitted {
+            // The topic is not diskless.
             None => {}
             Some(true) => self.uploads().count_appended(bytes),
             Some(false) => return Err(AppendError::UploadBacklog),
@@ -153,12 +159,14 @@ impl<'p> Diskless<'p> {
     pub(super) fn queue_upload(self) -> bool {
         let awaits_upload = self.with_enabled(|enabled| {
             let uploads = self.uploads();
+            // Whether partitions in mode `auto` replicate through the bucket at present.
             let uses_bucket = uploads.auto_uses_bucket.load(Ordering::SeqCst);
             let appended = enabled.state.appended(self.log_offsets(), uses_bucket, || self.now())?;
             if appended.joins_queue {
                 uploads.queue.lock().push_back(enabled.partition.clone());
                 uploads.changed.notify_one();
             }
+            // A high watermark waits for this upload, so the uploader must not wait for a full object.
             if appended.needs_upload && appended.awaits_upload && !uploads.is_urgent.swap(true, Ordering::SeqCst) {
                 uploads.changed.notify_one();
             }
@@ -182,6 +190,8 @@ impl<'p> Diskless<'p> {
     }
 
     /// See [`DisklessState::refer`].
+    /// Returns the WAL sections for a follower at this offset, and whether it gets the records themselves. `download`
+    /// is the number of bytes that it can still download.
     #[inline]
     pub fn refer(self, offset: Offset, download: Option<&mut u32>) -> Option<(Referral, bool)> {
         self.with(|state, log| state.refer(offset, download, self.uploads().are_failing.load(Ordering::Relaxed), log))

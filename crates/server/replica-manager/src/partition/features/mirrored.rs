@@ -45,8 +45,10 @@ impl<'p> Mirrored<'p> {
             // No writer is affected, so the publisher need not wait for one.
             return self.set(topic, MirrorState::set_topic);
         }
+        // The write gate orders the change with the appends.
         let gate = self.0.write_gate.lock();
         self.set(topic, MirrorState::set_topic);
+        // A leader whose log lacks the final markers appends them before the first local write.
         let has_grown = self.0.is_leader() && self.seal_if_missed(self.0.leader_epoch());
         drop(gate);
         if has_grown {
@@ -74,6 +76,7 @@ impl<'p> Mirrored<'p> {
         let read_only = self.with(|state| match state.access() {
             Access::Writable => Ok(None),
             Access::ReadOnly(topic) => Ok(Some(topic.clone())),
+            // The leader could not append the final markers, so the producer must retry.
             Access::Unsealed => Err(AppendError::NotLeader),
         });
         match read_only.transpose()?.flatten() {
@@ -87,10 +90,13 @@ impl<'p> Mirrored<'p> {
     /// A transaction that wrote while the existing topic joined a mirror must end as its coordinator decides.
     fn has_local_transaction(self, topic: &MirroredTopic) -> bool {
         let common_end = || self.own_offset(topic, key::COMMON_ENDS);
+        // An existing topic joins without a truncation, and the records from its common end with the source on are
+        // local. `None`, for no open transaction, compares as less.
         topic.text(key::REMOVES) == "nothing"
             && self.0.producers().iter().any(|producer| producer.transaction_start >= Some(common_end()))
     }
 
+    /// This partition's value under a key of the topic's mirror state, or 0.
     fn own_offset(self, topic: &MirroredTopic, key: &str) -> Offset {
         offset_in(topic, key, self.0.number()).unwrap_or(0)
     }
@@ -100,13 +106,17 @@ impl<'p> Mirrored<'p> {
     pub fn seal(self) -> Result<(Offset, Unacknowledged), AppendError> {
         let partition = self.0;
         let gate = partition.lock_write_gate();
-        let (term, epoch) = partition.term_to_append(None, true)?;
+        let any_term = None;
+        let needs_isr = true;
+        let (term, epoch) = partition.term_to_append(any_term, needs_isr)?;
+        // A local transaction must end first, or the final markers would abort it.
         let topic = self
             .read_only_topic()
             .filter(|topic| topic.state() == TopicState::Stopping && !self.has_local_transaction(topic));
         let local_start = self.start_of_local_batches(&topic.ok_or(AppendError::NotLeader)?)?;
         let common_end = local_start.unwrap_or_else(|| partition.log_end());
 
+        // The last final marker has `RESET_PRODUCER_ID`. An empty log has no producers to forget, and needs none.
         let is_sealed =
             local_start.is_some() && self.last_header().is_some_and(|header| header.producer_id() == RESET_PRODUCER_ID);
         let written = if is_sealed || partition.log_end() == 0 { Ok(()) } else { self.append_final_markers(epoch) };
@@ -115,13 +125,14 @@ impl<'p> Mirrored<'p> {
         drop(gate);
 
         partition.log_has_grown(&Precedence::default());
-        let needs_disk = partition.awaits_disk(true, partition.context.clock.now_ms());
-        written.map(|()| (common_end, Unacknowledged { term, end, needs_isr: true, needs_disk }))
+        let needs_disk = partition.awaits_disk(needs_isr, partition.context.clock.now_ms());
+        written.map(|()| (common_end, Unacknowledged { term, end, needs_isr, needs_disk }))
     }
 
     /// A replica that missed the switch can win an unclean election. It then appends the final markers before any other
     /// batch. The caller holds the write gate. Returns true if the log may have grown.
     pub(super) fn seal_if_missed(self, epoch: LeaderEpoch) -> bool {
+        // The result says whether markers were appended.
         let sealed = match self.with(|state| state.stopped_topic().cloned()).flatten() {
             Some(topic) => match self.lacks_final_markers(&topic) {
                 Ok(true) => self.append_final_markers(epoch).map(|()| true),
@@ -133,15 +144,20 @@ impl<'p> Mirrored<'p> {
         sealed.unwrap_or_else(|error| {
             tracing::error!(partition = %self.0, %error,
                 "cannot append the final markers of a mirror, so writes are rejected; restart the broker to try again");
+            // Some of the markers may be in the log.
             true
         })
     }
 
+    /// Whether the log has mirrored records, but ends before the last of the final markers.
     fn lacks_final_markers(self, topic: &MirroredTopic) -> Result<bool, AppendError> {
         let end = self.0.log_end();
+        // An empty log needs no markers. One whose last epoch is the source's has none.
         if end == 0 || self.0.log.latest_epoch().is_some_and(|latest| latest < topic.first_local_epoch()) {
             return Ok(end > 0);
         }
+        // The switch has appended one marker for each aborted transaction, and then the reset marker. A longer log has
+        // them all.
         if end > self.own_offset(topic, key::COMMON_ENDS) + self.own_offset(topic, key::ABORTED) {
             return Ok(false);
         }
@@ -163,13 +179,16 @@ impl<'p> Mirrored<'p> {
             .map(|start| start.start_offset))
     }
 
+    /// Aborts each open transaction, and then appends the marker at which the replicas forget all producers.
     fn append_final_markers(self, leader_epoch: LeaderEpoch) -> Result<(), AppendError> {
         let partition = self.0;
+        // The checkpoints must not stay above a truncated log end once new records take those offsets.
         partition.checkpoint_truncation()?;
         let open =
             partition.log.active_producers()?.into_iter().filter(|producer| producer.transaction_start.is_some());
         let producers = open.map(|producer| (producer.producer_id, producer.epoch, producer.coordinator_epoch.max(0)));
-        for (id, epoch, coordinator_epoch) in producers.chain([(RESET_PRODUCER_ID, 0, 0)]) {
+        let reset_marker = (RESET_PRODUCER_ID, 0, 0);
+        for (id, epoch, coordinator_epoch) in producers.chain([reset_marker]) {
             let marker = EndTransactionMarker { committed: false, coordinator_epoch };
             let bytes = BatchBuilder::end_transaction(id, epoch, partition.context.clock.now_ms(), marker).build()?;
             let batch = ValidatedBatch::trusted(&bytes)?;
@@ -183,10 +202,12 @@ impl<'p> Mirrored<'p> {
         self.header_before(self.0.log_end())
     }
 
+    /// The header of the batch that ends exactly at `end`, if it is on this disk.
     fn header_before(self, end: Offset) -> Option<Header> {
         if end <= self.0.log_start() || self.0.log.size() == 0 {
             return None;
         }
+        // A limit of one byte returns a single batch.
         let bytes = self.0.read_own(end - 1, 1).ok()??.read().ok()?;
         Header::parse_stored(&bytes).ok().filter(|header| header.next_offset() == end)
     }

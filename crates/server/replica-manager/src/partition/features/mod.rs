@@ -118,6 +118,7 @@ impl Partition {
             Some(timestamp) => self.offset_for_timestamp(timestamp, work)?,
             None => self.newest_timestamp(work)?,
         };
+        // If even the first offset is local, the store has nothing more.
         if !self.is_remote(self.log_start()) {
             return Ok(local);
         }

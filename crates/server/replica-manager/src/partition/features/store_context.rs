@@ -62,6 +62,7 @@ impl Uploads {
     /// Wakes the uploader when these bytes fill an object, and the choice of a route when they end an idle time.
     pub(super) fn count_appended(&self, bytes: usize) {
         let before = self.waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
+        // Only the append that crosses the object size wakes the uploader.
         if (before + 1..=before + bytes).contains(&self.object_bytes.load(Ordering::Relaxed)) {
             self.changed.notify_one();
         }

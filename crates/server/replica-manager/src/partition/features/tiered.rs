@@ -28,6 +28,7 @@ pub struct TierRules {
 
 impl TierRules {
     pub fn of(options: &TopicOptions, remote: RemoteOptions) -> TierRules {
+        // As in Kafka, a local retention of -2 means the same as the total retention.
         let or_total = |local: i64, total: i64| if local == -2 { total } else { local };
         TierRules {
             tiering: match (options.remote_storage_enable, options.remote_log_copy_disable) {
@@ -144,10 +145,12 @@ impl<'p> Tiered<'p> {
             partition.log_start_moved();
         }
 
+        // A topic that was never tiered gets no state, and so no task.
         if rules.tiering == Tiering::Off && !self.has_state() {
             return;
         }
         if partition.context.store.reads.get().is_none() {
+            // Logged only for the first call, which creates the state.
             if !self.has_state() {
                 tracing::error!(%partition, "the topic has remote.storage.enable=true, but this broker has no object \
                     store: remote records are unavailable and local ones do not expire; set vltava.store.url");
@@ -167,6 +170,7 @@ impl<'p> Tiered<'p> {
         let offset = self.0.log_start();
         // The leader of a compacted topic has the only values of many keys there.
         if offset > 0 && !self.0.log.options().compact && self.state().expired_end.load(Ordering::Relaxed) == offset {
+            // Replicas compare their recorded deletions, so the leader adopts this one.
             self.0.log.record_deletion(Deletion { offset, epoch: self.0.log.latest_epoch().unwrap_or(NO_EPOCH) });
         }
     }
@@ -176,6 +180,8 @@ impl<'p> Tiered<'p> {
         self.0.context.store.reads.get().and_then(Weak::upgrade).ok_or(ErrorCode::KafkaStorageError)
     }
 
+    /// Whether this offset is read from the store. The active segment never is. Without a store, the offsets before the
+    /// local segments count as remote, so that their reads fail.
     pub(super) fn is_remote(self, offset: Offset) -> bool {
         let partition = self.0;
         partition.log.is_tiered()
@@ -190,6 +196,7 @@ impl<'p> Tiered<'p> {
         if self.is_remote(offset) {
             match self.remote_reads()?.read(self.0, request)? {
                 RemoteRead::Records(bytes, aborted) => return Ok(self.remote_result(request, Some(bytes), aborted)),
+                // The next batch may be on the disk.
                 RemoteRead::GapUntil(next) => offset = next,
                 RemoteRead::Pending => {}
             }
@@ -201,7 +208,9 @@ impl<'p> Tiered<'p> {
                 return read.inspect_err(|error| self.0.note_damage(error)).map_err(|error| error.code());
             }
         }
-        Ok(self.remote_result(request, None, Vec::new()))
+        // There are no records yet, so the result has only the offsets.
+        let no_aborted_transactions = Vec::new();
+        Ok(self.remote_result(request, None, no_aborted_transactions))
     }
 
     fn remote_result(self, request: &ReadRequest, bytes: Option<Bytes>, aborted: Vec<(i64, Offset)>) -> Read {
@@ -241,10 +250,13 @@ impl<'p> Tiered<'p> {
     /// partition until this returns true.
     pub(crate) fn skip_remote(self, epoch: LeaderEpoch, directory: &Arc<LogDirectory>) -> Result<bool, AppendError> {
         let partition = self.0;
+        // The start state is the leader epochs and the producer snapshot at the offset where this follower can
+        // continue.
         let start = self.state().start.lock().take();
         let Some((_, log_start, state)) = start.filter(|(of_epoch, _, state)| {
             *of_epoch == epoch && state.offset > partition.log_end() && partition.log.is_tiered()
         }) else {
+            // This has the replica's tiering task load a start state.
             self.state().moved.notify_one();
             return Ok(false);
         };
