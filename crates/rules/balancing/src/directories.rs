@@ -29,6 +29,7 @@ pub struct Relocation {
 
 /// The next move that relieves a directory which is 80 % full. It fills no other above 75 %.
 pub fn relieve(directories: &[Directory]) -> Option<Relocation> {
+    // The target is the directory with the most space. A cordoned one takes no new replicas.
     let open = directories.iter().enumerate().filter(|(_, directory)| !directory.is_cordoned);
     let (to, free_capacity) = open
         .map(|(to, directory)| (to, directory.disk.free_up_to(RELIEVED_PERCENT)))
@@ -38,11 +39,13 @@ pub fn relieve(directories: &[Directory]) -> Option<Relocation> {
         directories.iter().enumerate().filter(|(_, directory)| directory.disk.used_percent() >= FULL_PERCENT);
     full.find_map(|(from, directory)| {
         let excess = directory.disk.used_above(RELIEVED_PERCENT);
+        // The replica must be worth its move, and fit into the target.
         let fitting = directory
             .sizes
             .iter()
             .enumerate()
             .filter(|(_, size)| (excess / MIN_SIZE_DIVISOR + 1..free_capacity).contains(*size));
+        // The best one is closest in size to what the directory must lose.
         let (replica, _) = fitting.min_by_key(|(_, size)| size.abs_diff(excess))?;
         Some(Relocation { from, replica, to })
     })

@@ -56,6 +56,7 @@ impl Disk {
         !has_other_id && has_same_free_space && self.total_bytes == other.total_bytes
     }
 
+    /// This percentage of its size.
     fn part(self, percent: u64) -> u64 {
         (u128::from(self.total_bytes) * u128::from(percent) / 100) as u64
     }
@@ -67,14 +68,17 @@ pub struct Disks(Vec<Disk>);
 
 impl Disks {
     /// Takes one disk for each log directory.
+    /// Directories that share a file system are merged, so that its space counts once.
     pub fn new(mut disks: Vec<Disk>) -> Disks {
         disks.sort_unstable();
         disks.dedup_by(|next, kept| {
             if !next.is_same(*kept) {
                 return false;
             }
+            // The file system takes new replicas if any of its directories does.
             kept.is_cordoned &= next.is_cordoned;
-            // Each directory has its own segments. Without an id, they may also be on another disk.
+            // Each directory has its own segments, so the evictable bytes add up. Without an id, they may also be on
+            // another disk, and are left out.
             if next.file_system_id.is_some() {
                 kept.evictable_bytes = kept.evictable_bytes.saturating_add(next.evictable_bytes);
             }
@@ -116,6 +120,7 @@ impl Disks {
     }
 }
 
+/// These disks as one. Their evictable bytes become free bytes.
 pub(crate) fn sum_of(disks: impl Iterator<Item = Disk>) -> Disk {
     let mut total_bytes: u64 = 0;
     let mut used_bytes: u64 = 0;

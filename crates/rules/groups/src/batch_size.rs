@@ -2,6 +2,8 @@
 //!
 //! The check comes before the decision takes effect. A batch that the log rejects would pause all groups of the
 //! partition.
+//!
+//! A *decision* is the coordinator's handling of one request or timeout. `Rejections` counts what each limit rejects.
 
 use batch::{BatchBuilder, Codec};
 use state_machine::limits::{self, Rejections};
@@ -28,6 +30,7 @@ pub(crate) fn check(
             rejections.note_for(&limits::GROUP_RECORDS, group_id, size);
             Err(ErrorCode::MessageTooLarge)
         }
+        // The batch was never completed, so the estimate stands in for its size.
         None => Err(reject_uncompressed(options, rejections, group_id, estimate)),
     }
 }
@@ -39,6 +42,7 @@ pub(crate) fn reject_uncompressed(
     group_id: &str,
     size: usize,
 ) -> ErrorCode {
+    // The rejection is attributed to the limit that has determined `max_uncompressed_bytes`.
     let limit = match options.compression().codec() {
         Codec::None => &limits::GROUP_RECORDS,
         _ if options.max_uncompressed_bytes() == options.max_member_bytes => &limits::MEMBER_MEMORY,
@@ -51,8 +55,10 @@ pub(crate) fn reject_uncompressed(
 
 /// The size of the batch as it would be written. `None` if it is too large even to be built.
 fn measure(options: &GroupOptions, records: &[GroupRecord]) -> Option<usize> {
+    // Only the size matters, so the base offset and the timestamps are zero.
     let mut builder = BatchBuilder::new(0).compression(options.compression());
     for record in records {
+        // A record that cannot be encoded, or is no data record, also gives `None`.
         let (key, value) = record.to_bytes().ok()??;
         builder.append(0, Some(&key), value.as_deref(), &[]);
 

@@ -1,4 +1,6 @@
 //! `WriteBudget`: the byte budget of one decision. Long work is split into decisions that each fit into a batch.
+//!
+//! A *decision* is the coordinator's handling of one request or timeout. Its records are appended as one batch.
 
 use state_machine::{for_newcomers, limits};
 use types::ErrorCode;
@@ -52,6 +54,7 @@ impl DecisionContext<'_> {
 
         let limit = self.soft.options.max_member_bytes;
         // Clients stop at the first code and retry at the second.
+        // `for_newcomers` is seven eighths of the limit.
         let (limit, code) = if is_join {
             (for_newcomers(limit), ErrorCode::GroupMaxSizeReached)
         } else {

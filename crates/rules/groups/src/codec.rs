@@ -42,6 +42,7 @@ impl GroupRecord {
                 let key = internal_records::GroupMetadataKey { group: key.group.detached() };
                 Ok(GroupRecord::GroupMetadata { key, value: value.map(detached_group) })
             }
+            // Each `from_parts` returns `None` for a key of another group type.
             parsed_key => {
                 if let Some(record) = ConsumerRecord::from_parts(parsed_key.clone(), value.clone())? {
                     Ok(GroupRecord::Consumer(record))
@@ -81,6 +82,7 @@ impl GroupRecord {
     }
 }
 
+/// An offset in a transactional batch is pending until its transaction ends. A tombstone always takes effect at once.
 fn offset_record(key: OffsetCommitKey, value: Option<OffsetCommitValue>, producer: Option<Producer>) -> GroupRecord {
     match (value, producer) {
         (Some(value), Some(producer)) => GroupRecord::TransactionalOffsetCommit { producer, key, value },
@@ -97,6 +99,7 @@ fn from_legacy(value: LegacyOffsetCommitValue) -> OffsetCommitValue {
     }
 }
 
+/// Copies the names and bytes out of the read buffer.
 fn detached_group(mut value: GroupMetadataValue) -> GroupMetadataValue {
     value.protocol_type = value.protocol_type.detached();
     value.protocol = value.protocol.as_ref().map(Str::detached);
@@ -112,6 +115,7 @@ fn detached_group(mut value: GroupMetadataValue) -> GroupMetadataValue {
     value
 }
 
+/// Encodes a key, and a value in the given version. A value of `None` is a tombstone.
 fn parts_bytes(
     (key, value, version): (GroupRecordKey, Option<GroupRecordValue>, i16),
 ) -> Result<(Bytes, Option<Bytes>), CodecError> {
@@ -124,6 +128,7 @@ fn key_bytes(key: &GroupRecordKey) -> Result<Bytes, CodecError> {
 }
 
 fn offset_bytes(value: &OffsetCommitValue) -> Result<Bytes, CodecError> {
+    // The version is 1 for an offset with an expiry time, which later versions lack, and otherwise 4.
     let written = GroupRecordValue::OffsetCommit(value.clone()).to_bytes(value.written_version());
     written.map_err(|error| CodecError::Unwritable(error.to_string()))
 }

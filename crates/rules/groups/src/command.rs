@@ -109,10 +109,12 @@ pub enum Answer {
 
 impl Answer {
     /// The error response of the same type, for a failure of the log or the driver with this `code`.
+    /// The driver is the broker's code that runs the coordinator and appends its records.
     pub(crate) fn refused(self, code: ErrorCode) -> Answer {
         let reported = client_error(code);
         match self {
-            // Heartbeats that a producer's commit has released have nothing to do with that producer.
+            // Heartbeats that a producer's commit has released have nothing to do with that producer, so their
+            // responses stay as they are.
             held @ (Answer::Heartbeat(_) | Answer::ConsumerHeartbeat(_))
                 if matches!(code, ErrorCode::InvalidProducerEpoch | ErrorCode::InvalidTxnState) =>
             {
@@ -173,6 +175,7 @@ fn client_error(code: ErrorCode) -> ErrorCode {
 }
 
 /// Consumers before 3.9 cannot recover from COORDINATOR_NOT_AVAILABLE in an offset fetch.
+/// They get NOT_COORDINATOR when that code would stand for an error of the log.
 fn fetch_code(code: ErrorCode) -> ErrorCode {
     match client_error(code) {
         ErrorCode::CoordinatorNotAvailable if code != ErrorCode::CoordinatorNotAvailable => ErrorCode::NotCoordinator,

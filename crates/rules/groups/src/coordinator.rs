@@ -1,5 +1,9 @@
 //! `GroupCoordinator`, the ledger of one partition of `__consumer_offsets`, and `DecisionContext`, the context of one
 //! decision.
+//!
+//! A *decision* handles one command or the timers that are due. It reads the durable state, changes the *soft* state,
+//! which is only in memory, and returns records and responses. The durable state changes only when `apply` gets those
+//! records. A `Ticket` identifies a request for its response, which may come in a later decision.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -124,6 +128,7 @@ impl Ledger for GroupCoordinator {
             Command::Join(command) => context.join(ticket, command),
             Command::Sync(command) => context.sync(ticket, command),
             Command::Heartbeat(command) => context.heartbeat(ticket, command),
+            // The member's protocol is not known here. Each call does nothing unless it finds the delayed heartbeat.
             Command::ReleaseHeartbeat { group_id, member_id, held } => {
                 context.release_heartbeat(&group_id, &member_id, held);
                 context.release_held_consumer(&group_id, &member_id, held);
@@ -138,6 +143,7 @@ impl Ledger for GroupCoordinator {
             Command::TopicsChanged(names) => {
                 context.share_topics_changed(&names);
                 context.streams_topics_changed(&names);
+                // This one handles the groups of the consumer protocol, and responds.
                 context.topics_changed(ticket, &names);
             }
             Command::Describe(command) => context.describe(ticket, command),
@@ -156,7 +162,9 @@ impl Ledger for GroupCoordinator {
             }
         }
 
-        context.soft.tally.note(&context.out.records, false);
+        // The tally has the counts for the metrics.
+        let is_expiry = false;
+        context.soft.tally.note(&context.out.records, is_expiry);
         context.out
     }
 
@@ -166,6 +174,7 @@ impl Ledger for GroupCoordinator {
 
         match record {
             GroupRecord::GroupMetadata { key, value: Some(value) } => {
+                // An id belongs to one group at a time, so a classic group replaces a group of any other type.
                 self.remove_consumer(&key.group);
                 self.remove_streams(&key.group);
                 self.remove_share(&key.group);
@@ -184,6 +193,7 @@ impl Ledger for GroupCoordinator {
             }
             GroupRecord::OffsetCommit { key, value: None } => {
                 self.offsets.remove(&key.group, &key.topic, key.partition);
+                // A tombstone also removes the partition's offsets in open transactions.
                 self.pending.forget(&key.group, &key.topic, key.partition);
             }
             GroupRecord::TransactionalOffsetCommit { producer, key, value } => {
@@ -194,6 +204,7 @@ impl Ledger for GroupCoordinator {
             GroupRecord::EndTransaction { producer, committed, .. } => {
                 let ended = self.pending.end(producer.id);
                 if *committed {
+                    // An offset of the transaction takes effect unless a later record has set that partition's offset.
                     self.offsets.merge_later(ended);
                 }
             }
@@ -207,6 +218,7 @@ impl Ledger for GroupCoordinator {
         soft.timers.first_due()
     }
 
+    /// Fires the timers that are due, until their records fill the budget for one batch.
     fn expire(&self, soft: &mut Soft, now: Now) -> Decision {
         let mut context = DecisionContext::begin(self, soft, now);
         let mut budget = WriteBudget::new(&context.soft.options);
@@ -259,6 +271,7 @@ impl GroupCoordinator {
     fn apply_consumer(&mut self, record: &ConsumerRecord) {
         let group_id = record.group.as_str();
         if matches!(record.entry, ConsumerEntry::Group(None)) {
+            // Offsets that remain need a group. The default `StoredGroup` is one that only commits offsets.
             if self.remove_consumer(group_id) && self.has_offsets(group_id) {
                 self.groups.insert(record.group.clone(), StoredGroup::default());
             }
@@ -270,6 +283,7 @@ impl GroupCoordinator {
                 return;
             }
             // This group replaces one that has only committed offsets so far.
+            // A group of any other type goes too, because an id belongs to one group at a time.
             self.groups.remove(group_id);
             self.remove_streams(group_id);
             self.remove_share(group_id);
@@ -373,6 +387,7 @@ pub(crate) struct DecisionContext<'a> {
 }
 
 impl<'a> DecisionContext<'a> {
+    /// Starts a decision, and first cleans up after the previous one, whose records are applied by now.
     fn begin(durable: &'a GroupCoordinator, soft: &'a mut Soft, now: Now) -> DecisionContext<'a> {
         while let Some(id) = soft.idle.pop_first() {
             // The group's record is applied by now, and describes it fully.
@@ -381,7 +396,7 @@ impl<'a> DecisionContext<'a> {
             }
         }
 
-        // The removals of the last decision are in the log.
+        // The removals of the last decision are in the log, so the offsets of these deleted topics need no retry.
         soft.cleared_topics.clear();
         durable.share_usage(soft);
         DecisionContext {
@@ -395,10 +410,12 @@ impl<'a> DecisionContext<'a> {
         }
     }
 
+    /// Runs the action of a timer that is due. To fence a member is to remove it for a missed deadline.
     fn fire(&mut self, timer: Timer) {
         match timer {
             Timer::Join(group_id) => self.with_live_group(&group_id, |mut group| group.join_phase_ended()),
             Timer::Sync(group_id) => self.with_live_group(&group_id, |mut group| group.sync_phase_ended()),
+            // Classic groups and those of the consumer protocol share this timer.
             Timer::Session { group, member } if self.consumer_group(&group).is_some() => {
                 self.fence_consumer(&group, &member, Timeout::Session);
             }
@@ -409,6 +426,7 @@ impl<'a> DecisionContext<'a> {
             Timer::Session { group, member } => {
                 self.with_live_group(&group, |mut group| group.session_ended(&member));
             }
+            // The delay of a heartbeat's response has ended. Only the call for the group's protocol has an effect.
             Timer::HeldHeartbeat { group, member } => {
                 self.release_consumer(&group, &member);
                 self.with_live_group(&group, |mut group| group.complete_held_heartbeat(&member, ErrorCode::None));
@@ -449,6 +467,7 @@ impl<'a> DecisionContext<'a> {
             &state_machine::limits::GROUPS_OF_PARTITION
         } else if usage.groups() >= options.max_groups_of_node {
             &state_machine::limits::GROUPS_OF_NODE
+        // `for_newcomers` is seven eighths of the limit. The rest is reserved for existing groups.
         } else if usage.offset_bytes() >= state_machine::for_newcomers(options.max_offset_bytes) {
             &state_machine::limits::OFFSET_MEMORY
         } else {
@@ -459,6 +478,7 @@ impl<'a> DecisionContext<'a> {
     }
 
     /// A group with members or pending members.
+    /// Only classic groups count. A pending member has received an id, but has not joined with it yet.
     pub(crate) fn live_group(&mut self, group_id: &str) -> Option<GroupContext<'_>> {
         let group = self.soft.groups.get_mut(group_id)?;
         Some(GroupContext {
@@ -476,6 +496,7 @@ impl<'a> DecisionContext<'a> {
     /// The group's in-memory state, which is created from its record or as a new group if necessary.
     pub(crate) fn open_group(&mut self, group_id: &Str) -> GroupContext<'_> {
         let stored = self.durable.groups.get(group_id.as_str());
+        // The id outlives the request, so a new one is copied out of the request's buffer.
         let key = match self.soft.groups.get_key_value(group_id.as_str()) {
             Some((key, _)) => key.clone(),
             None => group_id.detached(),
@@ -487,6 +508,7 @@ impl<'a> DecisionContext<'a> {
                 Some(stored) => ClassicGroup::from_stored(key, stored),
                 None => ClassicGroup::new(key, wall_ms),
             };
+            // The group's memory is charged to the totals of the node.
             group.count_in(usage);
             group
         });
@@ -503,6 +525,7 @@ impl<'a> DecisionContext<'a> {
     }
 
     /// Runs `act` on a group that has in-memory state, and marks the group for release if it is idle afterwards.
+    /// Returns the default value if the group has no such state.
     pub(crate) fn with_live_group<R: Default>(&mut self, group_id: &str, act: impl FnOnce(GroupContext<'_>) -> R) -> R {
         let Some(group) = self.live_group(group_id) else { return R::default() };
         let result = act(group);

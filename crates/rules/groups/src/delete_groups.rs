@@ -3,6 +3,9 @@
 //! A group may have more offsets than one decision can write. It is then removed in steps, with its own tombstone last,
 //! so that a coordinator that starts in between still knows the group. Between the steps, joins and commits fail with a
 //! retriable error, and the retry finds a new group. Requests are processed one at a time.
+//!
+//! A *decision* is the handling of one request or timeout. Its records are appended as one batch, which a `WriteBudget`
+//! limits.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -50,6 +53,7 @@ impl Deletion {
     }
 
     /// Abandons the request, and returns its ticket and response.
+    /// The groups that were not reached have no error yet. The caller adds it with `Answer::refused`.
     pub(crate) fn abandon(self) -> (Ticket, Answer) {
         let left = self.left.into_iter().map(|group_id| DeletedGroup { group_id, error: ErrorCode::None });
         (self.ticket, Answer::DeleteGroups(self.deleted.into_iter().chain(left).collect()))
@@ -57,6 +61,7 @@ impl Deletion {
 }
 
 impl DecisionContext<'_> {
+    /// Queues the request, or fails it with a retriable error if the queue is full.
     pub(crate) fn delete_groups(&mut self, ticket: Ticket, command: DeleteGroups) {
         let deletion = Deletion::new(ticket, command.group_ids);
         if self.soft.deletions.len() >= self.soft.options.max_pending_deletions {
@@ -66,6 +71,7 @@ impl DecisionContext<'_> {
             return;
         }
         self.soft.deletions.push_back(deletion);
+        // Behind another request, this one is started by that request's timer.
         if self.soft.deletions.len() == 1 {
             self.continue_deletions();
         }
@@ -82,6 +88,7 @@ impl DecisionContext<'_> {
                     self.soft.timers.schedule(Timer::Deletions, self.now.monotonic);
                     return;
                 };
+                // `deleting` names a partly removed group, and this one is finished.
                 self.soft.deleting = None;
                 deletion.deleted.push(DeletedGroup { group_id, error });
             }
@@ -104,6 +111,7 @@ impl DecisionContext<'_> {
         if live.is_some_and(|group| group.state() != GroupState::Empty) {
             return Some(ErrorCode::NonEmptyGroup);
         }
+        // A group of these types can be deleted only if it has no members either.
         let is_consumer = self.consumer_group(group_id).is_some();
         let is_streams = self.streams_group(group_id).is_some();
         if self.has_consumers(group_id) || self.has_streams_members(group_id) {
@@ -120,6 +128,8 @@ impl DecisionContext<'_> {
         let records = self.durable.offset_tombstones(group_id).chain(group_tombstones);
         for record in records {
             if !budget.admits(&record) {
+                // The written tombstones are applied before the next step, which therefore finds only the remaining
+                // offsets.
                 self.soft.deleting = Some(group_id.clone());
                 return None;
             }

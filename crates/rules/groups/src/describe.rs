@@ -76,7 +76,9 @@ impl DescribedGroup {
         DescribedGroup { error_message: message, ..DescribedGroup::failed(group_id, error) }
     }
 
+    /// Describes a group from its in-memory state.
     fn live(group: &ClassicGroup) -> DescribedGroup {
+        // During a rebalance the protocol may change, so only a stable group reports it and its members' metadata.
         let stable_protocol = match group.state() {
             GroupState::Stable => group.protocol_name.clone(),
             _ => None,
@@ -112,6 +114,7 @@ impl DecisionContext<'_> {
         if let Some(group) = self.soft.groups.get(group_id.as_str()) {
             return DescribedGroup::live(group);
         }
+        // A classic group without in-memory state has no members. `failed` only supplies the empty fields.
         match self.durable.groups.get(group_id.as_str()) {
             Some(stored) => DescribedGroup {
                 state: GroupState::Empty,

@@ -1,5 +1,7 @@
 //! `GroupEvent`: rebalances and timeouts with their reasons. The coordinator does no I/O, so it collects them, and the
 //! driver writes them to the log.
+//!
+//! The *driver* is the broker's code that runs the coordinator. The log here is the broker's own, not a topic.
 
 use std::fmt;
 
@@ -160,7 +162,7 @@ impl Events {
 
     /// Adds the client to the latest event of this member.
     pub(crate) fn identify(&mut self, member_id: &str, client: Option<MemberClient>) {
-        // A rebalance that completes at once is followed by its new generation.
+        // A rebalance that completes at once is followed by its new generation, so the event is one of the last two.
         let mut latest = self.0.iter_mut().rev().take(2);
         if let Some(event) = latest.find(|event| event.member_id.as_deref() == Some(member_id)) {
             event.client = client;

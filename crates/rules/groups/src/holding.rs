@@ -11,6 +11,8 @@
 //! longer than that interval. So in the consumer protocol, the coordinator leaves 1 s of each interval for the
 //! response, and in that second no heartbeat is held. A step of a rebalance therefore reaches a member within 1 s, or
 //! within 5 s if a commit has released its heartbeat.
+//!
+//! To *hold* a heartbeat is to delay its response until there is a change to report, or until the hold time is up.
 
 use std::time::Duration;
 
@@ -55,6 +57,7 @@ impl Holding {
     /// The hold for a member that was given this interval. It counts from the request, so the response must arrive in
     /// it.
     pub(crate) fn ms_within(self, interval_ms: i32) -> i32 {
+        // The margin is the part of the interval that is left for the response to arrive.
         let margin_ms = match self {
             Holding::OwnClient => (interval_ms / 5).min(250),
             Holding::Configured { .. } => OTHER_CLIENT_MARGIN_MS,
@@ -80,6 +83,7 @@ pub(crate) struct RecentChange {
 }
 
 impl RecentChange {
+    /// Notes a change, which makes the intervals short for a while.
     pub(crate) fn note(&mut self, now: Now) {
         self.until = now.after_ms(SHORT_INTERVALS_LAST_MS);
     }

@@ -83,6 +83,7 @@ impl DecisionContext<'_> {
     fn list_classic(&self) -> impl Iterator<Item = ListedGroup> {
         // Every live group is stored as well, from the record that its first join wrote.
         self.durable.groups.iter().map(|(group_id, stored)| {
+            // A live group has in-memory state, because it has members or is about to. Any other is empty.
             let (state, protocol_type) = match self.soft.groups.get(group_id.as_str()) {
                 Some(live) => (live.state(), &live.protocol_type),
                 None => (GroupState::Empty, &stored.protocol_type),

@@ -109,10 +109,13 @@ impl GroupOptions {
     }
 
     /// The size of one decision's batch before compression. A batch of this size can always be loaded again.
+    /// A decision is the handling of one request or timeout.
     pub(crate) fn max_uncompressed_bytes(&self) -> usize {
         if self.compression().codec() == Codec::None {
             return self.max_record_bytes;
         }
+        // A compressed batch may expand up to the memory limit for members, but never beyond what readers always
+        // decompress.
         let loadable = DecompressionLimit::ALWAYS_ALLOWED_BYTES as usize;
         loadable.min(self.max_member_bytes.max(self.max_record_bytes))
     }
@@ -123,6 +126,8 @@ impl GroupOptions {
     }
 
     /// Whether a member of this group may get held heartbeats and short intervals.
+    /// A held heartbeat is one whose response is delayed until there is a change. `is_own_client` means
+    /// `vltava-client`.
     pub(crate) fn holding(&self, group_id: &str, is_own_client: bool) -> Option<Holding> {
         let configured_ms = self.heartbeat_hold_ms_of_group.get(group_id).unwrap_or(&self.heartbeat_hold_ms);
         Holding::of(is_own_client, *configured_ms)

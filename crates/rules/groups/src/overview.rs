@@ -1,4 +1,6 @@
 //! Read-only views of single groups, so that a caller can page through many groups without describing them all.
+//!
+//! `Soft` is the coordinator's in-memory state, which has the members of classic groups and the cluster's topics.
 
 use std::collections::BTreeSet;
 
@@ -25,6 +27,7 @@ impl GroupCoordinator {
         let mut topics = self.members_topics(soft, group_id, is_wanted);
         let with_offsets = self.offsets.group(group_id).into_iter().flatten();
         for (topic, offsets) in with_offsets.filter(|(topic, _)| is_wanted(topic)) {
+            // Offsets of an earlier topic of the same name do not count. A zero id matches any.
             let present = soft.topics.topic(topic).map_or(Uuid::ZERO, |topic| topic.id);
             if offsets.values().any(|offset| is_same_topic(offset.topic_id, present)) {
                 topics.insert(topic.clone());
@@ -42,6 +45,7 @@ impl GroupCoordinator {
             }
         };
 
+        // Assignments name their topics by id, so these are resolved at the end.
         let mut topic_ids = BTreeSet::new();
         if let Some(group) = self.consumers.get(group_id) {
             for topic in group.subscribed_topics().iter() {
@@ -56,6 +60,7 @@ impl GroupCoordinator {
             for topic in group.members.values().flat_map(|member| member.topics.iter()) {
                 add(topic);
             }
+            // A share group has no committed offsets. Its positions are in the partitions with initialized share state.
             topic_ids.extend(group.initialized().keys().copied());
         } else if let Some(group) = soft.groups.get(group_id.as_str()) {
             group.each_named_topic(&mut add);
@@ -77,6 +82,7 @@ impl GroupCoordinator {
             (GroupType::Share, Str::from_static(GroupType::Share.name()), group.state(), group.members.len())
         } else {
             let stored = self.groups.get(group_id)?;
+            // A classic group without in-memory state has no members.
             let (state, protocol_type, members) = match soft.groups.get(group_id.as_str()) {
                 Some(live) => (live.state(), &live.protocol_type, live.members.len()),
                 None => (GroupState::Empty, &stored.protocol_type, 0),
@@ -95,6 +101,7 @@ impl GroupCoordinator {
                 assigned.extend(partitions.keys().map(|partition| (*topic_id, *partition)));
             }
         } else if let Some(group) = self.streams.get(group_id) {
+            // These are the partitions that its active tasks read.
             for (topic, partition) in group.active_inputs() {
                 if let Some(topic_id) = id_of(topic) {
                     assigned.push((topic_id, partition));
@@ -103,6 +110,8 @@ impl GroupCoordinator {
         } else if let Some(group) = soft.groups.get(group_id.as_str())
             && group.protocol_type.as_deref() == Some(CONSUMER)
         {
+            // A classic group's assignments are opaque bytes, which can be parsed only for consumers. Malformed ones
+            // are skipped.
             let assignments = group.members.iter().filter_map(|member| assignment(&member.assignment).ok());
             for (topic, partitions) in assignments.flat_map(|assignment| assignment.topics) {
                 if let Some(topic_id) = id_of(&topic) {

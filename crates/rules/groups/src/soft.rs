@@ -1,4 +1,6 @@
 //! `Soft`: the state that a coordinator keeps only in memory: live groups, waiting requests and timers.
+//!
+//! A *decision* is the handling of one request or timeout. A *held* heartbeat is one whose response is being delayed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -74,6 +76,7 @@ impl Soft {
             self.unassigned.remove(group_id);
             return;
         }
+        // The tally has the counts for the metrics.
         self.tally.targets_put_off += 1;
         if self.unassigned.insert(group_id.detached()) && self.unassigned.len() > MAX_UNASSIGNED {
             self.unassigned.pop_first();
@@ -82,6 +85,7 @@ impl Soft {
 
     /// The groups with members whose last assignment did not fit into memory.
     pub fn unassigned_groups(&self, ledger: &crate::GroupCoordinator) -> Vec<Str> {
+        // A group may have been emptied or removed, or may have got its assignment, since it was noted.
         let waits = |id: &&Str| {
             ledger.consumer_group(id).is_some_and(|group| group.epoch > group.target_epoch && !group.is_empty())
                 || ledger.share_group(id).is_some_and(|group| !group.members.is_empty())
@@ -92,6 +96,7 @@ impl Soft {
     pub(crate) fn new(options: GroupOptions, now: Now) -> Soft {
         let mut timers = Timers::default();
         timers.schedule(Timer::Cleanup, now.after_ms(options.retention_check_interval_ms));
+        // The totals are this coordinator's own until `with_usage` replaces them. Each share is its part of a total.
         let usage = Usage::default();
         Soft {
             options,
@@ -190,6 +195,7 @@ impl Soft {
             }
         }
         answers.extend(self.deletions.drain(..).map(Deletion::abandon));
+        // `Done` carries only an error code, which is all that a failed request of a share group needs.
         let waiting = std::mem::take(&mut self.shares).into_values().filter_map(|group| group.waiting());
         answers.extend(waiting.map(|ticket| (ticket, Answer::Done(code))));
 

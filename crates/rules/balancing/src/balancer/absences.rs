@@ -49,8 +49,11 @@ struct Absence {
 }
 
 impl Absence {
+    /// When the replica counts as lost; `None` if it has no time limit.
     fn lost_at(&self, context: &Context<'_>) -> Option<Duration> {
         match self.cause {
+            // The copy of a new replica may be long. If its broker stays down, the balancer's timer for that broker
+            // decides.
             Cause::BrokerDown | Cause::Behind if self.is_new => None,
             Cause::BrokerDown | Cause::FailedDirectory => Some(self.since + context.settings.broker_timeout),
             Cause::Behind => Some(self.first_behind_at? + context.settings.catch_up_timeout()),
@@ -71,8 +74,10 @@ pub(super) struct Absences {
 }
 
 impl Absences {
+    /// Updates the timers from the cluster's state in this round, and derives the crash loops and the stalled copies.
     pub(super) fn observe(&mut self, context: &Context<'_>) {
         let now = context.now;
+        // The map is rebuilt, so a replica that has joined the ISR or no longer exists loses its timer.
         let mut earlier = std::mem::take(&mut self.replicas);
         self.stalled_copies.clear();
         for partition in &context.cluster.partitions {
@@ -84,8 +89,10 @@ impl Absences {
                 let cause_since = with_same_cause.map_or(now, |before| before.cause_since);
                 let outages_before = before.map_or(0, |before| before.outages);
                 let outages = match cause {
+                    // An outage counts once, in the round that first sees it.
                     Cause::BrokerDown if with_same_cause.is_none() => outages_before.saturating_add(1),
-                    // Restarts that are hours apart, as during a long copy, are no crash loop.
+                    // The broker has run for a broker timeout. Restarts that are hours apart, as during a long copy,
+                    // are no crash loop.
                     Cause::Behind if context.has_timed_out(cause_since) => 0,
                     _ => outages_before,
                 };
@@ -109,6 +116,7 @@ impl Absences {
                 if has_looped && cause == Cause::BrokerDown {
                     self.crash_loops.insert(id, now);
                 }
+
                 let has_stood_still = now >= absence.progressed_at + context.settings.stalled_copy_delay();
                 if absence.is_new && cause == Cause::Behind && has_stood_still {
                     self.stalled_copies.entry(id).or_default().insert(partition.key.clone());
@@ -117,16 +125,20 @@ impl Absences {
             }
         }
 
+        // A crash loop ends when its broker is unregistered, or has run for a whole broker timeout.
         self.crash_loops.retain(|id, down_at| {
             if !context.is_active(*id) {
                 *down_at = now;
             }
             context.brokers.contains_key(id) && !context.has_timed_out(*down_at)
         });
+
+        // `first_losses` has one entry for each broker, so this counts brokers, not replicas.
         let overdue = self.first_losses(context, Cause::Behind).into_values().filter(|lost_at| *lost_at <= now);
         self.is_lag_widespread = 3 * overdue.count() > context.brokers.len();
     }
 
+    /// Whether this replica must be replaced: its time outside the ISR is up, or its broker is in a crash loop.
     pub(super) fn is_lost(&self, context: &Context<'_>, partition: &PartitionState, id: NodeId) -> bool {
         // This spares the lookup for nearly all replicas.
         if partition.isr.contains(&id) && !partition.offline.contains(&id) {

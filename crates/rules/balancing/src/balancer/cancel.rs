@@ -7,32 +7,39 @@ use crate::plan::Reason;
 const CANCEL_PERCENT: u64 = 90;
 
 impl Balancer {
+    /// Adds to the round each move that has a cause to be cancelled, unless that would endanger its partition.
     pub(super) fn cancel_moves(&self, context: &mut Context<'_>) {
+        // Only the balancer's own reassignments have a `reason`.
         for partition in context.cluster.partitions.iter().filter(|partition| partition.reason.is_some()) {
             let cause = self.cause_to_cancel(context, partition).filter(|_| is_harmless_to_cancel(partition));
             context.round.cancels.extend(partition.own_move().zip(cause));
         }
     }
 
+    /// Why the partition's move should be cancelled, as text for the operator; `None` if it should continue.
     fn cause_to_cancel(&self, context: &Context<'_>, partition: &PartitionState) -> Option<&'static str> {
         if !context.settings.is_enabled {
             return Some("the balancer is off");
         }
         let is_full = |id| context.report(id).is_some_and(|report| report.disks.sum().used_percent() >= CANCEL_PERCENT);
+        // These are the new replicas, which the texts call the move's targets.
         for id in partition.target().filter(|id| partition.adding.contains(id)) {
             if self.is_lost(context, partition, id) {
                 return Some("its target is lost");
             } else if context.is_draining(id) {
                 return Some("its target is being drained");
             } else if is_full(id) && !partition.isr.contains(&id) {
+                // A replica in the ISR has finished its copy, so this applies only to one that is still copying.
                 return Some("its target's disk is nearly full");
             }
         }
 
+        // A move is also pointless if the replicas that it removes can stay after all. `established` gives the replicas
+        // from before the move.
         let mut leaving = partition.established().filter(|id| partition.removing.contains(id));
         match partition.reason? {
             Reason::Lost => {
-                // In a crash loop, an idle replica joins the ISR after each start.
+                // In a crash loop, an idle replica joins the ISR after each start, so that does not prove a recovery.
                 let may_stay = |id| !context.is_draining(id) && !self.absences.is_in_crash_loop(id);
                 let is_back = leaving.all(|id| partition.isr.contains(&id) && may_stay(id));
                 is_back.then_some("the lost replica is in the ISR again")
@@ -49,7 +56,11 @@ impl Balancer {
 /// A cancellation deletes the new replicas. Those in the ISR or the ELR may be needed for the records, or for further
 /// writes. Such a move continues, and `replace.rs` gives it another target if it has lost one.
 fn is_harmless_to_cancel(partition: &PartitionState) -> bool {
-    let remaining = partition.established().filter(|id| partition.isr.contains(id)).count();
+    let remaining_isr = partition.established().filter(|id| partition.isr.contains(id)).count();
     let deletes_eligible = partition.adding.iter().any(|id| partition.elr.contains(id));
-    partition.leader.is_some() && !deletes_eligible && remaining >= partition.min_isr.min(partition.isr.len()).max(1)
+    // The ISR that remains must keep `min.insync.replicas`, or its present size if that is smaller, and must not be
+    // empty.
+    partition.leader.is_some()
+        && !deletes_eligible
+        && remaining_isr >= partition.min_isr.min(partition.isr.len()).max(1)
 }

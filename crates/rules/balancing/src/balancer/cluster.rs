@@ -27,6 +27,7 @@ pub struct Settings {
 impl Settings {
     /// The longest time between two rounds: ten seconds.
     pub fn round_interval(&self) -> Duration {
+        // With the default broker timeout of 30 minutes, this fraction is ten seconds.
         (self.broker_timeout / 180).clamp(Duration::from_millis(500), Duration::from_secs(10))
     }
 
@@ -176,6 +177,7 @@ impl PartitionState {
         self.leader.is_some() && self.established().all(|id| self.isr.contains(&id))
     }
 
+    /// The running reassignment as a move, if the balancer has started it.
     pub(super) fn own_move(&self) -> Option<Move> {
         let reason = self.reason.filter(|_| self.is_reassigning())?;
         let from = self.established().collect();
@@ -185,11 +187,13 @@ impl PartitionState {
 }
 
 impl Balancer {
+    /// Converts the brokers to the planner's input, and reports why any of them cannot receive replicas.
     pub(super) fn planned_brokers(&mut self, context: &mut Context<'_>) -> Vec<plan::Broker> {
         let cluster = context.cluster;
         let mut brokers: Vec<plan::Broker> =
             cluster.brokers.iter().map(|broker| self.planned_broker(context, broker)).collect();
         for id in lacking_racks(&brokers) {
+            // `Reason::Requested` marks a wait that belongs to no particular phase.
             context.block(Reason::Requested, format!("broker {id} gets no replicas, because it has no broker.rack"));
             for broker in brokers.iter_mut().filter(|broker| broker.id == id) {
                 broker.state = State::Excluded;
@@ -198,6 +202,8 @@ impl Balancer {
         brokers
     }
 
+    /// A broker is `Down` unless it is active. An active one is `Available` if it may receive replicas, and otherwise
+    /// `Excluded`. Only a broker with a current report of its disks gets space to plan with.
     fn planned_broker(&mut self, context: &mut Context<'_>, broker: &BrokerState) -> plan::Broker {
         let id = broker.id;
         let mut planned = plan::Broker { id, rack: broker.rack.clone(), state: State::Down, ..plan::Broker::default() };
@@ -207,6 +213,7 @@ impl Balancer {
             let text = format!("broker {id} keeps restarting, and counts as lost until it has run for {timeout}");
             context.wait_at([id], Reason::Lost, text);
         }
+
         if !broker.is_active {
             return planned;
         }
@@ -225,6 +232,9 @@ impl Balancer {
             context.block(Reason::Requested, text);
             return planned;
         };
+
+        // In a stalled copy, a new replica has stopped growing although its broker runs. Such a broker gets no further
+        // copies.
         let is_failing = broker.is_unfit || is_in_crash_loop || self.absences.has_stalled_copy(id);
         if !broker.is_cordoned && !context.is_draining(id) && !is_failing {
             planned.state = State::Available;
@@ -233,6 +243,7 @@ impl Balancer {
         planned
     }
 
+    /// Converts the partitions to the planner's input, as they will be when the running reassignments are complete.
     /// In the order of the cluster's partitions.
     pub(super) fn planned_partitions(&self, context: &Context<'_>) -> Vec<plan::Partition> {
         let partitions = context.cluster.partitions.iter().map(|partition| plan::Partition {
@@ -246,9 +257,11 @@ impl Balancer {
     /// Marks the partitions that only the replacement of a lost or drained replica may move.
     pub(super) fn pin(&self, context: &Context<'_>, partitions: &mut [plan::Partition]) {
         for (planned, state) in partitions.iter_mut().zip(&context.cluster.partitions) {
+            // A move needs a leader to copy from, and completes only when all its targets are in the ISR.
             let can_complete = state.leader.is_some() && state.replicas.iter().all(|id| context.is_online(state, *id));
             let lacks_store = state.uses_store && context.cluster.is_store_failing;
             planned.is_pinned = state.is_pinned || state.is_reassigning() || !can_complete || lacks_store;
+            // `moved_at` has the partitions that have moved within the cooldown.
             planned.is_pinned_for_traffic = self.moved_at.contains_key(&state.key);
         }
     }

@@ -55,6 +55,7 @@ impl Swing {
         }
     }
 
+    /// Records the used bytes. When a window (`vltava.balancer.window.ms`) ends, it becomes the previous one.
     fn observe(&mut self, context: &Context<'_>, used: u64) {
         if context.now >= self.window_began + context.settings.window {
             self.window_began = context.now;
@@ -66,17 +67,22 @@ impl Swing {
         self.most_used[1] = self.most_used[1].max(used);
     }
 
+    /// The difference between the highest and the lowest use in both windows.
     fn bytes(&self) -> u64 {
         self.most_used[0].max(self.most_used[1]) - self.least_used[0].min(self.least_used[1])
     }
 }
 
 impl DiskHistory {
+    /// Forgets the deletions that a report has confirmed, and the timers of brokers that are down or gone.
     /// Runs at the start of a round, before [`DiskHistory::note_deletions`] is called for the moves that still run.
     pub(super) fn observe(&mut self, context: &Context<'_>) {
         self.deleting.retain(|id, ended_at| {
+            // `note_deletions` resets this to `None` in each round while the move runs, so the time stays only after
+            // its end.
             let ended_at = *ended_at.get_or_insert(context.now);
-            // The broker learns of the move's end a moment later than the controller.
+            // The broker learns of the move's end a moment later than the controller. One round interval allows for
+            // that.
             let is_after_deletion = |report: &DiskReport| {
                 let reported_at = context.now.saturating_sub(report.age);
                 reported_at.saturating_sub(ended_at + context.settings.round_interval()) > report.delete_delay
@@ -84,7 +90,8 @@ impl DiskHistory {
             context.brokers.contains_key(id) && !context.report(*id).is_some_and(is_after_deletion)
         });
 
-        // A broker that has just started does not know yet which of its segments are evictable.
+        // A broker that has just started does not know yet which of its segments are evictable, so it looks too full.
+        // Its timer therefore starts again after a restart.
         self.filling_since.retain(|id, _| context.is_active(*id) && context.report(*id).is_some());
         self.full.retain(|id| context.is_active(*id));
         self.swings.retain(|id, _| context.brokers.contains_key(id));
@@ -96,10 +103,14 @@ impl DiskHistory {
     }
 
     /// Sets the space that moves to this broker may use, and the bytes that must leave it.
+    /// Replacements of lost and drained replicas may fill the disks to `REPLACING_PERCENT`. Moves that only even out
+    /// the load stop at `RELIEVED_PERCENT`, and the space between the two is the reserve.
     pub(super) fn plan_space(&mut self, context: &mut Context<'_>, report: &DiskReport, planned: &mut plan::Broker) {
         let id = planned.id;
+        // This is the broker's disks as one. Cordoned ones count only if they make it fuller.
         let disk = report.disks.fullest_sum();
         self.judge(context, id, disk, report.delete_delay);
+        // A single directory can be full although the broker as a whole is not.
         if disk.used_percent() < FULL_PERCENT {
             report_full_directory(context, id, report);
         }
@@ -111,20 +122,25 @@ impl DiskHistory {
         let swing = self.observe_swing(context, id, report);
         // A peak that may never return must not keep this broker from relieving one that is about to fill.
         let is_any_critical = fullest_percent(context) >= REPLACING_PERCENT;
+        // A broker that has been full also reserves the range of its daily use, so that it does not fill again.
         let reserved_swing = if swing.has_been_full && !is_any_critical { swing.bytes() } else { 0 };
         let spare = report.disks.free_up_to(RELIEVED_PERCENT).saturating_sub(reserved_swing);
         planned.reserved_bytes = usable - spare;
         if is_tight(context, disk) {
             // A new controller does not know which brokers have been full, and must not refill them in its first night.
+            // Until it has seen a whole window, it assumes that the peak needs all spare space.
             planned.peak_bytes = if swing.is_window_complete { swing.bytes() - reserved_swing } else { spare };
         }
+        // The part of the swing that is not reserved is still left free where the plan has a choice.
         if swing.has_been_full {
             planned.peak_bytes = planned.peak_bytes.max(swing.bytes() - reserved_swing);
         }
 
+        // A full broker takes only the replacements of lost and drained replicas.
         if self.full.contains(&id) {
             planned.reserved_bytes = usable;
-            // Until its files are deleted and reported, the disk looks as full as before the last move.
+            // Until its files are deleted and reported, the disk looks as full as before the last move. No further
+            // replica leaves it meanwhile, or too many would.
             if !self.deleting.contains_key(&id) {
                 planned.excess_bytes = disk.used_above(RELIEVED_PERCENT);
             }
@@ -132,6 +148,8 @@ impl DiskHistory {
     }
 
     /// Decides whether the broker is full.
+    /// It becomes full after a delay at `FULL_PERCENT`, and stays so until it is down to `RELIEVED_PERCENT`.
+    /// `delete_delay` is how long the files of a replica that has left stay on its disk.
     fn judge(&mut self, context: &mut Context<'_>, id: NodeId, disk: Disk, delete_delay: Duration) {
         if disk.used_percent() < FULL_PERCENT {
             self.filling_since.remove(&id);
@@ -141,7 +159,8 @@ impl DiskHistory {
             return;
         }
 
-        // Another client or the previous controller may just have taken replicas off it.
+        // Another client or the previous controller may just have taken replicas off it. The delay lets their files be
+        // deleted and a new report arrive.
         let unseen_deletions = delete_delay.min(MAX_UNSEEN_DELETE_DELAY) + context.settings.report_lifetime();
         let delay = context.settings.full_disk_delay().max(unseen_deletions);
         let since = *self.filling_since.entry(id).or_insert(context.now);
@@ -155,6 +174,7 @@ impl DiskHistory {
         }
     }
 
+    /// Adds the report to the broker's swing, and returns that. The swing starts again if the size changes by over 5 %.
     fn observe_swing(&mut self, context: &Context<'_>, id: NodeId, report: &DiskReport) -> Swing {
         let disk = report.disks.sum();
         // The past says nothing about a disk that has been enlarged or replaced. Some file systems, such as ZFS, report
@@ -183,11 +203,13 @@ fn report_full_directory(context: &mut Context<'_>, id: NodeId, report: &DiskRep
     }
 }
 
+/// How full the fullest broker with a current report is.
 fn fullest_percent(context: &Context<'_>) -> u64 {
     let reports = context.brokers.keys().filter_map(|id| context.report(*id));
     reports.map(|report| report.disks.fullest_sum().used_percent()).max().unwrap_or(0)
 }
 
+/// Whether a broker with this disk is tight, as `TIGHT_MARGIN_PERCENT` defines it.
 fn is_tight(context: &Context<'_>, disk: Disk) -> bool {
     let reports = context.brokers.keys().filter_map(|id| context.report(*id));
     let cluster = sum_of(reports.map(|report| report.disks.sum()));

@@ -29,6 +29,7 @@ pub(super) enum TrafficPhase {
     ExhaustedAt(Duration),
 }
 
+/// Explains to the operator why a broker stays full, and what would help.
 fn full_disk_text(context: &Context<'_>, id: NodeId, obstacle: StaysFull) -> String {
     let rack = context.brokers.get(&id).and_then(|broker| broker.rack.as_deref());
     let add_broker = rack.map_or("add a broker".to_owned(), |rack| format!("add a broker in rack {rack}"));
@@ -51,17 +52,22 @@ fn full_disk_text(context: &Context<'_>, id: NodeId, obstacle: StaysFull) -> Str
 }
 
 impl Balancer {
+    /// Runs the phases in order, until one finds work. `Context::admit` starts or queues a phase's moves, and
+    /// `Context::is_idle` is true while this round has done neither.
     pub(super) fn even_out(
         &mut self,
         context: &mut Context<'_>,
         brokers: &[plan::Broker],
         partitions: &[plan::Partition],
     ) {
-        let mut layout = Layout::new(brokers, partitions, &[]);
+        let no_leaving_brokers = &[];
+        let mut layout = Layout::new(brokers, partitions, no_leaving_brokers);
         layout.reason = Reason::Disk;
+        // The reserve is the disk space that only replacements of lost and drained replicas may use.
         layout.keeps_reserve = true;
         for (id, obstacle) in disks::relieve(&mut layout) {
             let text = full_disk_text(context, id, obstacle);
+            // The wait concerns the whole broker, so it names no partitions.
             context.block_at([id], Reason::Disk, text, []);
         }
         context.admit(layout.moves());
@@ -69,6 +75,7 @@ impl Balancer {
             return;
         }
 
+        // Only a full disk is urgent. The traffic's timer starts again after the postponement.
         if let Some(text) = self.reason_to_postpone(context) {
             self.traffic = TrafficPhase::Even;
             return context.wait(Reason::Replicas, text);
@@ -86,7 +93,8 @@ impl Balancer {
             self.even_counts(context, &mut layout, replicas::even_out, Layout::count);
         }
 
-        // Leaders depend on where the replicas end up, and traffic on both.
+        // Leaders depend on where the replicas end up, and traffic on both. So they wait for the running moves, except
+        // for those without a leader, which may never end.
         let is_copying = context
             .cluster
             .partitions
@@ -101,6 +109,7 @@ impl Balancer {
         self.even_counts(context, &mut layout, even_leaders, |layout, broker| layout.brokers[broker].leaders);
 
         if context.is_idle() {
+            // Neither count has a move left, so the next balancing needs a large difference again.
             self.is_evening_counts = false;
             note_lacking_space(context, &layout);
             layout.reason = Reason::Traffic;
@@ -112,6 +121,7 @@ impl Balancer {
     fn reason_to_postpone(&self, context: &Context<'_>) -> Option<String> {
         let cluster = context.cluster;
         let calm = context.settings.calm();
+        // `calm_since` is the time since which all replicas have been in sync.
         let Some(calm_since) = self.calm_since else {
             return Some("balancing waits until all replicas are in sync".to_owned());
         };
@@ -122,10 +132,11 @@ impl Balancer {
             return Some("balancing waits for another client's reassignments".to_owned());
         }
         let mut active = cluster.brokers.iter().filter(|broker| broker.is_active);
-        let unknown = active.find(|broker| broker.is_unfit || context.report(broker.id).is_none())?;
-        Some(format!("balancing waits until broker {} is fit and reports its load", unknown.id))
+        let unready = active.find(|broker| broker.is_unfit || context.report(broker.id).is_none())?;
+        Some(format!("balancing waits until broker {} is fit and reports its load", unready.id))
     }
 
+    /// Plans with `even_out` to level what `count` measures: the replicas or the preferred leaders of a broker.
     /// A broker's *share* is what it has after the plan, so it reflects racks, disks and pinned topics.
     fn even_counts<'l>(
         &mut self,
@@ -140,6 +151,7 @@ impl Balancer {
         even_out(layout);
 
         let shares = counts(layout);
+        // Only a large difference starts the balancing, but it then continues until the counts are even.
         self.is_evening_counts |= before.into_iter().zip(shares).any(|(count, share)| is_unbalanced(count, share));
         if self.is_evening_counts {
             context.admit(layout.moves());
@@ -148,10 +160,12 @@ impl Balancer {
         }
     }
 
+    /// Advances `TrafficPhase`, swaps preferred leaders while it is `Swapping`, and otherwise reports uneven traffic.
     fn even_traffic(&mut self, context: &mut Context<'_>, layout: &mut Layout<'_>) {
         let now = context.now;
         let settings = context.settings;
         let delay = settings.uneven_traffic_delay();
+        // This is `None` while the traffic is even, and otherwise a description of the busiest broker.
         let busiest = traffic::busiest_above(layout, UNEVEN_PERCENT).map(|broker| describe_traffic(layout, broker));
         self.traffic = match (self.traffic, &busiest) {
             (TrafficPhase::Swapping, _) => TrafficPhase::Swapping,
@@ -168,6 +182,7 @@ impl Balancer {
             context.admit(layout.moves());
 
             // Stopping just below the threshold would let any small change start it again.
+            // `moved_at` has the partitions in their cooldown, which may offer further swaps when it ends.
             let continues = !self.moved_at.is_empty() && traffic::busiest_above(layout, UNFINISHED_PERCENT).is_some();
             if context.is_idle() && !continues {
                 self.traffic = if busiest.is_some() { TrafficPhase::ExhaustedAt(now) } else { TrafficPhase::Even };
@@ -198,6 +213,7 @@ fn describe_traffic(layout: &Layout<'_>, broker: usize) -> String {
     format!("with replication, broker {} has {percent} % of the mean traffic", load.id)
 }
 
+/// Plans swaps of preferred leaders, and takes them back unless they relieve some broker noticeably.
 /// Where one partition is too busy for any assignment, small swaps would follow the noise for ever.
 fn swap_if_worthwhile(layout: &mut Layout<'_>) {
     let before: Vec<u64> = layout.brokers.iter().map(|broker| broker.traffic).collect();
@@ -209,6 +225,7 @@ fn swap_if_worthwhile(layout: &mut Layout<'_>) {
     }
 }
 
+/// Reports the brokers that are at least two replicas short of the fullest, and have no space for more.
 fn note_lacking_space(context: &mut Context<'_>, layout: &Layout<'_>) {
     let most = layout.available.iter().map(|&broker| layout.count(broker)).max().unwrap_or(0);
     for &broker in

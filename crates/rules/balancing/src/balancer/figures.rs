@@ -22,6 +22,8 @@ pub struct Figures {
     pub disk_used_percent: Option<u64>,
 }
 
+/// Sums up the figures of each broker. `brokers` and `partitions` are the planner's input, in which the running moves
+/// count as complete.
 pub(super) fn measure(
     context: &Context<'_>,
     brokers: &[plan::Broker],
@@ -33,14 +35,17 @@ pub(super) fn measure(
         all.insert(broker.id, Figures { disk_used_percent, ..Figures::default() });
     }
 
+    // The replicas are counted in the cluster's state, which includes those that are arriving or leaving.
     for id in context.cluster.partitions.iter().flat_map(|partition| &partition.replicas) {
         if let Some(figures) = all.get_mut(id) {
             figures.replicas += 1;
         }
     }
+
     for partition in partitions {
         for (position, id) in partition.replicas.iter().enumerate() {
             let Some(figures) = all.get_mut(id) else { continue };
+            // The first replica is the preferred leader.
             let traffic = partition.traffic.of_replica(partition.replicas.len(), position == 0);
             figures.traffic = figures.traffic.saturating_add(traffic);
             figures.preferred_leaders += usize::from(position == 0);

@@ -129,20 +129,26 @@ impl Balancer {
         round
     }
 
+    /// Cancels moves, requests elections, and then runs the phases that start moves.
     fn decide(&mut self, now: Duration, settings: &Settings, cluster: &Cluster) -> Round {
         let mut context = Context::new(now, settings, cluster);
         self.observe(&context);
+        // This comes before the check of `is_enabled`, because a balancer that is off cancels its moves.
         self.cancel_moves(&mut context);
         for (cancelled, _) in &context.round.cancels {
+            // A cancellation deletes the new replicas, whose files stay on the disks for a while.
             self.disks.note_deletions(cancelled.added());
         }
         context.wait_for_stalled_moves(&self.absences);
+
         if !settings.is_enabled {
             self.working_since = None;
             return context.round;
         }
+
         self.working_since.get_or_insert(now);
         if let Some(id) = self.foreign_node(&context) {
+            // `Reason::Requested` marks a wait that belongs to no particular phase.
             context.block(Reason::Requested, foreign_node_text(id));
             context.round.is_resting = true;
             return context.round;
@@ -152,9 +158,12 @@ impl Balancer {
         let brokers = self.planned_brokers(&mut context);
         let mut partitions = self.planned_partitions(&context);
         context.round.figures = figures::measure(&context, &brokers, &partitions);
+
         self.replace_replicas(&mut context, &brokers, &partitions);
         // The plan counts a running move as finished, which is wrong for one that this round cancels.
         if context.is_idle() && context.round.cancels.is_empty() {
+            // Pinning marks the partitions that the remaining phases must leave in place. It does not apply to
+            // replacements.
             self.pin(&context, &mut partitions);
             self.even_out(&mut context, &brokers, &partitions);
         }
@@ -166,9 +175,11 @@ impl Balancer {
         context.round
     }
 
+    /// Updates all timers from the cluster's state.
     fn observe(&mut self, context: &Context<'_>) {
         let now = context.now;
         let partitions = &context.cluster.partitions;
+        // A broker that has replicas but is not registered counts as down too.
         let named = partitions.iter().flat_map(|partition| &partition.replicas).chain(context.brokers.keys());
         self.observe_outages(now, &named.copied().filter(|id| !context.is_active(*id)).collect());
         self.absences.observe(context);
@@ -183,6 +194,7 @@ impl Balancer {
         };
         let is_calm = partitions.iter().all(|partition| partition.is_in_sync() || is_gone(partition));
         self.calm_since = is_calm.then(|| self.calm_since.unwrap_or(now));
+
         for moving in context.round.running.iter() {
             self.note_moving(moving, now);
         }
@@ -190,6 +202,7 @@ impl Balancer {
         self.moved_at.retain(|_, at| now < *at + context.settings.cooldown());
     }
 
+    /// Notes the time if another client is reassigning a partition, or has changed one since the last round.
     /// A client runs its plan in batches, and a whole batch can begin and end between two rounds.
     fn observe_other_clients(&mut self, context: &Context<'_>) {
         let partitions = &context.cluster.partitions;
@@ -197,6 +210,7 @@ impl Balancer {
             let has_changed =
                 self.targets.get(&partition.key).is_some_and(|before| !partition.target().eq(before.iter().copied()));
             (partition.is_reassigning() && partition.reason.is_none())
+                // `unelected` has the balancer's own recent moves, which explain a change.
                 || (has_changed && !self.unelected.contains(&partition.key))
         };
         if partitions.iter().any(is_moved_by_others) {
@@ -206,6 +220,7 @@ impl Balancer {
             partitions.iter().map(|partition| (partition.key.clone(), partition.target().collect())).collect();
     }
 
+    /// Restarts the partition's cooldown, marks it for a leader election, and expects the deletion of its old replicas.
     fn note_moving(&mut self, moving: &Move, now: Duration) {
         self.moved_at.insert(moving.key.clone(), now);
         self.unelected.insert(moving.key.clone());
@@ -226,11 +241,13 @@ impl Balancer {
         broker.map(|broker| broker.id).or(context.cluster.foreign_controller)
     }
 
+    /// Requests a preferred leader election for each partition whose move has ended, once that replica is in the ISR.
     fn elect_leaders(&mut self, context: &mut Context<'_>) {
         let unelected = std::mem::take(&mut self.unelected);
         for partition in context.cluster.partitions.iter().filter(|partition| unelected.contains(&partition.key)) {
             let preferred = partition.replicas.first().copied();
             // The controller rejects an election if the partition has changed, so each round asks until it has happened.
+            // The attempts end with the cooldown, when the partition leaves `moved_at`.
             let is_due = partition.leader != preferred && self.moved_at.contains_key(&partition.key);
             if partition.is_reassigning() || is_due {
                 self.unelected.insert(partition.key.clone());
@@ -280,6 +297,7 @@ impl<'a> Context<'a> {
         self.is_active(id) && !partition.offline.contains(&id)
     }
 
+    /// Whether the broker timeout has passed since this time.
     fn has_timed_out(&self, since: Duration) -> bool {
         self.now.saturating_sub(since) >= self.settings.broker_timeout
     }
@@ -295,6 +313,7 @@ impl<'a> Context<'a> {
     }
 
     /// Starts the moves whose targets are not busy with other copies, in this order.
+    /// The others are only counted as queued. A later round plans them again.
     fn admit(&mut self, moves: Vec<Move>) {
         for planned in moves {
             let is_busy = |id: NodeId| self.is_busy(id, planned.bytes);
@@ -317,6 +336,7 @@ impl<'a> Context<'a> {
         if copies >= MAX_COPIES {
             return true;
         }
+        // The first copy never waits. Without a report of the disks, only the number of copies limits them.
         let Some(report) = self.report(id).filter(|_| copies > 0) else { return false };
 
         // A broker puts each new copy on its emptiest disk, and does not know how large the running ones will get. So
@@ -342,6 +362,7 @@ fn remaining(time: Duration) -> String {
 
 /// The brokers that have no rack although others have one. Nothing says which replicas would fail together with theirs.
 fn lacking_racks(brokers: &[plan::Broker]) -> Vec<NodeId> {
+    // The empty list means that no broker is exempt for being drained.
     let missing = plan::missing_racks(brokers, &[]).into_iter();
     missing.filter_map(|(obstacle, _)| if let Obstacle::MissingRack(id) = obstacle { Some(id) } else { None }).collect()
 }

@@ -13,6 +13,8 @@ use crate::plan::replicas::replacement;
 use crate::plan::{self, Obstacle, Reason};
 
 impl Balancer {
+    /// Starts the moves that replace lost and drained replicas, and reports the partitions for which that is not
+    /// possible. `partitions` is in the order of the cluster's partitions.
     pub(super) fn replace_replicas(
         &mut self,
         context: &mut Context<'_>,
@@ -21,6 +23,7 @@ impl Balancer {
     ) {
         let states = &context.cluster.partitions;
         let may_heal = self.may_heal(context);
+        // During a large outage no replica counts as lost, but drains continue.
         let is_lost = |state: &PartitionState, id: NodeId| may_heal && self.is_lost(context, state, id);
         let is_leaving = |state: &PartitionState, id: NodeId| is_lost(state, id) || context.is_draining(id);
         if !states.iter().any(|state| state.target().any(|id| is_leaving(state, id))) {
@@ -28,8 +31,10 @@ impl Balancer {
         }
 
         // The partitions with the smallest ISR are the most endangered, so their moves start first.
-        let mut layout = Layout::new(brokers, partitions, &[]);
+        let no_leaving_brokers = &[];
+        let mut layout = Layout::new(brokers, partitions, no_leaving_brokers);
         let mut due = Vec::new();
+        // The layout has its own order of partitions. `origin` is a partition's index in the input.
         for (partition, &origin) in layout.origins.iter().enumerate() {
             let state = &states[origin];
             if state.target().any(|id| is_leaving(state, id)) {
@@ -37,20 +42,25 @@ impl Balancer {
                 due.push((reason, state, partition));
             }
         }
+        // `Reason::Lost` sorts before `Reason::Drain`.
         due.shared_sort_by_key(|(reason, state, _)| (*reason, state.isr.len()));
 
+        // A partition whose move this round cancels is planned again in a later round.
         let cancelled: BTreeSet<_> = context.round.cancels.iter().map(|(moving, _)| &moving.key).collect();
         let mut moves = Vec::new();
         let mut obstacles = Vec::new();
+        // The partitions that another client is reassigning, and the brokers that they should leave.
         let mut of_others: BTreeMap<Reason, (BTreeSet<NodeId>, Vec<TopicPartition>)> = BTreeMap::new();
         for (reason, state, partition) in due.into_iter().filter(|(_, state, _)| !cancelled.contains(&state.key)) {
             let leaving: Vec<NodeId> = state.target().filter(|id| is_leaving(state, *id)).collect();
+            // A reassignment without a `reason` is another client's, which the balancer never changes.
             if state.is_reassigning() && state.reason.is_none() {
                 let (brokers, keys) = of_others.entry(reason).or_default();
                 brokers.extend(leaving);
                 keys.push(state.key.clone());
                 continue;
             }
+
             layout.reason = reason;
             if let Err((obstacle, stranded)) = replace(context, &mut layout, partition, state, leaving.clone()) {
                 let min_isr = state.min_isr.min(state.established().count());
@@ -58,6 +68,7 @@ impl Balancer {
                 let key = Some(state.key.clone());
                 obstacles.push(Blocked { reason, obstacle, key, leaving, stranded, rejects_writes });
             }
+            // After an obstacle, the move may still replace some of the replicas.
             moves.extend(layout.move_of(partition));
         }
 
@@ -69,6 +80,7 @@ impl Balancer {
         }
     }
 
+    /// Whether lost replicas may be replaced in this round. It also reports the brokers that will soon count as lost.
     /// With many brokers down, the cause is likely to be the network or a zone, and copying would overload the rest.
     fn may_heal(&mut self, context: &mut Context<'_>) -> bool {
         let partitions = &context.cluster.partitions;
@@ -78,6 +90,7 @@ impl Balancer {
             return true;
         }
 
+        // Only the brokers that have replicas count toward the third.
         let mut holders: BTreeSet<NodeId> = BTreeSet::new();
         for partition in partitions.iter() {
             holders.extend(&partition.replicas);
@@ -92,12 +105,13 @@ impl Balancer {
             );
             context.block(Reason::Lost, text);
             self.large_outage_at = Some(context.now);
-            // The brokers that return will need time to catch up.
+            // The brokers that return will need time to catch up, so the replicas' timers start again.
             self.absences = Absences::default();
             return false;
         }
 
         // After a long outage the brokers return one by one, and the last ones have passed the timeout already.
+        // So they get a grace period, which is five minutes by default.
         let resumes_at = self.large_outage_at.map_or(Duration::ZERO, |at| at + context.settings.calm());
         if context.now < resumes_at {
             let left = remaining(resumes_at - context.now);
@@ -107,6 +121,7 @@ impl Balancer {
         }
 
         let absent = self.absences.first_losses(context, Cause::BrokerDown);
+        // A broker's outage and each replica's absence have separate timers, and the one that ends first decides.
         for (&id, &since) in down {
             let timed_out_at = since + context.settings.broker_timeout;
             let lost_at = absent.get(&id).map_or(timed_out_at, |lost_at| timed_out_at.min(*lost_at));
@@ -127,12 +142,15 @@ impl Balancer {
             return context.block(Reason::Lost, text.to_owned());
         }
         for (id, lost_at) in self.absences.first_losses(context, Cause::Behind) {
+            // Subtracting the catch-up timeout gives the time at which the replica was first seen behind.
             if context.has_timed_out(lost_at.saturating_sub(context.settings.catch_up_timeout())) {
                 self.wait_for_loss(context, id, lost_at, "runs, but has a replica that does not catch up; it counts");
             }
         }
     }
 
+    /// Reports the time until a broker's replicas count as lost, unless they are being replaced anyway. `state` is the
+    /// middle of that sentence.
     fn wait_for_loss(&self, context: &mut Context<'_>, id: NodeId, lost_at: Duration, state: &str) {
         let left = lost_at.saturating_sub(context.now);
         if !left.is_zero() && !context.is_draining(id) && !self.absences.is_in_crash_loop(id) {
@@ -153,7 +171,7 @@ fn replace(
     if state.leader.is_none() {
         return Err((Obstacle::NoLeader, None));
     }
-    // A move completes only when all its targets are in the ISR.
+    // A move completes only when all its targets are in the ISR, so every replica that stays must be online.
     if let Some(id) = state.target().find(|id| !leaving.contains(id) && !context.is_online(state, *id)) {
         return Err((Obstacle::KeepsLostReplica(id), None));
     }
@@ -166,7 +184,9 @@ fn replace(
         // A replica that is leaving must not be chosen in place of another.
         match replacement(layout, partition, from, &state.replicas) {
             Ok(to) => layout.relocate(partition, from, to),
+            // The offline replicas have their replacements by now, so the move is useful although this replica stays.
             Err(obstacle) if context.is_online(state, id) => return Err((obstacle, Some(id))),
+            // The move would keep an offline replica and never complete, so all its changes are taken back.
             Err(obstacle) => {
                 layout.assign(partition, before);
                 return Err((obstacle, Some(id)));

@@ -57,6 +57,7 @@ enum Stall {
 }
 
 impl Context<'_> {
+    /// Reports a wait that ends by itself, and concerns no particular broker.
     pub(super) fn wait(&mut self, reason: Reason, text: String) {
         self.wait_at([], reason, text);
     }
@@ -89,12 +90,14 @@ impl Context<'_> {
     /// One wait for each reason and each cause that keeps running moves from ending.
     pub(super) fn wait_for_stalled_moves(&mut self, absences: &Absences) {
         let cancelled: BTreeSet<_> = self.round.cancels.iter().map(|(moving, _)| &moving.key).collect();
+        // For each group of stalled moves: the brokers that they leave, and their partitions.
         let mut stalled: BTreeMap<(Reason, Stall), (BTreeSet<NodeId>, Vec<TopicPartition>)> = BTreeMap::new();
         for partition in &self.cluster.partitions {
             let Some(moving) = partition.own_move().filter(|moving| !cancelled.contains(&moving.key)) else { continue };
             let stall = if partition.leader.is_none() {
                 Stall::NoLeader
             } else if !self.settings.is_enabled {
+                // A balancer that is off cancels every move that it safely can, so this one could not be cancelled.
                 Stall::NotCancelled
             } else if let Some(id) = moving.added().find(|id| !self.is_active(*id)) {
                 Stall::TargetDown(id)
@@ -129,6 +132,8 @@ impl Context<'_> {
                 }
                 Stall::NotCancelled => "moves continue, because the ISR or the ELR needs their new replicas".to_owned(),
             };
+            // These two need an operator. The others end by themselves, when a broker returns or times out, or the copy
+            // ends.
             if matches!(stall, Stall::NoLeader | Stall::NoProgress(_)) {
                 self.block_at(leaving, reason, text, keys);
             } else {
@@ -150,7 +155,7 @@ impl Context<'_> {
             let leaving: BTreeSet<NodeId> =
                 all.iter().flat_map(|partition| partition.leaving.iter().copied()).collect();
             let cause = match obstacle {
-                // That broker may be able to take the replicas, and another wait names it.
+                // The broker without a disk report may be able to take the replicas, and another wait names it.
                 Obstacle::TooFewBrokers | Obstacle::TooFewRacks if lacks_report => continue,
                 Obstacle::BrokerDown(id) | Obstacle::KeepsLostReplica(id) => {
                     format!("a replica on broker {id} is down too; start that broker, or drain it")
@@ -175,17 +180,20 @@ impl Context<'_> {
         }
     }
 
+    /// Advises where to add brokers so that the partitions keep their number of racks. If the `leaving` brokers are
+    /// down or being drained, it also offers a drain that ignores racks.
     fn rack_remedy(&self, blocked: &[Blocked], leaving: &BTreeSet<NodeId>) -> String {
         let rack_of = |partition: &Blocked| self.brokers.get(&partition.stranded?)?.rack.as_deref();
         let racks = Vec::from_iter(blocked.iter().filter_map(rack_of).collect::<BTreeSet<&str>>());
         let remedy = format!("add a broker in rack {}", racks.join(" and one in rack "));
 
-        // A drain would also empty a broker that has only lost a directory.
+        // A drain would also empty a broker that has only lost a directory, so it is not offered then.
         if leaving.iter().any(|id| self.is_active(*id) && !self.is_draining(*id)) {
             return remedy;
         }
         let ids = leaving.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ");
-        // With --ignore-racks the command moves the replicas itself, so the balancer's rate would not apply.
+        // With --ignore-racks the command moves the replicas itself, so the balancer's rate would not apply. The advice
+        // therefore passes that rate as --throttle.
         let command =
             format!("`vltava cluster drain {ids} --ignore-racks --throttle {}`", self.settings.bytes_per_second);
         if leaving.iter().any(|id| self.is_draining(*id)) {

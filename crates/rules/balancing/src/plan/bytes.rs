@@ -13,6 +13,7 @@ const MAX_COST: u64 = 5;
 /// A swap must gain at least this fraction of the mean replica size.
 const MIN_GAIN_DIVISOR: u64 = 10;
 
+/// Swaps replicas until the available brokers' bytes are within the tolerance, or no swap is worthwhile.
 /// Returns whether any replica moved.
 pub(super) fn even_out(layout: &mut Layout<'_>) -> bool {
     let brokers = layout.available.clone();
@@ -21,6 +22,7 @@ pub(super) fn even_out(layout: &mut Layout<'_>) -> bool {
     let mean = total / brokers.len().max(1) as u64;
     let tolerance = tolerance(mean);
     let min_gain = (total / replicas.max(1) / MIN_GAIN_DIVISOR).max(1);
+    // `level` calls `Balance::shift` for pairs of a heavy and a light broker that differ by more than the tolerance.
     level(&mut Bytes { layout, mean, tolerance, min_gain }, &brokers, tolerance)
 }
 
@@ -39,6 +41,7 @@ struct Bytes<'a, 'b> {
 type BySize = BTreeSet<(u64, usize)>;
 
 impl Bytes<'_, '_> {
+    /// The replicas of `from` that the racks and pins allow to move to `to`.
     fn movable(&self, from: usize, to: usize) -> BySize {
         let layout = &*self.layout;
         let movable = layout.brokers[from].partitions.iter().filter(|&&partition| layout.may_move(partition, from, to));
@@ -50,13 +53,16 @@ impl Bytes<'_, '_> {
         let heavy = self.load(from);
         let light = self.load(to);
         match heavy > self.mean && self.mean > light {
+            // The lower bound keeps the transfer from being tiny when one of the two is close to the mean.
             true => (heavy - self.mean).min(self.mean - light).max(self.tolerance / 2),
             false => (heavy - light) / 2,
         }
     }
 
+    /// Whether to swap replicas of these two sizes between brokers that are `gap` bytes apart.
     fn is_worthwhile(&self, large: u64, small: u64, gap: u64) -> bool {
         let transferred = large.saturating_sub(small);
+        // What is transferred beyond half the gap makes the other broker the heavier one, and reduces the gain.
         let gain = transferred.min(gap.saturating_sub(transferred));
         gain >= self.min_gain && gain.saturating_mul(MAX_COST) >= large + small
     }
@@ -74,7 +80,8 @@ impl Balance for Bytes<'_, '_> {
         let mut remaining = self.amount(from, to);
         let mut has_moved = false;
         // Each step moves the largest replica that is left, and takes a smaller one in return.
-        for &(size, large) in outgoing.iter().rev() {
+        for &(size, given_partition) in outgoing.iter().rev() {
+            // The rest is too small to matter, compared with the difference that is tolerated anyway.
             if remaining <= self.tolerance / 8 {
                 break;
             }
@@ -82,20 +89,23 @@ impl Balance for Bytes<'_, '_> {
             let gap = self.load(from) - self.load(to);
             // With a smaller replica in return, the transfer would overshoot by more than now remains.
             let smallest = (size + 1).saturating_sub(2 * remaining);
+            // No replica is returned if the move alone does not overshoot, and `from` has more replicas than `to`.
             let returned = match smallest == 0 && self.layout.count(from) > self.layout.count(to) {
                 true => None,
                 false => match incoming.range((smallest, 0)..).next() {
-                    Some(&(size, small)) if self.layout.fits(small, from) => Some((size, small)),
+                    Some(&(size, returned_partition)) if self.layout.fits(returned_partition, from) => {
+                        Some((size, returned_partition))
+                    }
                     _ => continue,
                 },
             };
 
             let returned_size = returned.map_or(0, |(size, _)| size);
-            if !self.layout.fits(large, to) || !self.is_worthwhile(size, returned_size, gap) {
+            if !self.layout.fits(given_partition, to) || !self.is_worthwhile(size, returned_size, gap) {
                 continue;
             }
 
-            self.layout.relocate(large, from, to);
+            self.layout.relocate(given_partition, from, to);
             if let Some(returned) = returned {
                 self.layout.relocate(returned.1, to, from);
                 incoming.remove(&returned);

@@ -33,6 +33,7 @@ pub(crate) fn relieve(layout: &mut Layout<'_>) -> Vec<(NodeId, StaysFull)> {
     still_full
 }
 
+/// Moves replicas off a broker until it has lost its excess bytes. After an error, the moves made so far stay.
 fn relieve_broker(layout: &mut Layout<'_>, from: usize) -> Result<(), StaysFull> {
     let mut obstacle = StaysFull::OtherFiles;
     let mut excess = layout.brokers[from].excess_bytes;
@@ -43,10 +44,12 @@ fn relieve_broker(layout: &mut Layout<'_>, from: usize) -> Result<(), StaysFull>
         // One replica that suffices, unless smaller ones copy much less.
         let larger = by_size.range((excess, 0)..).next();
         let smaller = by_size.range(..(excess, 0)).next_back();
+        // A replica of more than twice the excess is chosen only if no smaller one is left.
         let chosen = larger.filter(|(size, _)| size / 2 <= excess).or(smaller).or(larger);
         let Some(&(size, partition)) = chosen else { return Err(obstacle) };
         by_size.remove(&(size, partition));
 
+        // `may_move` checks the racks and the pin, and that the target has no replica of the partition yet.
         let allowed: Vec<usize> =
             layout.available.iter().copied().filter(|&to| layout.may_move(partition, from, to)).collect();
         let with_space = allowed.iter().copied().filter(|&to| layout.fits(partition, to));
@@ -56,6 +59,7 @@ fn relieve_broker(layout: &mut Layout<'_>, from: usize) -> Result<(), StaysFull>
         } else if !allowed.is_empty() {
             obstacle = StaysFull::NoSpace;
         } else if layout.partitions[partition].is_pinned {
+            // The variants are ordered, and the greatest one is reported.
             obstacle = obstacle.max(StaysFull::Pinned);
         } else {
             obstacle = obstacle.max(StaysFull::NoTarget);

@@ -14,20 +14,25 @@ pub fn change_factor(
     partitions: &[Partition],
     factor: NonZeroUsize,
 ) -> Result<Vec<Move>, Obstacles> {
-    reject(missing_racks(brokers, &[]))?;
-    let mut layout = Layout::new(brokers, partitions, &[]);
+    let no_leaving_brokers = &[];
+    reject(missing_racks(brokers, no_leaving_brokers))?;
+    let mut layout = Layout::new(brokers, partitions, no_leaving_brokers);
+    // The layout has its own order of partitions, and `origins` restores that of the input.
     let mut order: Vec<usize> = (0..partitions.len()).collect();
     order.shared_sort_by_key(|&partition| layout.origins[partition]);
 
+    // Every partition is resized, so that all obstacles are reported together. `reject` fails if there is any.
     let obstacles = order.into_iter().filter_map(|partition| {
         Some((resize(&mut layout, partition, factor.get()).err()?, Some(layout.partitions[partition].key.clone())))
     });
     reject(obstacles.collect())?;
     let moves = layout.moves();
+    // The controller would reject or never complete a move that keeps a replica on a cordoned or down broker.
     reject(unusable_targets(brokers, &moves))?;
     Ok(moves)
 }
 
+/// Adds or removes replicas one at a time, until the partition has `factor` of them.
 fn resize(layout: &mut Layout<'_>, partition: usize, factor: usize) -> Result<(), Obstacle> {
     if layout.replicas[partition].len() != factor && !layout.partitions[partition].has_leader {
         return Err(Obstacle::NoLeader);
@@ -36,6 +41,8 @@ fn resize(layout: &mut Layout<'_>, partition: usize, factor: usize) -> Result<()
     while layout.replicas[partition].len() < factor {
         let candidates: Vec<usize> =
             layout.available.iter().copied().filter(|&to| !layout.holds(to, partition)).collect();
+        // `emptiest` prefers the rack with the fewest replicas of this partition, and returns `None` without a
+        // candidate.
         let to = emptiest(layout, partition, &candidates, |to| layout.in_rack_of(to, partition));
         let to = to.unwrap_or(Err(Obstacle::TooFewBrokers))?;
         layout.assign(partition, layout.replicas[partition].iter().copied().chain([to]).collect());
@@ -43,6 +50,8 @@ fn resize(layout: &mut Layout<'_>, partition: usize, factor: usize) -> Result<()
 
     while layout.replicas[partition].len() > factor {
         // Unavailable brokers go first, and the preferred leader goes last.
+        // Among the others, the replica in the most crowded rack goes, and then the one on the broker with most
+        // replicas.
         let surplus = layout.replicas[partition].iter().copied().enumerate().max_by_key(|&(position, from)| {
             (!layout.brokers[from].is_available, position > 0, layout.in_rack_of(from, partition), layout.count(from))
         });

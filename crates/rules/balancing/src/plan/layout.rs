@@ -68,6 +68,7 @@ impl<'a> Layout<'a> {
     /// The brokers in `leaving` receive nothing.
     pub(crate) fn new(brokers: &[Broker], partitions: &'a [Partition], leaving: &[NodeId]) -> Layout<'a> {
         let known: BTreeMap<NodeId, &Broker> = brokers.iter().map(|broker| (broker.id, broker)).collect();
+        // A broker that only a partition names is included too. It is not available, and has no rack or space.
         let mut ids: BTreeSet<NodeId> = known.keys().copied().collect();
         for partition in partitions.iter() {
             ids.extend(&partition.replicas);
@@ -93,6 +94,7 @@ impl<'a> Layout<'a> {
         let brokers: Vec<Load> = ids.iter().map(load).collect();
         let racks: BTreeMap<Option<usize>, usize> = brokers.iter().map(|broker| broker.rack).zip(0..).collect();
 
+        // Sorting by this hash is a shuffle that gives the same result each time.
         let mut origins: Vec<usize> = (0..partitions.len()).collect();
         origins.shared_sort_by_key(|&index| (index as u64).wrapping_mul(SCATTER));
         let partitions: Vec<&Partition> = origins.iter().map(|&index| &partitions[index]).collect();
@@ -117,8 +119,9 @@ impl<'a> Layout<'a> {
             changed: BTreeMap::new(),
             steps: Cell::new(0),
         };
+        let adds = true;
         for partition in 0..layout.partitions.len() {
-            layout.account(partition, true);
+            layout.account(partition, adds);
         }
         layout
     }
@@ -133,6 +136,7 @@ impl<'a> Layout<'a> {
         for position in 0..self.replicas[partition].len() {
             let broker = self.replicas[partition][position];
             let traffic = self.traffic_of(partition, position == 0);
+            // The plan has put this replica here, so it must be copied and takes free space.
             let is_copy = !self.held(broker, partition);
             let load = &mut self.brokers[broker];
             load.bytes = change(load.bytes, size);
@@ -158,6 +162,7 @@ impl<'a> Layout<'a> {
 
     /// Gives a partition other replicas. Each new one must fit.
     pub(crate) fn assign(&mut self, partition: usize, replicas: Vec<usize>) {
+        // The old replicas are taken out of the brokers' sums, and the new ones are added below.
         self.account(partition, false);
         let before = std::mem::replace(&mut self.replicas[partition], replicas);
         self.changed.entry(partition).or_insert((self.reason, before));
@@ -170,6 +175,7 @@ impl<'a> Layout<'a> {
         for (partition, (_, before)) in changed {
             self.assign(partition, before);
         }
+        // `assign` has recorded the restorations as changes.
         self.changed.clear();
     }
 
@@ -183,6 +189,7 @@ impl<'a> Layout<'a> {
     /// Makes a follower the preferred leader.
     pub(super) fn promote(&mut self, partition: usize, leader: usize) {
         let mut replicas = self.replicas[partition].clone();
+        // The sort is stable, so the other replicas keep their order.
         replicas.shared_sort_by_key(|&broker| broker != leader);
         self.assign(partition, replicas);
     }
@@ -224,19 +231,23 @@ impl<'a> Layout<'a> {
     /// Whether the partition is not pinned, and stays spread over the racks at least as evenly as before.
     pub(super) fn may_move(&self, partition: usize, from: usize, to: usize) -> bool {
         self.steps.set(self.steps.get() + 1);
+        // A replica may change its rack only for one with fewer replicas of the partition.
         let keeps_racks = self.brokers[from].rack == self.brokers[to].rack
             || (!self.fills_racks[partition] && self.in_rack_of(to, partition) < self.in_rack_of(from, partition));
         keeps_racks && !self.holds(to, partition) && !self.partitions[partition].is_pinned
     }
 
+    /// Whether the broker has space for a replica of the partition, or has that replica on disk already.
     /// A broker without free space takes no replica, not even an empty one.
     pub(super) fn fits(&self, partition: usize, broker: usize) -> bool {
         let load = &self.brokers[broker];
         let usable = match (self.keeps_reserve, self.reason) {
             (false, _) => load.free_bytes,
+            // These moves are more important than even counts, so they may use the space kept for the daily peak.
             (true, Reason::Disk | Reason::Racks) => load.free_bytes.saturating_sub(load.reserved_bytes),
             (true, _) => self.spare_bytes(broker),
         };
+        // A replica must fit on a single disk.
         let free_capacity = usable.min(load.disk_bytes);
         // A broker that is too full must not get back what it has just given away.
         let may_keep = !self.keeps_reserve || load.excess_bytes == 0;
@@ -258,6 +269,7 @@ impl<'a> Layout<'a> {
         self.replicas[partition].iter().map(|&broker| self.brokers[broker].id)
     }
 
+    /// Whether the partition's replicas, or their order, differ from the planner's input.
     pub(super) fn is_changed(&self, partition: usize) -> bool {
         !self.ids(partition).eq(self.partitions[partition].replicas.iter().copied())
     }
@@ -289,9 +301,11 @@ pub(super) trait Balance {
 /// Shifts load from the most loaded brokers to the least loaded, while they differ by more than `tolerance`. Returns
 /// whether anything was shifted.
 pub(super) fn level(balance: &mut dyn Balance, brokers: &[usize], tolerance: u64) -> bool {
+    // A pass can make further shifts possible, so passes repeat until one shifts nothing.
     (0..MAX_PASSES).take_while(|_| level_once(balance, brokers, tolerance)).count() > 0
 }
 
+/// One pass of `level`. Returns whether anything was shifted.
 /// A pair of brokers that has failed is not tried again, which bounds the searches that find nothing.
 fn level_once(balance: &mut dyn Balance, brokers: &[usize], tolerance: u64) -> bool {
     let size = brokers.iter().max().map_or(0, |last| last + 1);
@@ -301,6 +315,7 @@ fn level_once(balance: &mut dyn Balance, brokers: &[usize], tolerance: u64) -> b
     let mut has_shifted = false;
     loop {
         order.shared_sort_by_key(|&broker| balance.load(broker));
+        // The most loaded broker that is not finished gives to the least loaded one that it has not failed with.
         let Some(&from) = order.iter().rev().find(|&&broker| !is_finished[broker]) else { return has_shifted };
         let lighter = order.iter().take_while(|&&to| balance.load(to) + tolerance < balance.load(from));
         let to = lighter.copied().find(|&to| !has_failed[from][to]);

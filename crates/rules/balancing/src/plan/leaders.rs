@@ -33,6 +33,7 @@ struct Leaders<'a, 'b> {
     handovers: Vec<BTreeMap<usize, BTreeSet<Candidate>>>,
 }
 
+/// Changes preferred leaders until their numbers on the available brokers differ by at most one, if possible.
 pub(crate) fn even_out(layout: &mut Layout<'_>, scope: Scope) {
     let brokers = layout.available.clone();
     let size = layout.brokers.len();
@@ -43,10 +44,12 @@ pub(crate) fn even_out(layout: &mut Layout<'_>, scope: Scope) {
             leaders.offer(Candidate { is_unchanged, partition });
         }
     }
-    level(&mut leaders, &brokers, 1);
+    let tolerance = 1;
+    level(&mut leaders, &brokers, tolerance);
 }
 
 impl Leaders<'_, '_> {
+    /// Records that each available follower of the partition could take over its leadership.
     fn offer(&mut self, candidate: Candidate) {
         let replicas = &self.layout.replicas[candidate.partition];
         for &follower in replicas.iter().skip(1).filter(|&&broker| self.layout.brokers[broker].is_available) {
@@ -54,12 +57,16 @@ impl Leaders<'_, '_> {
         }
     }
 
+    /// Passes one leadership from `from` to `to`, preferring the topic in which `from` leads the most more than `to`.
     fn hand_over(&mut self, from: usize, to: usize) {
         let layout = &*self.layout;
+        // `in_topic_of` gives a broker's numbers of replicas and of leaders in the partition's topic.
         let surplus = |partition: usize| layout.in_topic_of(from, partition)[1] - layout.in_topic_of(to, partition)[1];
         let candidates = self.handovers[from].get(&to).into_iter().flatten().take(CANDIDATES);
         let Some(&candidate) = candidates.min_by_key(|offered| Reverse(surplus(offered.partition))) else { return };
 
+        // The partition gets another leader, so its entries under the old one are removed, and `offer` adds the new
+        // ones.
         for follower in &layout.replicas[candidate.partition][1..] {
             let Some(candidates) = self.handovers[from].get_mut(follower) else { continue };
             candidates.remove(&candidate);
@@ -72,10 +79,12 @@ impl Leaders<'_, '_> {
     }
 
     /// A breadth-first search. Returns each reached broker's predecessor on a shortest chain.
+    /// Returns `None` if no chain of handovers leads from `from` to `to`.
     fn chain(&self, from: usize, to: usize) -> Option<Vec<Option<usize>>> {
         let mut previous = vec![None; self.handovers.len()];
         let mut queue = VecDeque::from([from]);
         while let Some(broker) = queue.pop_front() {
+            // Tests check with this counter how the cost grows.
             self.layout.steps.set(self.layout.steps.get() + 1);
             if self.handovers[broker].contains_key(&to) {
                 previous[to] = Some(broker);
@@ -99,6 +108,8 @@ impl Balance for Leaders<'_, '_> {
 
     fn shift(&mut self, from: usize, to: usize) -> bool {
         let Some(previous) = self.chain(from, to) else { return false };
+        // The chain is walked from its end. Each broker in between gives one leadership and gets one, so its count
+        // stays.
         let mut broker = to;
         while let Some(leader) = previous[broker] {
             self.hand_over(leader, broker);

@@ -270,6 +270,7 @@ fn unusable_targets(brokers: &[Broker], moves: &[Move]) -> Obstacles {
     moves.iter().filter_map(|moving| Some((moving.to.iter().find_map(obstacle)?, Some(moving.key.clone())))).collect()
 }
 
+/// Runs the phases of the module's list on the layout. Each move gets the `reason` that is set when it is planned.
 fn arrange(layout: &mut Layout<'_>, goal: Goal<'_>) -> Result<(), Obstacles> {
     if let Goal::Drain(ids) = goal {
         layout.reason = Reason::Drain;
@@ -282,12 +283,14 @@ fn arrange(layout: &mut Layout<'_>, goal: Goal<'_>) -> Result<(), Obstacles> {
     reject(replicas::spread_over_racks(layout))?;
 
     layout.reason = Reason::Disk;
+    // From here on, moves leave each broker's `reserved_bytes` free.
     layout.keeps_reserve = true;
     // A disk that stays full is no reason to leave the rest uneven.
     disks::relieve(layout);
 
     layout.reason = Reason::Replicas;
     replicas::even_out(layout);
+    // The plan fails if the counts stay uneven only because a broker lacks disk space.
     reject(replicas::lacking_space(layout))?;
 
     layout.reason = Reason::Bytes;
@@ -295,6 +298,7 @@ fn arrange(layout: &mut Layout<'_>, goal: Goal<'_>) -> Result<(), Obstacles> {
         if !bytes::even_out(layout) {
             break;
         }
+        // Swaps can make further moves for the counts possible, and those change the bytes again.
         replicas::even_out(layout);
     }
 
@@ -308,10 +312,12 @@ fn arrange(layout: &mut Layout<'_>, goal: Goal<'_>) -> Result<(), Obstacles> {
     Ok(())
 }
 
+/// Fails if there is any obstacle.
 fn reject(obstacles: Obstacles) -> Result<(), Obstacles> {
     if obstacles.is_empty() { Ok(()) } else { Err(obstacles) }
 }
 
+/// The brokers that may receive replicas and have no rack, if another such broker has one.
 pub(crate) fn missing_racks(brokers: &[Broker], leaving: &[NodeId]) -> Obstacles {
     let used = || brokers.iter().filter(|broker| broker.state == State::Available && !leaving.contains(&broker.id));
     let has_racks = used().any(|broker| broker.rack.is_some());

@@ -13,6 +13,7 @@ const CANDIDATES: usize = 32;
 const BUSY_FACTOR: u64 = 2;
 
 /// Moves every replica off the brokers, the largest first.
+/// Returns the partitions for which no replacement exists.
 pub(super) fn drain(layout: &mut Layout<'_>, ids: &[NodeId]) -> Obstacles {
     let leaving = (0..layout.brokers.len()).filter(|&broker| ids.contains(&layout.brokers[broker].id));
     let mut replicas: Vec<(usize, usize)> = leaving
@@ -21,12 +22,14 @@ pub(super) fn drain(layout: &mut Layout<'_>, ids: &[NodeId]) -> Obstacles {
     replicas.shared_sort_by_key(|&(partition, _)| (Reverse(layout.size(partition)), layout.origins[partition]));
 
     let mut obstacles = Vec::new();
+    let no_unsuitable_brokers = &[];
     for (partition, from) in replicas {
-        match replacement(layout, partition, from, &[]) {
+        match replacement(layout, partition, from, no_unsuitable_brokers) {
             Ok(to) => layout.relocate(partition, from, to),
             Err(obstacle) => obstacles.push((obstacle, Some(layout.partitions[partition].key.clone()))),
         }
     }
+    // A partition on several of the drained brokers can meet the same obstacle for each.
     obstacles.dedup();
     obstacles
 }
@@ -58,6 +61,8 @@ pub(crate) fn replacement(
 
 /// The candidate with enough space that has the fewest `neighbours` in its rack, then one that keeps its reserve,
 /// and then the one with the fewest replicas, the fewest of this topic, and the least traffic and bytes.
+/// Returns `None` without a candidate, and an error if none has space. The reserve is the disk space that moves for an
+/// even load leave free.
 pub(super) fn emptiest(
     layout: &Layout<'_>,
     partition: usize,
@@ -65,6 +70,7 @@ pub(super) fn emptiest(
     neighbours: impl Fn(usize) -> usize,
 ) -> Option<Result<usize, Obstacle>> {
     let rank = |&to: &usize| {
+        // `in_topic_of` gives a broker's numbers of replicas and of leaders in the partition's topic.
         let of_topic = layout.in_topic_of(to, partition)[0];
         let load = &layout.brokers[to];
         // A broker that is filled beyond its reserve soon has to give a replica away again.
@@ -86,6 +92,7 @@ pub(super) fn emptiest(
 /// Moves replicas out of a rack that has at least two more of a partition than another rack.
 pub(crate) fn spread_over_racks(layout: &mut Layout<'_>) -> Obstacles {
     let mut obstacles = Vec::new();
+    // With a single rack, or none, there is nothing to spread.
     let first_rack = layout.available.first().map(|&broker| layout.brokers[broker].rack);
     if layout.available.iter().all(|&broker| Some(layout.brokers[broker].rack) == first_rack) {
         return obstacles;
@@ -101,6 +108,7 @@ pub(crate) fn spread_over_racks(layout: &mut Layout<'_>) -> Obstacles {
     obstacles
 }
 
+/// Moves replicas of one partition out of its most crowded rack, until no move improves the spread.
 fn spread(layout: &mut Layout<'_>, partition: usize) -> Result<(), Obstacle> {
     loop {
         let neighbours = |broker: usize| layout.in_rack_of(broker, partition);
@@ -108,6 +116,7 @@ fn spread(layout: &mut Layout<'_>, partition: usize) -> Result<(), Obstacle> {
         let crowded = movable.max_by_key(|&broker| (neighbours(broker), layout.count(broker)));
         let Some(from) = crowded.filter(|&broker| neighbours(broker) > 1) else { return Ok(()) };
         let mut candidates: Vec<usize> = layout.available.clone();
+        // With a difference of one, the two racks would only exchange their numbers.
         candidates.retain(|&to| !layout.holds(to, partition) && neighbours(to) + 2 <= neighbours(from));
         let Some(to) = emptiest(layout, partition, &candidates, neighbours) else { return Ok(()) };
         layout.relocate(partition, from, to?);
@@ -118,7 +127,9 @@ fn spread(layout: &mut Layout<'_>, partition: usize) -> Result<(), Obstacle> {
 pub(crate) fn even_out(layout: &mut Layout<'_>) {
     let brokers = layout.available.clone();
     let cursors = vec![0; layout.brokers.len()];
-    level(&mut Counts { layout, cursors }, &brokers, 1);
+    let tolerance = 1;
+    // `level` calls `Balance::shift` for pairs of brokers whose counts differ by more than the tolerance.
+    level(&mut Counts { layout, cursors }, &brokers, tolerance);
 }
 
 struct Counts<'a, 'b> {
@@ -135,23 +146,28 @@ impl Balance for Counts<'_, '_> {
 
     /// Prefers a replica of the topic that is most uneven between the two, and then one whose size evens out the bytes.
     /// Both spare later swaps. A busy topic goes first, because no later phase moves a replica for its traffic.
+    /// Returns false if no replica can move between the two.
     fn shift(&mut self, from: usize, to: usize) -> bool {
         let layout = &*self.layout;
         let source = &layout.brokers[from];
         let target = &layout.brokers[to];
         let cursor = self.cursors[from];
 
+        // At the ideal size, the bytes become even together with the counts.
         let bytes = source.bytes.saturating_sub(target.bytes).min(target.free_bytes);
-        let ideal = bytes / (layout.count(from) - layout.count(to));
-        let round = source.partitions.range(cursor..).chain(source.partitions.range(..cursor)).copied();
-        let movable = round.filter(|&partition| layout.may_move(partition, from, to) && layout.fits(partition, to));
+        let ideal_size = bytes / (layout.count(from) - layout.count(to));
+        let from_cursor = source.partitions.range(cursor..).chain(source.partitions.range(..cursor)).copied();
+        let movable =
+            from_cursor.filter(|&partition| layout.may_move(partition, from, to) && layout.fits(partition, to));
         let candidates: Vec<usize> = movable.take(CANDIDATES).collect();
 
         let busy_traffic = (source.traffic / layout.count(from)).saturating_mul(BUSY_FACTOR);
         let best = candidates.iter().min_by_key(|&&partition| {
+            // This is how many more replicas of the topic `from` has than `to`.
             let surplus = layout.in_topic_of(from, partition)[0] - layout.in_topic_of(to, partition)[0];
-            let spreads_traffic = surplus > 1 && layout.traffic_of(partition, false) > busy_traffic;
-            (!spreads_traffic, Reverse(surplus), layout.size(partition).abs_diff(ideal))
+            let is_leader = false;
+            let spreads_traffic = surplus > 1 && layout.traffic_of(partition, is_leader) > busy_traffic;
+            (!spreads_traffic, Reverse(surplus), layout.size(partition).abs_diff(ideal_size))
         });
 
         let (Some(&partition), Some(&last)) = (best, candidates.last()) else { return false };
@@ -164,6 +180,7 @@ impl Balance for Counts<'_, '_> {
 /// The brokers that stay short of replicas only because their disks are too full, even with their reserve.
 pub(super) fn lacking_space(layout: &Layout<'_>) -> Obstacles {
     let largest = layout.partitions.iter().map(|partition| partition.bytes).max().unwrap_or(0);
+    // The obstacle is a replica that a broker with at least two more could give to `to`, but for its size.
     let obstacle = |to: usize| {
         let mut fuller = layout.available.iter().filter(|&&from| layout.count(from) > layout.count(to) + 1);
         let partition = fuller.find_map(|&from| {
@@ -178,6 +195,7 @@ pub(super) fn lacking_space(layout: &Layout<'_>) -> Obstacles {
         Some((Obstacle::NoSpace(layout.brokers[to].id), Some(layout.partitions[*partition].key.clone())))
     };
     // A broker that gives replicas away for its disk is meant to have fewer.
+    // A broker with space for the largest replica need not be searched.
     let is_tight = |&to: &usize| layout.brokers[to].free_capacity() <= largest && layout.brokers[to].excess_bytes == 0;
     layout.available.iter().copied().filter(is_tight).filter_map(obstacle).collect()
 }

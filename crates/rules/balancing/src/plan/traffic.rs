@@ -30,6 +30,7 @@ pub(crate) fn mean(layout: &Layout<'_>) -> u64 {
     total / layout.available.len().max(1) as u64
 }
 
+/// The traffic that is this percentage above the mean, and at least `MIN_EXCESS`.
 fn limit(mean: u64, percent: u64) -> u64 {
     mean.saturating_add((mean / 100 * percent).max(MIN_EXCESS))
 }
@@ -40,9 +41,13 @@ pub(crate) fn busiest_above(layout: &Layout<'_>, percent: u64) -> Option<usize> 
     (layout.brokers[busiest].traffic > limit(mean(layout), percent)).then_some(busiest)
 }
 
+/// Swaps preferred leaders in two passes. Only the second may move partitions of internal topics, whose leaders are
+/// coordinators.
 pub(crate) fn even_out(layout: &mut Layout<'_>) {
     let brokers = layout.available.clone();
     let mean = mean(layout);
+    // `level` calls `Balance::shift` for pairs of a busy and a quieter broker. It needs no tolerance, because `shift`
+    // decides what is worthwhile.
     level(&mut Swaps { layout, mean, returns_coordinators: false }, &brokers, 0);
     level(&mut Swaps { layout, mean, returns_coordinators: true }, &brokers, 0);
 }
@@ -82,6 +87,7 @@ impl Swaps<'_, '_> {
             if described.is_pinned || described.is_pinned_for_traffic || (is_coordinator && !with_coordinators) {
                 continue;
             }
+            // The broker stays a follower, so it loses only the difference between a leader's traffic and a follower's.
             let traffic = layout.traffic_of(partition, true) - layout.traffic_of(partition, false);
             offers.push(Offer { traffic, cost: (!layout.is_changed(partition)).into(), partition });
         }
@@ -98,6 +104,7 @@ impl Swaps<'_, '_> {
         let gap = self.load(from) - self.load(to);
         let need = self.load(from) - self.mean;
         let shifted = given.traffic.saturating_sub(returned.map_or(0, |offer| offer.traffic));
+        // What is shifted beyond half the gap makes `to` the busier broker, and reduces the gain.
         let gain = shifted.min(gap.saturating_sub(shifted));
         let cost = given.cost + returned.map_or(0, |offer| offer.cost);
 
@@ -112,13 +119,17 @@ impl Swaps<'_, '_> {
         incoming.sort_unstable();
 
         let gap = self.load(from) - self.load(to);
+        // A broker with more leaders can give one away without making the numbers less even.
         let needs_no_return = self.layout.brokers[from].leaders > self.layout.brokers[to].leaders;
         let mut best: Option<(Rank, Offer, Option<Offer>)> = None;
         for &given in outgoing {
+            // A return with this traffic would make the two brokers equal. The zeros make it sort first among its
+            // equals.
             let ideal = Offer { traffic: given.traffic.saturating_sub(gap / 2), cost: 0, partition: 0 };
             let position = incoming.partition_point(|offer| *offer < ideal);
             let near = &incoming[position.saturating_sub(NEIGHBOURS)..incoming.len().min(position + NEIGHBOURS)];
 
+            // `None` stands for giving the leadership away without a return.
             for returned in near.iter().copied().map(Some).chain(needs_no_return.then_some(None)) {
                 if let Some(rank) = self.rank(from, to, given, returned)
                     && best.is_none_or(|(best, ..)| rank > best)
@@ -137,6 +148,7 @@ impl Swaps<'_, '_> {
     /// If `to` leads no quiet partition of which `from` has a replica, other brokers pass a quiet leadership along.
     /// This is a breadth-first search for the shortest such chain.
     fn swap_along_chain(&self, from: usize, to: usize, outgoing: &[Offer]) -> Option<Vec<Handover>> {
+        // The returned leadership is not known yet, and will be quiet, so the offers are ranked without one.
         let ranked = outgoing.iter().filter_map(|&offer| Some((self.rank(from, to, offer, None)?, offer)));
         let (_, given) = ranked.max()?;
 
@@ -163,6 +175,8 @@ impl Swaps<'_, '_> {
         let mut broker = from;
         let mut passed_on = given;
         loop {
+            // The walk goes back from `from` to `to`. Only `to` has no entry: it receives the busy leadership from
+            // `from`.
             let (giver, offer) = received[broker].unwrap_or((from, given));
             let after = self.load(broker).saturating_add(offer.traffic).saturating_sub(passed_on.traffic);
             if after >= self.load(from) {
@@ -183,12 +197,14 @@ impl Balance for Swaps<'_, '_> {
         self.layout.brokers[broker].traffic
     }
 
+    /// Makes one swap that relieves `from`. Returns false if it needs none, or none is worthwhile.
     fn shift(&mut self, from: usize, to: usize) -> bool {
         let percent = if self.returns_coordinators { COORDINATOR_PERCENT } else { EVEN_PERCENT };
         if self.load(from) <= limit(self.mean, percent) {
             return false;
         }
-        let mut outgoing = self.offers(from, false);
+        let with_coordinators = false;
+        let mut outgoing = self.offers(from, with_coordinators);
         outgoing.retain(|offer| offer.traffic >= self.min_gain() && self.layout.holds(to, offer.partition));
         if outgoing.is_empty() {
             return false;

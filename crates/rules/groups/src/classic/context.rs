@@ -1,6 +1,10 @@
 //! `GroupContext`: a live group with the context of the current decision: its timers, the time and the output so far.
 //!
 //! This file has the basic steps. Joins, syncs and the other requests combine them in their own files.
+//!
+//! A *decision* is the coordinator's handling of one request or timeout, and a `Ticket` identifies a request that
+//! awaits its response. A *pending member* has received an id, but has not joined with it yet. A *held heartbeat* is
+//! one whose response is delayed until a rebalance begins or its time is up.
 
 use state_machine::{Now, Ticket};
 use types::{ErrorCode, Str};
@@ -50,6 +54,7 @@ impl GroupContext<'_> {
     /// Starts the sessions after the coordinator has loaded the group.
     pub(crate) fn resume(&mut self) {
         self.restart_sessions();
+        // The limit may have been lowered since the group was stored. The rebalance excludes the surplus members.
         if self.group.members.len() > self.options.max_group_size && self.group.state().can_rebalance() {
             self.prepare_rebalance(RebalanceReason::TooManyMembers, None);
         }
@@ -86,6 +91,7 @@ impl GroupContext<'_> {
     /// Removes a member or a pending member. Its waiting requests fail with UNKNOWN_MEMBER_ID.
     pub(crate) fn drop_member(&mut self, member_id: &str) {
         self.complete_waiting_join(member_id, JoinAnswer::refused(ErrorCode::UnknownMemberId, Str::EMPTY));
+        // The group's own copy of the id is needed for the timers' keys, and the removal drops it.
         let pending = self.group.pending_joins.get(member_id).cloned();
         let removed = self.group.remove(member_id);
         if let Some(member) = removed {
@@ -96,6 +102,7 @@ impl GroupContext<'_> {
         }
     }
 
+    /// The member's client, for an event in the broker's log. A pending member has none.
     pub(crate) fn client_of(&self, member_id: &str) -> Option<crate::MemberClient> {
         let member = self.group.members.get(member_id)?;
         Some(crate::MemberClient::new(&member.client_id, &member.client_host, Some(member.rebalance_timeout_ms)))

@@ -1,4 +1,6 @@
 //! `ClassicGroup`: the in-memory state of a classic group, its queries and its record. `context.rs` changes it.
+//!
+//! A *pending member* has received an id, but has not joined with it yet.
 
 use std::collections::BTreeSet;
 
@@ -68,7 +70,9 @@ impl ClassicGroup {
 
     /// Restores a group from its record.
     pub(crate) fn from_stored(id: Str, stored: &StoredGroup) -> ClassicGroup {
+        // The stored timestamp replaces the zero below.
         let mut group = ClassicGroup::new(id, 0);
+        // A group is stored with members only at the end of a rebalance.
         group.state = if stored.members.is_empty() { GroupState::Empty } else { GroupState::Stable };
         group.state_timestamp = stored.state_timestamp;
         group.generation = stored.generation;
@@ -78,6 +82,7 @@ impl ClassicGroup {
         for member in &stored.members {
             group.members.insert(Member::from_stored(member, stored.protocol_name.as_ref()));
         }
+        // The members are charged for their current memory only, because the record has nothing older.
         group.members.note_stored();
         group
     }
@@ -129,6 +134,7 @@ impl ClassicGroup {
 
     /// Whether a member with these protocols is compatible with the group.
     pub(crate) fn supports_protocols<'n>(&self, protocol_type: &str, mut names: impl Iterator<Item = &'n Str>) -> bool {
+        // The first member sets the group's protocol type, and needs only to name one type and one protocol.
         if self.state == GroupState::Empty {
             !protocol_type.is_empty() && names.next().is_some()
         } else {
@@ -164,9 +170,11 @@ impl ClassicGroup {
             }
         };
         for member in self.members.iter() {
-            // A static member that returns with another subscription keeps its assignment.
+            // A static member that returns with another subscription keeps its assignment, so assigned topics count
+            // too.
             each_assigned_topic(&member.assignment, &mut note_read);
 
+            // Without a selected protocol, the subscriptions are unknown.
             let Some(protocol_name) = &self.protocol_name else { return topics };
             if each_topic(&member.metadata(protocol_name), &mut note_read).is_err() {
                 return topics;

@@ -37,7 +37,9 @@ pub struct Heartbeat {
 }
 
 impl DecisionContext<'_> {
+    /// Passes the heartbeat to its group. The `Ticket` identifies the request for its response, which may come later.
     pub(crate) fn heartbeat(&mut self, ticket: Ticket, command: Heartbeat) {
+        // A classic member can also belong to a group of the consumer protocol (KIP-848).
         if self.has_consumers(&command.group_id) {
             self.heartbeat_consumers(ticket, &command);
             return;
@@ -46,6 +48,7 @@ impl DecisionContext<'_> {
         let result = if command.group_id.is_empty() {
             Err(ErrorCode::InvalidGroupId)
         } else {
+            // A group without members has no in-memory state, so it knows no member id.
             match self.live_group(&command.group_id) {
                 Some(mut group) => group.heartbeat(ticket, &command),
                 None => Err(ErrorCode::UnknownMemberId),
@@ -68,6 +71,7 @@ impl DecisionContext<'_> {
 }
 
 impl GroupContext<'_> {
+    /// With `Ok`, the heartbeat has its response or is held. The caller responds to an error.
     fn heartbeat(&mut self, ticket: Ticket, command: &Heartbeat) -> Result<(), ErrorCode> {
         self.group.validate_member(&command.member_id, command.instance_id.as_deref())?;
         if command.generation != self.group.generation {
@@ -78,8 +82,10 @@ impl GroupContext<'_> {
         }
 
         self.restart_session(&command.member_id);
+        // A member has at most one held heartbeat, so an earlier one gets its response now.
         self.complete_held_heartbeat(&command.member_id, ErrorCode::None);
         match self.group.state() {
+            // This error requests that the member rejoin.
             GroupState::PreparingRebalance => Err(ErrorCode::RebalanceInProgress),
             GroupState::Stable if self.hold(ticket, command) => Ok(()),
             _ => {
@@ -94,6 +100,7 @@ impl GroupContext<'_> {
         let Some(holding) = self.options.holding(&command.group_id, command.is_own_client) else { return false };
         let Some(member) = self.group.members.get_mut(command.member_id.as_str()) else { return false };
         let hold_ms = holding.max_ms().min(member.session_timeout_ms / 3 - HOLD_MARGIN_MS);
+        // `is_unheard` marks a member that was loaded from the log and has not been considered for a hold since.
         let is_first_since_load = std::mem::take(&mut member.is_unheard);
         if is_first_since_load || hold_ms <= 0 {
             return false;

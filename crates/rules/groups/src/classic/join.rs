@@ -106,6 +106,7 @@ pub fn new_member_id(client_id: &str, instance_id: Option<&str>, random: [u8; 16
 
     let mut text = String::from(instance_id.unwrap_or(client_id));
     for (index, byte) in uuid.iter().enumerate() {
+        // A hyphen follows the prefix, and separates the UUID's groups of 4, 2, 2, 2 and 6 bytes.
         if matches!(index, 0 | 4 | 6 | 8 | 10) {
             text.push('-');
         }
@@ -116,6 +117,8 @@ pub fn new_member_id(client_id: &str, instance_id: Option<&str>, random: [u8; 16
 }
 
 impl DecisionContext<'_> {
+    /// Handles a JoinGroup request, and creates the group if necessary. The `Ticket` identifies the request for its
+    /// response, which may come later.
     pub(crate) fn join(&mut self, ticket: Ticket, command: JoinGroup) {
         // A classic member joins a consumer group that has members. An empty group of another protocol is replaced.
         let joins_consumers = self.has_consumers(&command.group_id);
@@ -133,6 +136,7 @@ impl DecisionContext<'_> {
         }
 
         let group_id = command.group_id.clone();
+        // `open_group` creates the group's in-memory ("soft") state if it has none.
         let joined = self.open_group(&group_id).join(ticket, command);
         if let Err(refusal) = joined {
             self.answer(ticket, Answer::Join(*refusal));
@@ -152,9 +156,11 @@ impl DecisionContext<'_> {
             let record = group.group.empty_record();
             self.out.records.push(record);
         }
+        // A group that is left without members and pending members needs no in-memory state.
         self.note_idle(&group_id);
     }
 
+    /// The checks that do not depend on the group's members.
     fn check_join(&self, command: &JoinGroup, is_new_group: bool) -> Result<(), ErrorCode> {
         let options = &self.soft.options;
         let metadata_bytes = command.protocols.iter().map(|(_, metadata)| metadata.len()).max().unwrap_or(0);
@@ -173,6 +179,7 @@ impl DecisionContext<'_> {
         {
             Err(ErrorCode::InconsistentGroupProtocol)
         } else if self.soft.is_being_deleted(&command.group_id) {
+            // The error is retriable, and the retry finds a new group when the deletion is complete.
             Err(ErrorCode::CoordinatorLoadInProgress)
         } else if is_new_group && !command.member_id.is_empty() {
             Err(ErrorCode::UnknownMemberId)
@@ -196,9 +203,12 @@ fn refused(error: ErrorCode, member_id: Str) -> Result<(), Refused> {
 }
 
 impl GroupContext<'_> {
+    /// With `Ok`, the join has its response or waits for the end of the join phase. The caller responds to an error.
     fn join(&mut self, ticket: Ticket, mut command: JoinGroup) -> Result<(), Refused> {
         if !self.has_capacity_for(&command.member_id) {
+            // This counts the rejection for the operator. The zero means that the limit that would suffice is unknown.
             self.rejections.note_for(&limits::CLASSIC_MEMBERS, &self.group.id, 0);
+            // A member that is excluded from the next generation is removed at once.
             self.drop_member(&command.member_id);
             return refused(ErrorCode::GroupMaxSizeReached, Str::EMPTY);
         }
@@ -210,6 +220,7 @@ impl GroupContext<'_> {
             return refused(ErrorCode::InconsistentGroupProtocol, command.member_id);
         }
 
+        // The protocols outlive the request, so they are copied out of its buffer.
         command.protocols = detached_protocols(command.protocols);
         if command.rebalance_timeout_ms == -1 {
             command.rebalance_timeout_ms = command.session_timeout_ms;
@@ -237,6 +248,7 @@ impl GroupContext<'_> {
     /// accepted. New members have a lower limit, which reserves memory for the existing ones.
     fn has_memory_for(&self, command: &JoinGroup) -> bool {
         let members = &self.group.members;
+        // A returning static member has no member id yet, so it is found by its instance id.
         let known = match &command.instance_id {
             Some(instance_id) => members.of_instance(instance_id).and_then(|id| members.get(id)),
             None => members.get(&command.member_id),
@@ -252,6 +264,7 @@ impl GroupContext<'_> {
         };
 
         let limit = self.options.max_member_bytes;
+        // `for_newcomers` is seven eighths of the limit. `bytes_of_all` covers the members of all groups on this node.
         let limit = if known.is_some() { limit } else { for_newcomers(limit) };
         growth == 0 || members.bytes_of_all().saturating_add(growth) <= limit
     }
@@ -259,6 +272,7 @@ impl GroupContext<'_> {
     /// Handles a join without a member id.
     fn join_unknown(&mut self, ticket: Ticket, command: JoinGroup) -> Result<(), Refused> {
         let member_id = command.new_member_id.detached();
+        // The broker generates the id at random, so an empty or repeated one is its own fault.
         if member_id.is_empty()
             || self.group.members.contains(&member_id)
             || self.group.pending_joins.contains(member_id.as_str())
@@ -266,6 +280,7 @@ impl GroupContext<'_> {
             return refused(ErrorCode::UnknownServerError, Str::EMPTY);
         }
 
+        // A static member skips MEMBER_ID_REQUIRED, because its instance id already identifies its retries.
         if let Some(instance_id) = &command.instance_id {
             match self.group.members.of_instance(instance_id).cloned() {
                 Some(old_id) => self.replace_static_member(ticket, command, old_id, member_id),
@@ -304,6 +319,7 @@ impl GroupContext<'_> {
         if let Err(code) = self.group.validate_member(&member_id, command.instance_id.as_deref()) {
             return refused(code, member_id);
         }
+        // A heartbeat whose response is being delayed would block this join's response on the connection.
         self.complete_held_heartbeat(&member_id, ErrorCode::None);
 
         let member = self.group.members.get(&member_id);
@@ -326,7 +342,9 @@ impl GroupContext<'_> {
         Ok(())
     }
 
+    /// Adds a new member with its join waiting, and starts or continues a rebalance.
     fn add_member(&mut self, ticket: Ticket, command: JoinGroup, member_id: Str) {
+        // The first rebalance extends its delay while members keep joining.
         let is_initial_rebalance =
             self.group.state() == GroupState::PreparingRebalance && self.group.previous_state() == GroupState::Empty;
         if is_initial_rebalance {

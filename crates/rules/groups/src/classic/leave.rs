@@ -48,19 +48,21 @@ pub struct LeftMember {
 }
 
 impl DecisionContext<'_> {
+    /// Handles a LeaveGroup request. Each member gets its own error code.
     pub(crate) fn leave(&mut self, ticket: Ticket, command: LeaveGroup) {
         if command.group_id.is_empty() {
             let answer = LeaveAnswer { error: ErrorCode::InvalidGroupId, members: Vec::new() };
             self.answer(ticket, Answer::Leave(answer));
             return;
         }
+        // A classic member can also belong to a group of the consumer protocol (KIP-848).
         if self.has_consumers(&command.group_id) {
             self.leave_consumers(ticket, command);
             return;
         }
 
         let codes = self.with_live_group(&command.group_id, |mut group| group.leave(&command.members));
-        // If the group has no members, every member id is unknown.
+        // A group without members has no in-memory state, so `codes` is empty, and every member id is unknown.
         let codes = codes.into_iter().chain(std::iter::repeat(ErrorCode::UnknownMemberId));
         let members = command.members.into_iter().zip(codes).map(|(member, error)| LeftMember {
             member_id: member.member_id,
@@ -73,12 +75,14 @@ impl DecisionContext<'_> {
 }
 
 impl GroupContext<'_> {
+    /// Removes the members and rebalances the rest. Returns an error code for each, in order.
     fn leave(&mut self, members: &[LeavingMember]) -> Vec<ErrorCode> {
         let mut codes = Vec::with_capacity(members.len());
         let mut first_to_leave = None;
         for leaving in members {
             let code = match self.member_to_leave(leaving) {
                 Ok(member_id) => {
+                    // The client must be read before the member is removed.
                     let client = self.client_of(&member_id);
                     self.drop_member(&member_id);
                     first_to_leave.get_or_insert((member_id, client));
@@ -89,6 +93,8 @@ impl GroupContext<'_> {
             codes.push(code);
         }
 
+        // One rebalance covers all, and its event names the first. An empty group has only lost a pending member (one
+        // that had an id but had not joined), and needs none.
         if let Some((member_id, client)) = first_to_leave
             && self.group.state() != GroupState::Empty
         {
@@ -98,8 +104,10 @@ impl GroupContext<'_> {
         codes
     }
 
+    /// The id of the member or pending member that the entry refers to.
     fn member_to_leave(&self, leaving: &LeavingMember) -> Result<Str, ErrorCode> {
         let instance_id = leaving.instance_id.as_deref();
+        // An administrator names only the instance id.
         if leaving.member_id.is_empty() {
             let current = instance_id.and_then(|instance_id| self.group.members.of_instance(instance_id));
             current.cloned().ok_or(ErrorCode::UnknownMemberId)

@@ -62,6 +62,7 @@ impl Members {
     }
 
     /// Charges their memory to `usage` from now on.
+    /// `Usage` has the totals that all coordinators of the node share.
     pub(crate) fn count_in(&mut self, usage: &Usage) {
         self.charged.move_to(&usage.member_bytes);
     }
@@ -74,6 +75,7 @@ impl Members {
     /// Notes that the group's record now has the members' current metadata.
     pub(crate) fn note_stored(&mut self) {
         self.peak_bytes = self.bytes;
+        // No size changes, but the charge follows the lower peak.
         self.resize(0, 0);
     }
 
@@ -87,6 +89,7 @@ impl Members {
         self.awaiting_join
     }
 
+    /// Adds a member, or replaces the one with its id.
     pub(crate) fn insert(&mut self, member: Member) {
         self.remove(&member.member_id);
         if let Some(instance_id) = &member.instance_id {
@@ -100,12 +103,15 @@ impl Members {
 
     pub(crate) fn remove(&mut self, member_id: &str) -> Option<Member> {
         let member = self.by_id.remove(member_id)?;
+        // The instance id may belong to another member by now.
         if let Some(instance_id) = &member.instance_id
             && self.by_instance.get(instance_id.as_str()) == Some(&member.member_id)
         {
             self.by_instance.remove(instance_id.as_str());
         }
         self.remove_support(&member.protocols);
+        // The group's record may still hold this member's metadata, so the charge stays until the group is stored
+        // again.
         self.peak_bytes = self.bytes();
         self.resize(0, member.bytes());
         self.awaiting_join -= usize::from(member.is_awaiting_join());
@@ -118,6 +124,7 @@ impl Members {
         let before = std::mem::replace(&mut member.protocols, protocols.clone());
         self.remove_support(&before);
         self.add_support(&protocols);
+        // The group's record may still hold the old metadata, so the charge does not shrink yet.
         self.peak_bytes = self.bytes();
         self.resize(bytes_of(&protocols), bytes_of(&before));
     }
@@ -130,6 +137,7 @@ impl Members {
             let assignment = assignments.remove(member.member_id.as_str()).unwrap_or_default();
             added_bytes += assignment.len();
             removed_bytes += member.assignment.len();
+            // The copy keeps the member from holding on to the whole request's buffer.
             member.assignment = Bytes::copy_from_slice(&assignment);
         }
         self.resize(added_bytes, removed_bytes);
@@ -172,6 +180,7 @@ impl Members {
         self.by_id.values().map(|member| member.rebalance_timeout_ms).max().unwrap_or(0).max(0)
     }
 
+    /// Updates the members' memory, and what is charged for it.
     fn resize(&mut self, added_bytes: usize, removed_bytes: usize) {
         self.bytes = self.bytes + added_bytes - removed_bytes;
         self.charged.set(self.bytes.max(self.peak_bytes));

@@ -20,6 +20,7 @@ pub(crate) struct PendingJoins {
 
 impl PendingJoins {
     /// Charges their memory to `usage` from now on.
+    /// `Usage` has the totals that all coordinators of the node share.
     pub(crate) fn count_in(&mut self, usage: &Usage) {
         self.bytes.move_to(&usage.member_bytes);
     }

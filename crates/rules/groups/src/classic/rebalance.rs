@@ -1,4 +1,6 @@
 //! The steps of a rebalance: it begins, members rejoin or are removed, the next generation starts, and members sync.
+//!
+//! A *held heartbeat* is one whose response the coordinator delays until a rebalance begins or its time is up.
 
 use std::collections::BTreeMap;
 
@@ -14,10 +16,12 @@ const MIN_RETRY_MS: i32 = 100;
 
 impl GroupContext<'_> {
     /// Begins a rebalance. Waiting syncs and held heartbeats get their responses now, so that those members rejoin.
+    /// `member_id` is the member that has caused it, for the event in the broker's log.
     pub(crate) fn prepare_rebalance(&mut self, reason: RebalanceReason, member_id: Option<&str>) {
         let started = EventKind::ClassicRebalance { generation: self.group.generation, reason };
         self.events.push(&self.group.id, member_id, started);
         if let Some(member_id) = member_id {
+            // This adds the member's client id and host to the event.
             self.events.identify(member_id, self.client_of(member_id));
         }
 
@@ -32,6 +36,7 @@ impl GroupContext<'_> {
         self.transition_to(GroupState::PreparingRebalance);
         if is_initial {
             // More members of a new group are probably about to join.
+            // So the join phase waits in steps of this delay, and in total for about the rebalance timeout at most.
             let delay_ms = self.options.initial_rebalance_delay_ms;
             let remaining_ms = self.group.members.rebalance_timeout_ms().saturating_sub(delay_ms).max(0);
             self.group.initial_delay = Some(InitialDelay { delay_ms, remaining_ms });
@@ -43,6 +48,7 @@ impl GroupContext<'_> {
         }
     }
 
+    /// Sets the deadline of the join phase.
     fn await_joins(&mut self, within_ms: i32) {
         self.timers.schedule(Timer::Join(self.group.id.clone()), self.now.after_ms(within_ms.into()));
     }
@@ -80,6 +86,7 @@ impl GroupContext<'_> {
         self.group.initial_delay = None;
         self.group.new_member_added = false;
 
+        // A static member stays until its session expires, even if it has not rejoined.
         let missing = self.group.members.iter().filter(|member| !member.is_awaiting_join() && !member.is_static());
         let missing: Vec<Str> = missing.map(|member| member.member_id.clone()).collect();
         for member_id in &missing {
@@ -110,7 +117,9 @@ impl GroupContext<'_> {
         true
     }
 
+    /// Starts the next generation in this state, with the protocol that the members elect.
     fn next_generation(&mut self, state: GroupState) {
+        // After an overflow the generation restarts at 1, because a negative one means "no generation" in requests.
         self.group.generation = self.group.generation.checked_add(1).unwrap_or(1);
         self.group.protocol_name = self.group.members.elected_protocol();
         self.transition_to(state);
@@ -119,6 +128,7 @@ impl GroupContext<'_> {
         self.group.pending_syncs.clear();
     }
 
+    /// Responds to the waiting joins, and starts the sync phase, in which every member must send SyncGroup.
     fn respond_to_joins(&mut self) {
         for member_id in self.group.members.ids() {
             let answer = self.group.join_response(&member_id);
@@ -136,6 +146,7 @@ impl GroupContext<'_> {
 
     /// Handles the timeout of the sync phase: removes the members that have not synced, and rebalances the others.
     pub(crate) fn sync_phase_ended(&mut self) {
+        // The leader's sync makes the group stable, possibly before the other members have synced.
         let is_syncing = matches!(self.group.state(), GroupState::CompletingRebalance | GroupState::Stable);
         if !is_syncing || self.group.pending_syncs.is_empty() {
             return;

@@ -9,11 +9,13 @@ use super::{GroupContext, GroupState};
 use crate::{Answer, RebalanceReason};
 
 impl GroupContext<'_> {
+    /// Gives the member `new_id` and the request's metadata, and rebalances the group if that is necessary.
     pub(crate) fn replace_static_member(&mut self, ticket: Ticket, command: JoinGroup, old_id: Str, new_id: Str) {
         let old_leader = self.group.leader.clone();
         let can_skip = command.supports_skipping_assignment;
         self.fence(&old_id, &new_id);
         self.restart_session(&new_id);
+        // This parks the join. It gets its response from `keep_generation`, or at the end of the join phase.
         self.renew_member(ticket, &new_id, command);
 
         match self.group.state() {
@@ -24,6 +26,7 @@ impl GroupContext<'_> {
             GroupState::Stable | GroupState::CompletingRebalance => {
                 self.prepare_rebalance(RebalanceReason::StaticMemberReplaced, Some(&new_id));
             }
+            // A rebalance is in progress, and this member may have been the last one missing.
             _ => self.complete_join_if_all_joined(),
         }
     }
@@ -37,6 +40,7 @@ impl GroupContext<'_> {
         let syncing = member.awaiting_sync.take();
         let heartbeat = member.held_heartbeat.take();
         member.member_id = new_id.clone();
+        // A returning member does not count as new, so its session cannot expire while its join waits.
         member.is_new = false;
         if self.group.is_leader(old_id) {
             self.group.leader = Some(new_id.clone());
@@ -55,8 +59,10 @@ impl GroupContext<'_> {
     }
 
     /// Continues the generation with the new id. The id must be committed before the member receives it.
+    /// `can_skip` means that the request's version can instruct a leader to skip the assignment.
     fn keep_generation(&mut self, new_id: &Str, old_leader: Option<Str>, can_skip: bool) {
         let record = self.group.record();
+        // If the record does not fit into a batch, the new id cannot be stored in this generation.
         if self.check_size(&record).is_err() {
             self.prepare_rebalance(RebalanceReason::StaticMemberReplaced, Some(new_id));
             return;

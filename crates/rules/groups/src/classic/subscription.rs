@@ -32,12 +32,14 @@ pub(crate) fn each_topic(mut rest: &[u8], mut visit: impl FnMut(&[u8])) -> Resul
 
 /// The same for the topics of which it was assigned partitions (ConsumerProtocolAssignment), as far as that can be
 /// read.
+/// Returns `None` if the bytes end early or are malformed.
 pub(crate) fn each_assigned_topic(mut rest: &[u8], mut visit: impl FnMut(&[u8])) -> Option<()> {
     let _version = rest.try_get_i16().ok()?;
     let count = rest.try_get_i32().ok()?;
     for _ in 0..count {
         let length = usize::try_from(rest.try_get_i16().ok()?).ok()?;
         visit(take(&mut rest, length).ok()?);
+        // The partition numbers are skipped.
         let partitions = usize::try_from(rest.try_get_i32().ok()?).ok()?;
         take(&mut rest, partitions.checked_mul(size_of::<i32>())?).ok()?;
     }

@@ -50,7 +50,9 @@ impl SyncAnswer {
 }
 
 impl DecisionContext<'_> {
+    /// Passes the sync to its group. The `Ticket` identifies the request for its response, which may come later.
     pub(crate) fn sync(&mut self, ticket: Ticket, command: SyncGroup) {
+        // A classic member can also belong to a group of the consumer protocol (KIP-848).
         if self.has_consumers(&command.group_id) {
             self.sync_consumers(ticket, &command);
             return;
@@ -59,6 +61,7 @@ impl DecisionContext<'_> {
         let result = if command.group_id.is_empty() {
             Err(ErrorCode::InvalidGroupId)
         } else {
+            // A group without members has no in-memory state, so it knows no member id.
             match self.live_group(&command.group_id) {
                 Some(mut group) => group.sync(ticket, command),
                 None => Err(ErrorCode::UnknownMemberId),
@@ -71,9 +74,11 @@ impl DecisionContext<'_> {
 }
 
 impl GroupContext<'_> {
+    /// With `Ok`, the sync has its response or waits for the leader's. The caller responds to an error.
     fn sync(&mut self, ticket: Ticket, command: SyncGroup) -> Result<(), ErrorCode> {
         self.check_sync(&command)?;
         let member_id = command.member_id.clone();
+        // A heartbeat whose response is being delayed would block this sync's response on the connection.
         self.complete_held_heartbeat(&member_id, ErrorCode::None);
         match self.group.state() {
             GroupState::Empty | GroupState::Dead => return Err(ErrorCode::UnknownMemberId),
@@ -85,6 +90,7 @@ impl GroupContext<'_> {
                     self.assign(command.assignments);
                 }
             }
+            // The leader has synced already, so the member's assignment is known.
             GroupState::Stable => {
                 self.note_synced(&member_id);
                 let assignment = self.group.members.get(&member_id).map(|member| member.assignment.clone());
@@ -116,6 +122,7 @@ impl GroupContext<'_> {
         }
     }
 
+    /// Ends the deadline of the sync phase when the last member has synced.
     fn note_synced(&mut self, member_id: &str) {
         self.group.pending_syncs.remove(member_id);
         if self.group.pending_syncs.is_empty() {
@@ -130,6 +137,7 @@ impl GroupContext<'_> {
         self.group.members.assign(assignments.into_iter().collect());
         let record = self.group.record();
         if let Err(code) = self.check_assigned(&record, bytes_before) {
+            // `fail_syncs` also clears the assignments, which frees their memory.
             self.fail_syncs(code);
             self.prepare_rebalance(crate::RebalanceReason::AssignmentTooLarge, None);
             return;
@@ -142,6 +150,7 @@ impl GroupContext<'_> {
             self.complete_waiting_sync(&member_id, answer);
         }
         self.transition_to(GroupState::Stable);
+        // The tally has the counts for the metrics.
         self.tally.classic_rebalances += 1;
     }
 
@@ -150,6 +159,7 @@ impl GroupContext<'_> {
         self.check_size(record)?;
 
         let members = &self.group.members;
+        // An assignment that needs no more memory is always accepted. `bytes_of_all` covers all groups on this node.
         if members.bytes() > before && members.bytes_of_all() > self.options.max_member_bytes {
             self.rejections.note(&state_machine::limits::MEMBER_MEMORY);
             return Err(ErrorCode::GroupMaxSizeReached);

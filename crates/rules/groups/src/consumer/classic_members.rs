@@ -4,6 +4,9 @@
 //! joins and syncs get an immediate response, and there is no leader. A heartbeat response requests a rejoin when there
 //! is a new target, when the member must revoke partitions, or when a partition that it waits for is free. It does not
 //! while the target is delayed, because the member would rejoin repeatedly in vain (KAFKA-20272).
+//!
+//! The *target* is the assignment that the coordinator has computed for the group's epoch. A `Draft` is a working copy
+//! of the group, whose changes take effect only with `commit_draft`.
 
 use std::collections::BTreeMap;
 
@@ -41,13 +44,16 @@ impl DecisionContext<'_> {
         }
     }
 
+    /// Adds or updates the member, and moves it one step toward its target. MEMBER_ID_REQUIRED is returned as `Ok`,
+    /// because that response carries the new id.
     fn classic_join(&mut self, command: &JoinGroup) -> Result<JoinAnswer, Refusal> {
         let options = self.soft.options.of_group(&command.group_id).clone();
         let mut draft = self.draft(&command.group_id);
-        let is_unknown = command.member_id.is_empty();
-        let given = if is_unknown { &command.new_member_id } else { &command.member_id };
-        let is_member = draft.group().member(given).is_some();
+        let has_no_id = command.member_id.is_empty();
+        let member_id = if has_no_id { &command.new_member_id } else { &command.member_id };
+        let is_member = draft.group().member(member_id).is_some();
         if !is_member && draft.group().len() >= options.max_group_size {
+            // This counts the rejection for the operator. The zero means that the limit that would suffice is unknown.
             self.soft.rejections.note_for(&state_machine::limits::CONSUMER_MEMBERS, &draft.id, 0);
             return Err(ErrorCode::GroupMaxSizeReached.into());
         }
@@ -56,47 +62,58 @@ impl DecisionContext<'_> {
         if command.protocol_type.as_str() != CONSUMER || !draft.group().supports_protocols(names) {
             return Err(ErrorCode::InconsistentGroupProtocol.into());
         }
-        if is_unknown && command.instance_id.is_none() && command.requires_known_member_id {
-            return Ok(JoinAnswer::refused(ErrorCode::MemberIdRequired, given.detached()));
+        if has_no_id && command.instance_id.is_none() && command.requires_known_member_id {
+            return Ok(JoinAnswer::refused(ErrorCode::MemberIdRequired, member_id.detached()));
         }
 
+        // The subscription is read from the member's preferred protocol.
         let (_, metadata) = command.protocols.first().ok_or(ErrorCode::InconsistentGroupProtocol)?;
         let subscription =
             consumer_protocol::subscription(metadata).map_err(|_| ErrorCode::InconsistentGroupProtocol)?;
 
-        let mut change = find_classic_member(&mut draft, command, given, is_unknown)?;
+        let mut change = find_classic_member(&mut draft, command, member_id, has_no_id)?;
         apply_join(&mut change.after, command, &subscription);
         // The replaced static member may have been the last one that used the consumer protocol.
+        // The group is then downgraded: it becomes a classic group again.
         let may_downgrade = change.replaced.is_some() && self.may_downgrade_with(draft.group(), &change.id);
 
-        let has_changed = self.note_subscription(&mut draft, &change, &Viewer::of_everything(), &options)?;
+        // A `Viewer` limits the topics that a pattern may match. A classic member has no pattern, so it has no effect
+        // here.
+        let has_subscription_changed =
+            self.note_subscription(&mut draft, &change, &Viewer::of_everything(), &options)?;
         let topics = self.soft.topics.clone();
-        if has_changed {
+        if has_subscription_changed {
             draft.bump_epoch(&topics, change.rebalance_reason(is_member), Some(&change.id));
         }
 
         let owned = owned_partitions(&subscription, &topics);
         if may_downgrade {
-            return self.downgrade_with(draft, &change, has_changed, &owned, command);
+            return self.downgrade_with(draft, &change, has_subscription_changed, &owned, command);
         }
 
+        // `retarget` computes a new target if one is due, and `reconcile` returns the member after its step toward it.
         let target = self.retarget(&mut draft)?;
-        let after = self.reconcile(&mut draft, &change, has_changed, Some(&owned))?;
+        let after = self.reconcile(&mut draft, &change, has_subscription_changed, Some(&owned))?;
 
         let group_id = draft.id.clone();
-        let is_quiet = !draft.has_changed();
+        let is_unchanged = !draft.has_changed();
         self.commit_draft(draft)?;
         if let Some(replaced) = &change.replaced {
             self.forget_consumer(&group_id, replaced, ErrorCode::FencedInstanceId);
         }
 
+        // The member has rejoined, and must now sync within its rebalance timeout.
         self.soft.timers.cancel(Timer::ClassicJoin { group: group_id.clone(), member: change.id.clone() });
         self.time_revocation(&group_id, &change.id, &change.before, &after);
         self.restart_consumer_session(&group_id, &change.id, command.session_timeout_ms);
         let sync = Timer::ClassicSync { group: group_id.clone(), member: change.id.clone() };
         self.soft.timers.schedule(sync, self.now.after_ms(after.rebalance_timeout_ms.into()));
-        self.expect_target(&group_id, target, !is_quiet);
+        // This schedules a delayed target, and the responses to other members whose heartbeats are waiting for a
+        // change.
+        self.expect_target(&group_id, target, !is_unchanged);
 
+        // The remaining fields are empty. Without a leader's id, the client acts as a follower and computes no
+        // assignment.
         Ok(JoinAnswer {
             error: ErrorCode::None,
             generation: after.epoch,
@@ -111,6 +128,7 @@ impl DecisionContext<'_> {
         self.answer(ticket, Answer::Sync(answer));
     }
 
+    /// Returns the member's current assignment, unless a newer target requires it to rejoin first.
     fn classic_sync(&mut self, command: &SyncGroup) -> Result<SyncAnswer, Refusal> {
         let (id, member) = self.classic_member(&command.group_id, &command.member_id, command.instance_id.as_ref())?;
         let target_epoch = self.consumer_group(&command.group_id).map_or(0, |group| group.target_epoch);
@@ -129,12 +147,15 @@ impl DecisionContext<'_> {
             return Err(ErrorCode::RebalanceInProgress.into());
         }
 
+        // The timers outlive the request, so they get the stored id, or a copy that is detached from the request's
+        // buffer.
         let group = self.durable.consumers.get_key_value(command.group_id.as_str());
         let group_id = group.map_or_else(|| command.group_id.detached(), |(id, _)| id.clone());
         self.soft.timers.cancel(Timer::ClassicSync { group: group_id.clone(), member: id.clone() });
         let session_ms = member.classic.as_ref().map_or(0, |classic| classic.session_timeout_ms);
         self.restart_consumer_session(&group_id, &id, session_ms);
 
+        // The assignment is encoded in the version of the member's subscription.
         let version = consumer_protocol::subscription(&metadata).map_or(0, |subscription| subscription.version);
         Ok(SyncAnswer {
             error: ErrorCode::None,
@@ -152,6 +173,7 @@ impl DecisionContext<'_> {
         self.answer(ticket, Answer::Heartbeat(code));
     }
 
+    /// Restarts the member's session. Fails with REBALANCE_IN_PROGRESS to request a rejoin.
     fn classic_heartbeat(&mut self, command: &Heartbeat) -> Result<(), Refusal> {
         let (id, member) = self.classic_member(&command.group_id, &command.member_id, command.instance_id.as_ref())?;
         if member.epoch != command.generation {
@@ -173,11 +195,13 @@ impl DecisionContext<'_> {
         Ok(())
     }
 
+    /// Removes the members that the request names. Each gets its own error code, unless the removal fails as a whole.
     pub(crate) fn leave_consumers(&mut self, ticket: Ticket, command: LeaveGroup) {
         let draft = self.draft(&command.group_id);
         let found = command.members.iter().map(|leaving| leaving_member(draft.group(), leaving));
         let found: Vec<Result<Str, ErrorCode>> = found.collect();
         let mut leaving: Vec<Str> = found.iter().filter_map(|found| found.as_ref().ok().cloned()).collect();
+        // A request may name a member twice.
         leaving.sort();
         leaving.dedup();
 
@@ -235,6 +259,7 @@ impl DecisionContext<'_> {
 }
 
 /// The member that joins, or a new one. A static member that joins without a member id replaces its predecessor.
+/// `given` is the request's member id, or a newly generated one if the request has none (`is_unknown`).
 fn find_classic_member(
     draft: &mut Draft<'_>,
     command: &JoinGroup,
@@ -262,10 +287,12 @@ fn find_classic_member(
     }
 }
 
+/// Updates the member's metadata from the join. The member uses the classic protocol from now on.
 fn apply_join(member: &mut ConsumerMember, command: &JoinGroup, subscription: &Subscription) {
     member.instance_id = command.instance_id.as_ref().map(Str::detached).or_else(|| member.instance_id.clone());
     member.rack_id = subscription.rack_id.clone().or_else(|| member.rack_id.clone());
     member.rebalance_timeout_ms = match command.rebalance_timeout_ms {
+        // Version 0 of JoinGroup has no rebalance timeout.
         -1 => command.session_timeout_ms,
         given => given,
     };
@@ -300,6 +327,7 @@ fn waits_for_others(group: &ConsumerGroup, id: &Str, member: &ConsumerMember) ->
     false
 }
 
+/// The id of the member that an entry of a LeaveGroup request refers to.
 fn leaving_member(group: &ConsumerGroup, leaving: &LeavingMember) -> Result<Str, ErrorCode> {
     let id = match &leaving.instance_id {
         None => group.member_id(&leaving.member_id).ok_or(ErrorCode::UnknownMemberId)?,

@@ -17,6 +17,8 @@ const VALUE_VERSION: i16 = 0;
 
 impl ConsumerRecord {
     /// Reads a record; `None` where the key is of another kind.
+    /// Strings and bytes are *detached*: copied out of the log's read buffer, which they would otherwise keep
+    /// allocated.
     pub(crate) fn from_parts(key: GroupRecordKey, value: Option<Bytes>) -> Result<Option<ConsumerRecord>, RecordError> {
         let (group, entry) = match key {
             GroupRecordKey::ConsumerGroupMetadata(key) => (key.group_id, ConsumerEntry::Group(read(value)?)),
@@ -45,6 +47,7 @@ impl ConsumerRecord {
     }
 
     /// The key and the value to write.
+    /// The third element is the value's version. A value of `None` is a tombstone.
     pub(crate) fn to_parts(&self) -> (GroupRecordKey, Option<GroupRecordValue>, i16) {
         let group_id = self.group.clone();
         let (key, value) = match &self.entry {
@@ -95,6 +98,7 @@ impl ConsumerRecord {
     }
 }
 
+/// Decodes a value. A tombstone gives `None`.
 fn read<V: CoordinatorValue>(value: Option<Bytes>) -> Result<Option<V>, RecordError> {
     value.map(decode_value).transpose().map_err(RecordError::from)
 }

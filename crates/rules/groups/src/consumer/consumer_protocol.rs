@@ -105,6 +105,7 @@ fn count(rest: &mut Bytes) -> Result<usize, MalformedProtocol> {
     usize::try_from(count).map_err(|_| MalformedProtocol)
 }
 
+/// Reads a nullable string; `None` for null.
 fn text(rest: &mut Bytes) -> Result<Option<Str>, MalformedProtocol> {
     let length = rest.try_get_i16().map_err(|_| MalformedProtocol)?;
     if length == -1 {
@@ -119,6 +120,7 @@ fn text(rest: &mut Bytes) -> Result<Option<Str>, MalformedProtocol> {
     Ok(Some(Str::from(text.into_owned())))
 }
 
+/// Skips a nullable byte array. A negative length means null.
 fn skip_bytes(rest: &mut Bytes) -> Result<(), MalformedProtocol> {
     let length = rest.try_get_i32().map_err(|_| MalformedProtocol)?;
     take(rest, usize::try_from(length).unwrap_or(0)).map(|_| ())

@@ -1,4 +1,9 @@
 //! The basic steps that the heartbeats, leaves and timers of consumer groups share.
+//!
+//! A *decision* is the coordinator's handling of one request or timeout. A `Draft` is a working copy of a group, with
+//! the records that the decision has written for it. The *target* is the assignment that the coordinator has computed
+//! for the group's epoch. A *held heartbeat* is one whose response is delayed until the member's assignment changes or
+//! its time is up. *Soft* state is kept only in memory.
 
 use std::collections::BTreeSet;
 
@@ -29,10 +34,13 @@ impl<'a> DecisionContext<'a> {
 
     /// A draft of a group of the consumer protocol, or of a new one.
     pub(crate) fn draft(&self, group_id: &Str) -> Draft<'a> {
+        // The id outlives the request, so it is the stored one, or a copy that is detached from the request's buffer.
         let key = self.durable.consumers.get_key_value(group_id.as_str());
         let id = key.map_or_else(|| group_id.detached(), |(id, _)| id.clone());
+
         match self.drafts.get(group_id.as_str()) {
             Some(Some(changed)) => Draft::continued(id, changed.clone()),
+            // This decision has removed the group, so the draft starts empty.
             Some(None) => Draft::of(id, None),
             None => Draft::of(id, key.map(|(_, group)| group)),
         }
@@ -53,6 +61,7 @@ impl<'a> DecisionContext<'a> {
         }
 
         let mut draft = Draft::of(group_id.detached(), None);
+        // The other group types are excluded above.
         let is_classic = self.has_group(group_id);
         if is_classic {
             self.upgrade(&mut draft)?;
@@ -63,12 +72,14 @@ impl<'a> DecisionContext<'a> {
     }
 
     /// Adds a draft's records to the decision.
+    /// Fails without any effect on the group if they exceed the batch size or the memory limit.
     pub(crate) fn commit_draft(&mut self, draft: Draft<'_>) -> Result<(), Refusal> {
         self.check_size(&draft.id, draft.records())?;
         let growth = self.check_memory(&draft)?;
-        // One decision may let many groups grow.
+        // One decision may let many groups grow, so the next check must see this growth before the records are applied.
         self.soft.consumer_bytes.set(self.soft.consumer_bytes.amount() + growth);
 
+        // The event is for the broker's log, and `identify` adds the member's client to it.
         if let Some((reason, member_id)) = &draft.rebalance {
             let raised = EventKind::ConsumerRebalance { epoch: draft.group().epoch, reason: *reason };
             self.soft.events.push(&draft.id, member_id.as_deref(), raised);
@@ -98,6 +109,7 @@ impl<'a> DecisionContext<'a> {
         let growth = draft.group().bytes().saturating_sub(before);
         let subscriptions_grow = self.subscriptions_grow(draft);
         let limit = self.soft.options.max_member_bytes;
+        // `for_newcomers` is seven eighths of the limit.
         let limit = if subscriptions_grow { for_newcomers(limit) } else { limit };
         if growth == 0 || self.soft.usage.member_bytes().saturating_add(growth) <= limit {
             return Ok(growth);
@@ -118,27 +130,34 @@ impl<'a> DecisionContext<'a> {
 
     /// Computes the target for the group's epoch if it is due. If it does not fit into memory, a join or a larger
     /// subscription is rejected. Otherwise the members keep their assignments, and the next heartbeat tries again.
+    /// The result has the time until the target is due, or is `Current` if the caller has nothing to schedule.
     pub(super) fn retarget(&mut self, draft: &mut Draft<'_>) -> Result<Target, Refusal> {
         if draft.group().epoch <= draft.group().target_epoch {
             return Ok(Target::Current);
         }
+        // The assignor does not run for a draft that is too large even without its target.
         self.check_memory(draft)?;
 
-        let mut tried = draft.clone();
-        let target = tried.update_target(&self.soft.topics, self.soft.options.of_group(&draft.id), self.now.wall_ms);
-        match self.check_memory(&tried) {
-            Ok(_) => *draft = tried,
-            Err(refusal) if self.subscriptions_grow(&tried) => return Err(refusal),
+        let mut with_target = draft.clone();
+        let target =
+            with_target.update_target(&self.soft.topics, self.soft.options.of_group(&draft.id), self.now.wall_ms);
+        match self.check_memory(&with_target) {
+            Ok(_) => *draft = with_target,
+            Err(refusal) if self.subscriptions_grow(&with_target) => return Err(refusal),
             Err(_) => {
-                self.soft.note_assignment(&draft.id, false);
+                let has_fitted = false;
+                self.soft.note_assignment(&draft.id, has_fitted);
                 return Ok(Target::Current);
             }
         }
-        self.soft.note_assignment(&draft.id, true);
+        let has_fitted = true;
+        self.soft.note_assignment(&draft.id, has_fitted);
         Ok(target)
     }
 
     /// Reconciles a member as far as is possible now, and writes the result.
+    /// Returns the member after that step toward its target. `owned` has the partitions that it reports as its own, and
+    /// is `None` if it has not reported them.
     pub(super) fn reconcile(
         &self,
         draft: &mut Draft<'_>,
@@ -173,12 +192,14 @@ impl<'a> DecisionContext<'a> {
         after: &ConsumerMember,
     ) {
         let timer = Timer::Revocation { group: group_id.clone(), member: member_id.clone() };
+        // A classic member has the deadlines for its join and its sync instead.
         if after.state != MemberState::UnrevokedPartitions || after.is_classic() {
             self.soft.timers.cancel(timer);
         } else if before.state != MemberState::UnrevokedPartitions
             || before.revoking != after.revoking
             || before.epoch != after.epoch
         {
+            // Only a new revocation restarts the timer. Otherwise each heartbeat would extend the deadline.
             self.soft.timers.schedule(timer, self.now.after_ms(after.rebalance_timeout_ms.into()));
         }
     }
@@ -224,6 +245,8 @@ impl<'a> DecisionContext<'a> {
     }
 
     /// The heartbeat interval for a response that is sent now.
+    /// It is shorter than the configured one for a while after a change, if the client supports that. It is remembered,
+    /// because it limits the hold of the next heartbeat.
     pub(super) fn next_interval_ms(&mut self, group_id: &str, member_id: &str) -> i32 {
         let configured_ms = self.soft.options.of_group(group_id).heartbeat_interval_ms;
         let Some(members) = self.soft.consumers.get_mut(group_id) else { return configured_ms };
@@ -250,6 +273,7 @@ impl<'a> DecisionContext<'a> {
         });
         let interval_ms = self.next_interval_ms(group_id, member_id);
         let answer = match member {
+            // Without an assignment, the response leaves the member's current one in effect.
             Some((id, epoch)) => ConsumerHeartbeatAnswer::for_member(&id, epoch, interval_ms, None),
             None => ConsumerHeartbeatAnswer::refused(ErrorCode::UnknownMemberId.into()),
         };

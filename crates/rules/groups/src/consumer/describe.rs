@@ -71,6 +71,7 @@ impl DecisionContext<'_> {
         let described = command.group_ids.into_iter().map(|group_id| match self.consumer_group(&group_id) {
             Some(group) => self.describe_consumer_group(group_id, group),
             None => {
+                // `has_group` also finds groups of the other types.
                 let known = self.has_group(&group_id);
                 let message = if known {
                     format!("Group {group_id} is not a consumer group.")
@@ -85,7 +86,7 @@ impl DecisionContext<'_> {
     }
 
     fn describe_consumer_group(&self, group_id: Str, group: &ConsumerGroup) -> ConsumerGroupDescription {
-        let default = self.soft.options.of_group(&group_id).default_assignor().name();
+        let default_assignor = self.soft.options.of_group(&group_id).default_assignor().name();
         let members = group.members().map(|(id, member)| ConsumerMemberDescription {
             member_id: id.clone(),
             member: member.clone(),
@@ -99,7 +100,7 @@ impl DecisionContext<'_> {
             state: group.state(),
             epoch: group.epoch,
             target_epoch: group.target_epoch,
-            assignor: group.preferred_assignor().cloned().unwrap_or_else(|| Str::from_static(default)),
+            assignor: group.preferred_assignor().cloned().unwrap_or_else(|| Str::from_static(default_assignor)),
             members: members.collect(),
         }
     }

@@ -3,6 +3,8 @@
 //! The other members keep their target assignments, and rebalance as classic members. A static member that returns with
 //! the classic protocol replaces its old member. No other member then has to rejoin, unless its subscription has
 //! changed.
+//!
+//! A `Draft` is a working copy of the group, whose changes take effect only with `commit_draft`.
 
 use std::collections::BTreeMap;
 
@@ -23,6 +25,7 @@ use crate::{GroupRecord, JoinAnswer, JoinGroup, RebalanceReason};
 impl DecisionContext<'_> {
     /// Whether the group is downgraded when this member is removed.
     pub(super) fn may_downgrade_without(&self, group: &ConsumerGroup, member_id: &Str) -> bool {
+        // At least one member must remain, and the rest must fit `group.max.size`, the limit for classic groups.
         group.len() > 1 && group.len() - 1 <= self.soft.options.max_group_size && self.is_left_classic(group, member_id)
     }
 
@@ -30,10 +33,13 @@ impl DecisionContext<'_> {
     /// predecessor.
     pub(super) fn may_downgrade_with(&self, group: &ConsumerGroup, member_id: &Str) -> bool {
         group.len() <= self.soft.options.max_group_size
+            // The group still shows the predecessor's protocol under the new id, so this checks that it was not
+            // classic.
             && group.member(member_id).is_some_and(|member| !member.is_classic())
             && self.is_left_classic(group, member_id)
     }
 
+    /// Whether all other members use the classic protocol, and the migration policy allows a downgrade.
     fn is_left_classic(&self, group: &ConsumerGroup, member_id: &Str) -> bool {
         group.is_classic_but_for(member_id) && self.soft.options.consumer.migration.allows_downgrade()
     }
@@ -52,6 +58,8 @@ impl DecisionContext<'_> {
     }
 
     /// Lets the member replace its predecessor, and continues as a classic group.
+    /// `has_changed` means that its subscription differs from its predecessor's. `owned` has the partitions that it
+    /// reports as its own.
     pub(super) fn downgrade_with(
         &mut self,
         mut draft: Draft<'_>,
@@ -61,13 +69,16 @@ impl DecisionContext<'_> {
         command: &JoinGroup,
     ) -> Result<JoinAnswer, Refusal> {
         let group_id = draft.id.clone();
+        // No rebalance may be necessary, so the member takes its step toward the target now. That affects `is_settled`.
         if !has_changed {
-            self.reconcile(&mut draft, change, false, Some(owned))?;
+            let has_subscription_changed = false;
+            self.reconcile(&mut draft, change, has_subscription_changed, Some(owned))?;
         }
 
-        // Targets become assignments, although members may not have reached them yet.
+        // Targets become assignments, although members may not have reached them yet. Such a group must rebalance.
         let is_settled = draft.group().state() == super::state::ConsumerGroupState::Stable;
-        self.become_classic(draft, None)?;
+        let no_leaving_member = None;
+        self.become_classic(draft, no_leaving_member)?;
         if let Some(replaced) = &change.replaced {
             self.forget_consumer(&group_id, replaced, ErrorCode::FencedInstanceId);
         }
@@ -91,16 +102,20 @@ impl DecisionContext<'_> {
         for (id, protocols) in protocols {
             classic.members.set_protocols(&id, protocols);
         }
+        // The classic group's record goes into the same batch as the tombstones, so the change is atomic.
         draft.write_beside(classic.record());
         // The classic group reports its own rebalance.
         draft.rebalance = None;
         self.commit_draft(draft)?;
 
+        // `None` hides the group of the consumer protocol from the rest of this request's handling.
         self.drafts.insert(group_id.clone(), None);
         for id in group.member_ids() {
+            // A heartbeat whose response was being delayed gets this code.
             let code = if Some(&id) == without { ErrorCode::UnknownMemberId } else { ErrorCode::RebalanceInProgress };
             self.forget_consumer(&group_id, &id, code);
         }
+        // From here on, the classic group is charged for its members' memory.
         classic.count_in(&self.soft.usage);
         self.soft.groups.insert(group_id.clone(), classic);
         self.open_group(&group_id).restart_sessions();
@@ -116,6 +131,7 @@ impl DecisionContext<'_> {
         let members: Vec<(&Str, &ConsumerMember)> = group.members().filter(|(id, _)| Some(*id) != without).collect();
         let mut supported = MemberProtocols::new();
         for (id, member) in &members {
+            // The callers have checked that all these members are classic.
             let Some(classic) = &member.classic else { return Err(ErrorCode::UnknownServerError.into()) };
             supported.insert((*id).clone(), classic.protocols.clone());
         }
@@ -126,6 +142,7 @@ impl DecisionContext<'_> {
             let protocols = &supported[*id];
             let metadata = protocols.iter().find(|(name, _)| *name == protocol_name);
             let metadata = metadata.map(|(_, metadata)| metadata.clone()).unwrap_or_default();
+            // The assignment is encoded in the version of the member's subscription.
             let version = consumer_protocol::subscription(&metadata).map_or(0, |subscription| subscription.version);
             let target = group.target(id).unwrap_or(&nothing);
             StoredMember {
@@ -175,6 +192,7 @@ impl DecisionContext<'_> {
     }
 
     /// Hides the group from the rest of this decision.
+    /// A decision is the handling of one request or timeout. Its records are applied only when it ends.
     pub(crate) fn forget_consumer_group(&mut self, group_id: &Str) {
         self.drafts.insert(group_id.clone(), None);
         self.soft.consumers.remove(group_id.as_str());

@@ -2,6 +2,9 @@
 //!
 //! A draft applies each record to itself at once, with the same code as the ledger. So later steps of a decision see
 //! the earlier ones, and the ledger ends in the draft's state. A draft that writes nothing copies nothing.
+//!
+//! A *decision* is the handling of one request or timeout. The *ledger* is the replicated state machine that applies
+//! the log's records.
 
 use types::Str;
 
@@ -50,6 +53,7 @@ impl<'a> Draft<'a> {
     /// Writes an entry.
     pub(crate) fn write(&mut self, entry: ConsumerEntry) {
         let base = self.base;
+        // The first write copies the stored group.
         self.changed.get_or_insert_with(|| base.cloned().unwrap_or_default()).apply(&entry);
         self.write_beside(GroupRecord::Consumer(ConsumerRecord { group: self.id.clone(), entry }));
     }
@@ -83,6 +87,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Returns the records and the resulting group.
+    /// The group is `None` if this decision has not changed it.
     pub(crate) fn finish(self) -> (Vec<GroupRecord>, Option<ConsumerGroup>) {
         (self.records, self.changed)
     }

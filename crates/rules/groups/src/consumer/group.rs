@@ -87,6 +87,7 @@ impl ConsumerGroup {
     /// The approximate memory of the group. A target is charged in full at once, so members need no more memory to
     /// reach it.
     pub(crate) fn bytes(&self) -> usize {
+        // While a target is computed, each member with a pattern needs an entry for every topic that it matches.
         let matched = self.pattern_readers * self.max_matched_topics * size::MATCHED_BYTES;
         self.subscription_bytes + self.target_bytes + self.held_bytes.max(self.promised_bytes) + matched
     }
@@ -107,6 +108,7 @@ impl ConsumerGroup {
         self.members.keys().cloned().collect()
     }
 
+    /// The group's own copy of this id, which does not keep a request's buffer allocated; `None` for a non-member.
     pub(crate) fn member_id(&self, member_id: &str) -> Option<&Str> {
         self.members.get_key_value(member_id).map(|(id, _)| id)
     }
@@ -190,6 +192,7 @@ impl ConsumerGroup {
                 self.epoch = value.epoch;
                 self.metadata_hash = value.metadata_hash;
             }
+            // Only Kafka 4.0 wrote partition metadata. The hash in the group's entry serves its purpose.
             ConsumerEntry::Group(None) | ConsumerEntry::PartitionMetadata(_) => {}
             ConsumerEntry::Member(id, Some(value)) => self.change(id, |member| member.set_metadata(value)),
             ConsumerEntry::Member(id, None) => self.remove(id),
@@ -204,6 +207,7 @@ impl ConsumerGroup {
             }
             ConsumerEntry::Target(id, None) => self.set_target(id, None),
             ConsumerEntry::Assignment(id, Some(value)) => self.change(id, |member| member.set_assignment(value)),
+            // `change` would create the member, which a tombstone must not do.
             ConsumerEntry::Assignment(id, None) => {
                 if self.members.contains_key(id.as_str()) {
                     self.change(id, ConsumerMember::reset_assignment);
@@ -218,6 +222,7 @@ impl ConsumerGroup {
         }
     }
 
+    /// Sets or removes a member's target, and updates the memory estimates.
     fn set_target(&mut self, id: &Str, target: Option<Partitions>) {
         self.target_bytes += target.as_ref().map_or(0, size::of_target);
         self.promised_bytes += target.as_ref().map_or(0, size::of_promised);
@@ -229,6 +234,7 @@ impl ConsumerGroup {
         self.promised_bytes -= before.as_deref().map_or(0, size::of_promised);
     }
 
+    /// Sets or removes the topics that a pattern matches, and updates the memory estimates.
     fn set_regex(&mut self, regex: &Str, resolved: Option<ResolvedRegex>) {
         self.target_bytes += resolved.as_ref().map_or(0, |resolved| size::of_pattern(regex, resolved));
         let before = match resolved {
@@ -255,6 +261,7 @@ impl ConsumerGroup {
     }
 
     /// Updates the counts of owners, subscriptions and memory after a change of a member.
+    /// `before` is `None` for a new member, and `after` for a removed one.
     fn recount(&mut self, id: &Str, before: Option<&ConsumerMember>, after: Option<&ConsumerMember>) {
         self.subscription_bytes += after.map_or(0, |member| size::of_member(id, member));
         self.subscription_bytes -= before.map_or(0, |member| size::of_member(id, member));
@@ -266,6 +273,7 @@ impl ConsumerGroup {
         let nobody = ConsumerMember::default();
         let before = before.unwrap_or(&nobody);
         let after = after.unwrap_or(&nobody);
+        // A member owns ("holds") its assigned partitions, and those that it has not revoked yet.
         if before.assigned != after.assigned || before.revoking != after.revoking {
             for (topic, partition) in before.held() {
                 if after.held_since(topic, partition).is_none() {
@@ -301,6 +309,7 @@ impl ConsumerGroup {
 
     /// The tombstones that delete the group. They include the partition metadata if an older broker wrote any.
     pub(crate) fn tombstones(&self) -> Vec<ConsumerEntry> {
+        // The order is Kafka's: assignments, targets, members, and the group's own entry last.
         let members = || self.members.keys().cloned();
         let mut entries: Vec<ConsumerEntry> = members().map(|id| ConsumerEntry::Assignment(id, None)).collect();
         entries.extend(self.targets.keys().map(|id| ConsumerEntry::Target(id.clone(), None)));

@@ -10,6 +10,10 @@
 //! The previous member epoch is accepted if the member owns only assigned partitions, because the response with the new
 //! epoch was probably lost. A response without changes can be held (`holding.rs`) until there is one (`refresh.rs`).
 //! The heartbeat of a member that must revoke partitions, or confirm its assignment, is never held.
+//!
+//! The *target* is the assignment that the coordinator has computed for the group's epoch. A `Draft` is a working copy
+//! of the group, whose changes take effect only with `commit_draft`. `self.soft` has the state that is kept only in
+//! memory. A string is *detached* by copying it out of the request's buffer.
 
 use std::collections::BTreeSet;
 
@@ -145,10 +149,12 @@ impl Change {
     }
 
     /// Why the member's topics are different now.
+    /// `is_known` means that it was a member before this request.
     pub(super) fn rebalance_reason(&self, is_known: bool) -> RebalanceReason {
         if !is_known && self.replaced.is_none() {
             RebalanceReason::Joined
         } else if self.before.topics == self.after.topics && self.before.pattern() == self.after.pattern() {
+            // The subscription is the same, so its pattern must match other topics.
             RebalanceReason::TopicsChanged
         } else {
             RebalanceReason::SubscriptionChanged
@@ -160,6 +166,7 @@ impl DecisionContext<'_> {
     pub(crate) fn consumer_heartbeat(&mut self, ticket: Ticket, command: ConsumerHeartbeat) {
         let checked = check_request(&command, self.soft.options.of_group(&command.group_id));
         let result = checked.and_then(|()| match command.member_epoch {
+            // `AWAY` is the epoch with which a static member leaves temporarily.
             LEAVES | AWAY => self.consumer_leave(ticket, &command),
             _ => self.consumer_beat(ticket, command),
         });
@@ -169,16 +176,20 @@ impl DecisionContext<'_> {
     }
 
     /// Handles the heartbeat of a member that joins or stays.
+    /// With `Ok`, the heartbeat has its response or is held. The caller responds to an error.
     fn consumer_beat(&mut self, ticket: Ticket, command: ConsumerHeartbeat) -> Result<(), Refusal> {
+        // The error is retriable, and the retry finds a new group when the deletion is complete.
         if self.soft.is_being_deleted(&command.group_id) {
             return Err(ErrorCode::CoordinatorLoadInProgress.into());
         }
 
         let joins = command.member_epoch == JOINS;
+        // `is_upgraded` means that the draft converts a classic group of this id.
         let (mut draft, is_upgraded) = self.open_consumers(&command.group_id, joins)?;
         let options = self.soft.options.of_group(&draft.id).clone();
         let is_known = draft.group().member(&command.member_id).is_some();
         if !is_known && draft.group().len() >= options.max_group_size {
+            // This counts the rejection for the operator. The zero means that the limit that would suffice is unknown.
             self.soft.rejections.note_for(&state_machine::limits::CONSUMER_MEMBERS, &draft.id, 0);
             let message =
                 format!("The consumer group has reached its maximum capacity of {} members.", options.max_group_size);
@@ -192,16 +203,18 @@ impl DecisionContext<'_> {
         if has_subscription_changed {
             draft.bump_epoch(&topics, change.rebalance_reason(is_known), Some(&change.id));
         } else if draft.group().epoch == 0 {
+            // A new group needs its first epoch even if its first member subscribes to nothing.
             let hash = topics.hash_of(&draft.group().subscribed_topics());
             draft.write(ConsumerEntry::epoch(INITIAL_EPOCH, hash));
         }
 
+        // `retarget` computes a new target if one is due, and `reconcile` returns the member after its step toward it.
         let target = self.retarget(&mut draft)?;
         let owned = command.owned.clone().map(collect);
         let after = self.reconcile(&mut draft, &change, has_subscription_changed, owned.as_ref())?;
 
         let group_id = draft.id.clone();
-        let is_quiet = !draft.has_changed();
+        let is_group_unchanged = !draft.has_changed();
         self.commit_draft(draft)?;
         if is_upgraded {
             self.remove_upgraded_group(&group_id);
@@ -209,10 +222,14 @@ impl DecisionContext<'_> {
         if let Some(replaced) = &change.replaced {
             self.forget_consumer(&group_id, replaced, ErrorCode::FencedInstanceId);
         }
+
         self.update_member_timers(&group_id, &change, &after, &options);
-        self.expect_target(&group_id, target, !is_quiet);
+        // This schedules a delayed target, and the responses to the held heartbeats that the change may affect.
+        self.expect_target(&group_id, target, !is_group_unchanged);
+        // A member has at most one held heartbeat, so an earlier one gets its response now.
         self.release_consumer(&group_id, &change.id);
 
+        // A client sends all fields when it joins and after an error, and then needs its assignment again.
         let is_full = command.rebalance_timeout_ms.is_some()
             && (command.topics.is_some() || command.regex.is_some())
             && command.owned.is_some();
@@ -221,29 +238,33 @@ impl DecisionContext<'_> {
         let is_new_assignment = joins || assigned != partitions_of(&change.before.assigned);
 
         let live = self.soft.consumers.entry(group_id.clone()).or_default().entry(change.id.clone()).or_default();
+        // The viewer has the member's permissions, with which its pattern is resolved again when the topics change.
         live.viewer = after.pattern().is_some().then_some(command.viewer);
         live.is_own_client = command.is_own_client;
-        if is_new_assignment || !is_quiet {
+        if is_new_assignment || !is_group_unchanged {
+            // The member gets a short heartbeat interval for a while.
             live.recent_change.note(self.now);
         }
 
+        // A member confirms its assignment by reporting exactly those partitions. A heartbeat that omits them changes
+        // nothing.
         let is_confirmed = match &owned {
             Some(owned) => *owned == assigned,
             None => live.unconfirmed_since.is_none() && !is_new_assignment,
         };
-        let since = match live.unconfirmed_since {
-            Some(since) if !is_new_assignment => since,
+        let unconfirmed_since = match live.unconfirmed_since {
+            Some(unconfirmed_since) if !is_new_assignment => unconfirmed_since,
             _ => self.now.monotonic,
         };
-        live.unconfirmed_since = if is_confirmed { None } else { Some(since) };
+        live.unconfirmed_since = if is_confirmed { None } else { Some(unconfirmed_since) };
         // A client may drop a response that takes longer than the interval, and then never requests the assignment
-        // again.
-        let unconfirmed_ms = self.now.monotonic.saturating_sub(since).as_millis();
+        // again. So the assignment is sent again if it stays unconfirmed for an interval.
+        let unconfirmed_ms = self.now.monotonic.saturating_sub(unconfirmed_since).as_millis();
         let is_overdue = !is_confirmed && unconfirmed_ms >= options.heartbeat_interval_ms as u128;
         let sends_assignment = is_new_assignment || is_full || is_overdue;
 
         let may_hold = is_confirmed
-            && is_quiet
+            && is_group_unchanged
             && !sends_assignment
             && command.member_epoch == after.epoch
             && matches!(after.state, MemberState::Stable | MemberState::UnreleasedPartitions);
@@ -260,6 +281,7 @@ impl DecisionContext<'_> {
 
     /// Writes the member's current metadata. Returns whether its subscription changed: its topic names, its pattern or the
     /// pattern's matches.
+    /// `viewer` limits the pattern's matches to the topics that the member may describe.
     pub(super) fn note_subscription(
         &mut self,
         draft: &mut Draft<'_>,
@@ -276,6 +298,7 @@ impl DecisionContext<'_> {
         let old_pattern = change.before.pattern();
         let new_pattern = change.after.pattern();
         let pattern_changed = old_pattern != new_pattern;
+        // The stored matches of a pattern are deleted with its last subscriber.
         if let Some(pattern) = old_pattern
             && pattern_changed
             && draft.group().subscribers_of(pattern) == 0
@@ -291,19 +314,21 @@ impl DecisionContext<'_> {
             return Err(Refusal::new(ErrorCode::InvalidRegularExpression, message));
         }
 
+        // A pattern is resolved again at intervals, to follow changes of permissions. A timestamp in the future is
+        // stale too.
         let refresh_ms = i64::from(options.regex_refresh_interval_ms);
         let is_fresh = resolved_ms.is_some_and(|at| (0..refresh_ms).contains(&self.now.wall_ms.saturating_sub(at)));
         // Since the coordinator started, it may have had no subscriber with whose permissions it could match new
-        // topics.
+        // topics. So a known member's first heartbeat resolves the pattern again.
         let live = self.soft.consumers.get(draft.id.as_str()).and_then(|members| members.get(change.id.as_str()));
         let lacked_viewer = !is_new && !change.after.is_classic() && live.is_none_or(|live| live.viewer.is_none());
         let mut matches_changed = false;
         if !is_fresh || lacked_viewer {
-            let mut tried = draft.clone();
-            let has_other_matches = self.resolve_pattern(&mut tried, pattern, viewer);
+            let mut resolved_draft = draft.clone();
+            let has_other_matches = self.resolve_pattern(&mut resolved_draft, pattern, viewer);
             // If more topics do not fit into memory, the pattern keeps its previous ones.
-            if is_new_to_group || self.check_memory(&tried).is_ok() {
-                *draft = tried;
+            if is_new_to_group || self.check_memory(&resolved_draft).is_ok() {
+                *draft = resolved_draft;
                 matches_changed = has_other_matches;
             }
         }
@@ -343,10 +368,12 @@ impl DecisionContext<'_> {
     }
 
     /// Holds a heartbeat. Returns false if holding is off, or the interval leaves no time for it.
+    /// The response is sent when the member's assignment changes, or when the timer fires.
     fn hold_consumer(&mut self, ticket: Ticket, group_id: &Str, member_id: &Str, options: &ConsumerOptions) -> bool {
         let Some(members) = self.soft.consumers.get_mut(group_id.as_str()) else { return false };
         let Some(member) = members.get_mut(member_id.as_str()) else { return false };
         let Some(holding) = self.soft.options.holding(group_id, member.is_own_client) else { return false };
+        // The response must arrive within the interval that the member was given, and long before its session expires.
         let hold_ms = holding.ms_within(member.interval_ms).min(options.session_timeout_ms / 3);
         if hold_ms <= 0 {
             return false;
@@ -364,6 +391,7 @@ fn check_request(command: &ConsumerHeartbeat, options: &ConsumerOptions) -> Resu
     let invalid = |message: &str| Err(Refusal::new(ErrorCode::InvalidRequest, message));
     let is_blank = |text: &Option<Str>| text.as_ref().is_some_and(|text| text.trim().is_empty());
     let epoch = command.member_epoch;
+    // In version 0, a member may join without an id, and the coordinator generates one.
     if (command.requires_member_id || epoch > JOINS || epoch == LEAVES) && command.member_id.trim().is_empty() {
         return invalid("MemberId can't be empty.");
     }
@@ -409,8 +437,8 @@ fn check_request(command: &ConsumerHeartbeat, options: &ConsumerOptions) -> Resu
 fn find_member(draft: &mut Draft<'_>, command: &ConsumerHeartbeat) -> Result<Change, Refusal> {
     let group = draft.group();
     let joins = command.member_epoch == JOINS;
-    let given = if command.member_id.is_empty() { &command.new_member_id } else { &command.member_id };
-    let id = group.member_id(given).cloned().unwrap_or_else(|| given.detached());
+    let member_id = if command.member_id.is_empty() { &command.new_member_id } else { &command.member_id };
+    let id = group.member_id(member_id).cloned().unwrap_or_else(|| member_id.detached());
 
     let Some(instance_id) = &command.instance_id else {
         let member = match group.member(&id) {
@@ -441,7 +469,8 @@ fn find_member(draft: &mut Draft<'_>, command: &ConsumerHeartbeat) -> Result<Cha
         return Ok(Change::begin(id, current));
     }
 
-    // The instance joins with a new member id.
+    // The instance joins with a new member id. Its previous member must have left temporarily, unless it uses the
+    // classic protocol, in which a static member does not announce that.
     if current.epoch != AWAY && !current.is_classic() {
         let message = format!(
             "Static member {id} with instance id {instance_id} cannot join the group because the instance id is owned by \
@@ -455,6 +484,7 @@ fn find_member(draft: &mut Draft<'_>, command: &ConsumerHeartbeat) -> Result<Cha
 
 impl Draft<'_> {
     /// Replaces a static member with the new id, which inherits its assignment and its target.
+    /// Returns the member, which starts again at the epoch of a join.
     pub(super) fn replace_static(&mut self, old_id: &Str, new_id: &Str, mut member: ConsumerMember) -> ConsumerMember {
         member.epoch = JOINS;
         member.previous_epoch = JOINS;
@@ -481,6 +511,7 @@ pub(super) fn check_instance(current_id: &Str, instance_id: &Str, member_id: &St
     Err(Refusal::new(ErrorCode::FencedInstanceId, message))
 }
 
+/// Accepts a join, the member's epoch, or its previous one if it has only missed a response. Otherwise it is fenced.
 fn check_epoch(member: &ConsumerMember, command: &ConsumerHeartbeat) -> Result<(), Refusal> {
     let received = command.member_epoch;
     let ours = member.epoch;
@@ -526,6 +557,7 @@ fn apply_heartbeat(member: &mut ConsumerMember, command: &ConsumerHeartbeat) {
     update(&mut member.regex, &command.regex);
     member.rebalance_timeout_ms = command.rebalance_timeout_ms.unwrap_or(member.rebalance_timeout_ms);
 
+    // The names and the client's strings are copied only if they have changed.
     if let Some(topics) = &command.topics {
         let names: BTreeSet<&str> = topics.iter().map(Str::as_str).collect();
         if !names.iter().copied().eq(member.topics.iter().map(Str::as_str)) {

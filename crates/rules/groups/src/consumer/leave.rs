@@ -1,6 +1,9 @@
 //! Removes members that leave, or that miss their session or rebalance timeout.
 //!
 //! If all remaining members use the classic protocol, the group becomes a classic one: see `downgrade.rs`.
+//!
+//! A `Draft` is a working copy of the group, whose changes take effect only with `commit_draft`. A *held heartbeat* is
+//! one whose response is delayed until the member's assignment changes or its time is up.
 
 use state_machine::Ticket;
 use types::{ErrorCode, Str};
@@ -17,8 +20,11 @@ use crate::timers::Timer;
 use crate::{Answer, EventKind, RebalanceReason, Timeout};
 
 impl DecisionContext<'_> {
+    /// Handles a heartbeat with epoch -1, which leaves, or -2 (`AWAY`), with which a static member leaves temporarily.
     pub(super) fn consumer_leave(&mut self, ticket: Ticket, command: &ConsumerHeartbeat) -> Result<(), Refusal> {
-        let (draft, _) = self.open_consumers(&command.group_id, false)?;
+        let joins = false;
+        // Only a join can upgrade a classic group, so the second value is always false.
+        let (draft, _) = self.open_consumers(&command.group_id, joins)?;
         let group = draft.group();
         let member_id = match &command.instance_id {
             None => group.member_id(&command.member_id).cloned(),
@@ -32,6 +38,7 @@ impl DecisionContext<'_> {
         };
         let member_id = member_id.ok_or_else(|| unknown_member(&draft.id, &command.member_id))?;
 
+        // `refused` only supplies the empty fields of this successful response.
         let answer = ConsumerHeartbeatAnswer {
             member_id: Some(member_id.clone()),
             member_epoch: command.member_epoch,
@@ -57,8 +64,10 @@ impl DecisionContext<'_> {
         let group_id = draft.id.clone();
         self.commit_draft(draft)?;
         self.soft.timers.cancel(Timer::Revocation { group: group_id.clone(), member: member_id.clone() });
+        // Its held heartbeat gets its response, and the other members get the partitions that it has released.
         self.release_consumer(&group_id, member_id);
-        self.expect_target(&group_id, Target::Current, true);
+        let has_changed = true;
+        self.expect_target(&group_id, Target::Current, has_changed);
         Ok(())
     }
 
@@ -79,21 +88,26 @@ impl DecisionContext<'_> {
         for member_id in member_ids {
             let pattern = draft.group().member(member_id).and_then(|member| member.pattern().cloned());
             draft.write_all(ConsumerEntry::member_tombstones(member_id));
+            // The stored matches of a pattern are deleted with its last subscriber.
             if let Some(pattern) = pattern
                 && draft.group().subscribers_of(&pattern) == 0
             {
                 draft.write(ConsumerEntry::Regex(pattern, None));
             }
         }
+
         let topics = self.soft.topics.clone();
         draft.bump_epoch(&topics, reason, member_ids.first());
+        // This computes the new target assignment, unless the assignment interval delays it.
         let target = self.retarget(&mut draft)?;
 
         self.commit_draft(draft)?;
         for member_id in member_ids {
             self.forget_consumer(&group_id, member_id, ErrorCode::UnknownMemberId);
         }
-        self.expect_target(&group_id, target, true);
+        // This schedules a delayed target, and the responses to the other members' held heartbeats.
+        let has_changed = true;
+        self.expect_target(&group_id, target, has_changed);
         Ok(())
     }
 

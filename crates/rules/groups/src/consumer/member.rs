@@ -98,6 +98,7 @@ pub struct ConsumerMember {
 impl ConsumerMember {
     /// A new member.
     pub(crate) fn new() -> ConsumerMember {
+        // In the protocol, a rebalance timeout of -1 means that none was sent.
         ConsumerMember { rebalance_timeout_ms: -1, ..ConsumerMember::default() }
     }
 
@@ -141,6 +142,7 @@ impl ConsumerMember {
         assigned.chain(revoking.map(|(topic, partition, _)| (topic, partition)))
     }
 
+    /// The value of its metadata record.
     pub(crate) fn metadata_value(&self) -> ConsumerGroupMemberMetadataValue {
         ConsumerGroupMemberMetadataValue {
             instance_id: self.instance_id.clone(),
@@ -188,6 +190,7 @@ impl ConsumerMember {
         });
     }
 
+    /// The value of its assignment record.
     pub(crate) fn assignment_value(&self) -> ConsumerGroupCurrentMemberAssignmentValue {
         let assigned = self.assigned.iter().map(|(&topic_id, numbers)| AssignedPartition {
             topic_id,

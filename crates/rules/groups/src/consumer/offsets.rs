@@ -26,7 +26,9 @@ impl HeldSince {
 impl ConsumerGroup {
     /// Checks a commit. `Some` limits it to the partitions that the member has owned since the commit's epoch.
     pub(crate) fn check_commit(&self, command: &CommitOffsets) -> Result<Option<HeldSince>, ErrorCode> {
+        // In this protocol, a commit's generation is the member epoch.
         let epoch = command.generation;
+        // A client that is no member, such as an administrator, may commit while the group is empty.
         if epoch < 0 && self.is_empty() {
             return Ok(None);
         }
@@ -43,6 +45,7 @@ impl ConsumerGroup {
         }
         match epoch.cmp(&member.epoch) {
             std::cmp::Ordering::Equal => Ok(None),
+            // A classic member does not know STALE_MEMBER_EPOCH.
             _ if member.is_classic() => Err(ErrorCode::IllegalGeneration),
             std::cmp::Ordering::Greater => Err(ErrorCode::StaleMemberEpoch),
             std::cmp::Ordering::Less => Ok(Some(HeldSince { member: member.clone(), epoch })),
@@ -51,6 +54,7 @@ impl ConsumerGroup {
 
     /// May this member fetch offsets?
     pub(crate) fn check_fetch(&self, member_id: Option<&Str>, epoch: i32) -> Result<(), ErrorCode> {
+        // A request that names no member, such as an administrator's, is not checked.
         if member_id.is_none() && epoch < 0 {
             return Ok(());
         }

@@ -44,10 +44,12 @@ impl Step<'_> {
             MemberState::Stable if member.epoch != self.target_epoch => Ok(self.next(member, member.epoch)),
             MemberState::Stable if self.has_subscription_changed => Ok(self.without_unsubscribed(member)),
             MemberState::Stable => Ok(member.clone()),
+            // The member has not confirmed the revocation yet, so it makes no progress.
             MemberState::UnrevokedPartitions if self.owns_any(&member.revoking) => {
                 Ok(if self.has_subscription_changed { self.without_unsubscribed(member) } else { member.clone() })
             }
-            // If it revoked partitions because it unsubscribed, there may be no new target yet.
+            // The revocation is complete, so the epoch advances. If it revoked partitions because it unsubscribed,
+            // there may be no new target yet, so the target's epoch is the limit.
             MemberState::UnrevokedPartitions => {
                 Ok(self.next(member, member.epoch.saturating_add(1).min(self.target_epoch)))
             }
@@ -62,6 +64,7 @@ impl Step<'_> {
     /// Whether the member may still own any of these partitions.
     fn owns_any(&self, partitions: &HeldPartitions) -> bool {
         match self.owned {
+            // A heartbeat omits the owned partitions if they are unchanged, so it confirms no revocation.
             None => true,
             Some(owned) => each(partitions).any(|(topic, partition, _)| contains(owned, topic, partition)),
         }
@@ -84,6 +87,7 @@ impl Step<'_> {
         if self.owns_any(&next.revoking) {
             next.state = MemberState::UnrevokedPartitions;
         } else {
+            // The member has given those partitions up already, so it need not revoke them.
             next.revoking = member.revoking.clone();
         }
         next
@@ -94,9 +98,10 @@ impl Step<'_> {
         let is_wanted = |topic, partition| self.subscribed.contains(&topic) && contains(self.target, topic, partition);
         let mut assigned = HeldPartitions::new();
         let mut revoking = HeldPartitions::new();
+        // `since` is the epoch in which the member got the partition.
         for (topic, partition, since) in each(&member.assigned) {
-            let part = if is_wanted(topic, partition) { &mut assigned } else { &mut revoking };
-            part.entry(topic).or_default().insert(partition, since);
+            let destination = if is_wanted(topic, partition) { &mut assigned } else { &mut revoking };
+            destination.entry(topic).or_default().insert(partition, since);
         }
 
         // A member that may still own unwanted partitions must revoke them before it gets new ones.
@@ -119,6 +124,7 @@ impl Step<'_> {
                     continue;
                 }
                 // A partition that this member itself was revoking has no other owner.
+                // `canary::planted` enables a deliberate bug, and is true only in tests.
                 let is_held = self.group.is_held(topic, partition) && !canary::planted("assignment-before-revocation");
                 if is_held && !holds(&member.revoking, topic, partition) {
                     is_waiting = true;

@@ -46,6 +46,7 @@ const TOPIC_BYTES: usize = 24;
 const PARTITION_BYTES: usize = 10;
 
 impl ConsumerEntry {
+    /// The group's entry. `metadata_hash` is the hash of the topics that it reads.
     pub(crate) fn epoch(epoch: i32, metadata_hash: i64) -> ConsumerEntry {
         ConsumerEntry::Group(Some(ConsumerGroupMetadataValue { epoch, metadata_hash, ..Default::default() }))
     }
@@ -112,6 +113,7 @@ impl ConsumerEntry {
     /// Its estimated size, without the frame of a record.
     pub(crate) fn estimated_bytes(&self) -> usize {
         match self {
+            // These have a small fixed size, which the estimate for the frame covers.
             ConsumerEntry::Group(_) | ConsumerEntry::TargetEpoch(_) => 0,
             ConsumerEntry::PartitionMetadata(value) => {
                 let mut bytes = 0;
@@ -134,6 +136,7 @@ impl ConsumerEntry {
             }
             ConsumerEntry::Regex(regex, value) => {
                 let topics = value.iter().flat_map(|value| &value.topics);
+                // Each name has four bytes for its length.
                 regex.len() + topics.map(|topic| topic.len() + 4).sum::<usize>()
             }
         }
@@ -145,6 +148,7 @@ fn partitions_bytes(partitions: &[i32]) -> usize {
     TOPIC_BYTES + partitions.len() * PARTITION_BYTES
 }
 
+/// The estimated size of a member's metadata. Each string or byte array in a list has four bytes for its length.
 fn metadata_bytes(value: &ConsumerGroupMemberMetadataValue) -> usize {
     let text = |text: &Option<Str>| text.as_ref().map_or(0, |text| text.len());
     let classic = value.classic_member_metadata.iter().flat_map(|classic| &classic.supported_protocols);

@@ -2,6 +2,10 @@
 //!
 //! A member with a held heartbeat is reconciled as if it had just sent it. So a change reaches all such members in one
 //! decision, or in a few if the records do not fit into one.
+//!
+//! A *held heartbeat* is one whose response is delayed until there is a change. The *target* is the assignment computed
+//! for the group's epoch. A *decision* is the handling of one request or timeout, and a `Draft` is its working copy of
+//! the group, whose changes take effect only with `commit_draft`.
 
 use state_machine::Ticket;
 use types::{ErrorCode, Str};
@@ -31,6 +35,7 @@ impl DecisionContext<'_> {
         let durable = self.durable;
         for (group_id, group) in &durable.consumers {
             let has_patterns = group.regexes().next().is_some();
+            // A pattern may match any of the names.
             if !group.is_empty() && (has_patterns || names.iter().any(|name| group.is_subscribed_to(name))) {
                 self.soft.stale_groups.insert(group_id.clone());
                 self.soft.timers.schedule(Timer::Consumers(group_id.clone()), self.now.monotonic);
@@ -41,6 +46,7 @@ impl DecisionContext<'_> {
 
     /// Updates the group's epoch and target, and responds to the held heartbeats that this affects.
     pub(crate) fn reconcile_consumers(&mut self, group_id: &Str) {
+        // A group is stale if its topics may have changed.
         let is_stale = self.soft.stale_groups.remove(group_id.as_str());
         if self.consumer_group(group_id).is_none() {
             return;
@@ -50,8 +56,10 @@ impl DecisionContext<'_> {
         let mut draft = self.draft(group_id);
         if is_stale && !draft.group().is_empty() {
             self.refresh_patterns(&mut draft);
+            // This raises the group epoch if the subscribed topics have changed.
             draft.follow_topics(&topics);
         }
+        // No request can be rejected here. If the target does not fit into memory, the members keep their assignments.
         let target = self.retarget(&mut draft).unwrap_or(Target::Current);
         let (updates, is_complete) = self.reconcile_held_members(&mut draft);
         let has_changed = draft.has_changed();
@@ -65,6 +73,7 @@ impl DecisionContext<'_> {
             return;
         }
         for update in &updates {
+            // A member that must now revoke partitions gets its deadline.
             self.time_revocation(group_id, &update.member_id, &update.before, &update.after);
             self.send_update(group_id, update);
         }
@@ -86,9 +95,11 @@ impl DecisionContext<'_> {
         for pattern in patterns {
             let subscribes =
                 |id: &Str| draft.group().member(id).is_some_and(|member| member.pattern() == Some(&pattern));
+            // A viewer has a member's permissions, and limits the matches to the topics that it may describe.
             let viewer = live.iter().filter(|(id, _)| subscribes(id)).find_map(|(_, member)| member.viewer.as_ref());
             let Some(viewer) = viewer else { continue };
             let topics = super::regex::resolve(&pattern, &self.soft.topics, viewer);
+            // `resolve_pattern` always writes a record, so it is called only if the matches differ.
             if draft.group().regex(&pattern).is_none_or(|resolved| resolved.topics != topics) {
                 self.resolve_pattern(draft, &pattern, viewer);
             }
@@ -102,6 +113,7 @@ impl DecisionContext<'_> {
         let target_epoch = draft.group().target_epoch;
         let live = self.soft.consumers.get(draft.id.as_str()).into_iter().flatten();
         for (member_id, _) in live.filter(|(_, member)| member.held.is_some()) {
+            // Half of the batch limit leaves a margin, because the size is an estimate.
             if draft.estimated_bytes() > self.soft.options.max_record_bytes / 2 {
                 return (updates, false);
             }
@@ -109,8 +121,10 @@ impl DecisionContext<'_> {
             let waiting = draft.group().member(member_id).filter(|member| !member.is_reconciled_to(target_epoch));
             let Some(before) = waiting.cloned() else { continue };
             let change = Change::begin(member_id.clone(), before);
+            let has_subscription_changed = false;
+            let owned = None;
             // A member in an unknown state cannot be held. It gets the error at its next heartbeat.
-            let Ok(after) = self.reconcile(draft, &change, false, None) else { continue };
+            let Ok(after) = self.reconcile(draft, &change, has_subscription_changed, owned) else { continue };
             if after != change.before {
                 updates.push(MemberUpdate { member_id: member_id.clone(), before: change.before, after });
             }
@@ -118,10 +132,12 @@ impl DecisionContext<'_> {
         (updates, true)
     }
 
+    /// Responds to the member's held heartbeat with its new epoch, and with its assignment if that has changed.
     fn send_update(&mut self, group_id: &Str, update: &MemberUpdate) {
         let Some(members) = self.soft.consumers.get_mut(group_id.as_str()) else { return };
         let Some(member) = members.get_mut(update.member_id.as_str()) else { return };
         let Some(ticket) = member.held.take() else { return };
+        // The member gets a short heartbeat interval for a while.
         member.recent_change.note(self.now);
         let timer = Timer::HeldHeartbeat { group: group_id.clone(), member: update.member_id.clone() };
         self.soft.timers.cancel(timer);
@@ -129,6 +145,7 @@ impl DecisionContext<'_> {
         let assigned = partitions_of(&update.after.assigned);
         let is_new_assignment = assigned != partitions_of(&update.before.assigned);
         if is_new_assignment {
+            // The assignment is sent again if the member does not report it as owned in time.
             member.unconfirmed_since = Some(self.now.monotonic);
         }
 

@@ -69,6 +69,7 @@ pub(crate) fn compile(pattern: &str) -> Result<Regex, String> {
     if pattern.len() > MAX_PATTERN_BYTES {
         return Err(format!("it is longer than {MAX_PATTERN_BYTES} bytes"));
     }
+    // That flag would turn the Unicode classes on again.
     if asks_for_unicode(pattern) {
         return Err("the flag u is not supported".to_owned());
     }
@@ -86,6 +87,7 @@ fn asks_for_unicode(pattern: &str) -> bool {
         }
 
         let rest = &pattern[question_mark + 1..];
+        // These are the flag letters of the `regex` crate, and the sign that negates them.
         let after_flags = rest.trim_start_matches(|flag| "imsRUux-".contains(flag));
         let flags = &rest[..rest.len() - after_flags.len()];
         if after_flags.starts_with([':', ')']) && flags.contains('u') {

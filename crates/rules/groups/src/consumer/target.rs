@@ -2,6 +2,9 @@
 //!
 //! Two targets are at least the assignment interval apart. If many members join at once, each is admitted at its own
 //! heartbeat, but one target is computed for all of them.
+//!
+//! The *target* is the assignment that the members should reach. A `Draft` is a working copy of the group, to which
+//! each written entry is applied at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,9 +33,13 @@ pub(crate) enum Target {
 
 impl Draft<'_> {
     /// Raises the group epoch, which starts a rebalance.
+    /// `member_id` is the member that has caused it, for the event in the broker's log.
     pub(crate) fn bump_epoch(&mut self, topics: &Topics, reason: RebalanceReason, member_id: Option<&Str>) {
         let group = self.group();
+        // The hash is stored with the epoch, so that `follow_topics` can detect a change of the topics.
         let hash = topics.hash_of(&group.subscribed_topics());
+        // After an overflow the epoch starts again, because zero and negative epochs mean a join or a leave in
+        // requests.
         let epoch = group.epoch.max(INITIAL_EPOCH).checked_add(1).unwrap_or(INITIAL_EPOCH);
         self.write(ConsumerEntry::epoch(epoch, hash));
         self.rebalance = Some((reason, member_id.cloned()));
@@ -51,7 +58,9 @@ impl Draft<'_> {
         let group = self.group();
         let since_ms = wall_ms.saturating_sub(group.target_timestamp);
         // A clock that was set back must not keep a group waiting.
+        // A timestamp of zero means that no target was computed recently.
         let is_recent = group.target_timestamp != 0 && (0..options.assignment_interval_ms.into()).contains(&since_ms);
+        // The first target is never delayed.
         if is_recent && !group.is_empty() && group.has_targets() {
             return Target::DueInMs(i64::from(options.assignment_interval_ms) - since_ms);
         }
@@ -77,10 +86,10 @@ type Subscribed = (BTreeSet<Str>, Option<Str>);
 fn spec_of(group: &ConsumerGroup, topics: &Topics) -> AssignmentSpec {
     let mut spec = AssignmentSpec::default();
     // Most members have the same subscription, so each distinct one is resolved only once.
-    let mut known: BTreeMap<Subscribed, BTreeSet<Uuid>> = BTreeMap::new();
+    let mut ids_by_subscription: BTreeMap<Subscribed, BTreeSet<Uuid>> = BTreeMap::new();
     for (id, member) in group.members() {
         let key = (member.topics.clone(), member.pattern().cloned());
-        let ids = known.entry(key).or_insert_with(|| {
+        let ids = ids_by_subscription.entry(key).or_insert_with(|| {
             let mut ids = BTreeSet::new();
             for topic in group.topics_of(member).iter().filter_map(|name| topics.topic(name)) {
                 ids.insert(topic.id);

@@ -77,6 +77,7 @@ impl Topics {
         if bytes.is_empty() { 0 } else { XxHash3_64::oneshot(&bytes) as i64 }
     }
 
+    /// The hash of one topic. The layout of its input must stay exactly Kafka's.
     fn topic_hash(&self, topic: &TopicFacts) -> u64 {
         let mut bytes = vec![TOPIC_HASH_VERSION];
         let id = topic.id.to_bytes();
@@ -92,6 +93,7 @@ impl Topics {
             let mut racks = self.0.racks(topic.id, partition);
             racks.sort();
             for rack in racks {
+                // Kafka's layout has a rack's length both before and after its text.
                 bytes.extend((rack.encode_utf16().count() as i32).to_le_bytes());
                 put_text(&mut bytes, &rack);
             }

@@ -2,6 +2,8 @@
 //!
 //! The members keep their assignments, and use the classic protocol until each is restarted. The generation continues
 //! as the epoch. Members with a waiting join or sync must rejoin.
+//!
+//! A `Draft` is a working copy of the new group. Its records take effect only when the caller commits it.
 
 use types::{ErrorCode, Str};
 
@@ -26,6 +28,7 @@ impl DecisionContext<'_> {
         };
 
         draft.write_beside(GroupRecord::group_tombstone(&group_id));
+        // A classic group without members is only deleted, whatever the migration policy is.
         let live = self.soft.groups.get(group_id.as_str());
         let Some(live) = live.filter(|group| group.state() != GroupState::Empty) else { return Ok(()) };
 
@@ -52,10 +55,13 @@ impl DecisionContext<'_> {
         let epoch =
             if live.state() == GroupState::Stable { live.generation } else { live.generation.saturating_add(1) };
         draft.write(ConsumerEntry::epoch(epoch, hash));
+        // Each member's target is the assignment that it has, so the upgrade itself moves no partition.
         for (id, member) in &members {
             draft.write(ConsumerEntry::target(id, &partitions_of(&member.assigned)));
         }
-        draft.write(ConsumerEntry::target_epoch(live.generation, 0));
+        // With this timestamp, the assignment interval does not delay the next target.
+        let long_ago_ms = 0;
+        draft.write(ConsumerEntry::target_epoch(live.generation, long_ago_ms));
         for (id, member) in &members {
             draft.write(ConsumerEntry::assignment(id, member));
         }
@@ -67,6 +73,7 @@ impl DecisionContext<'_> {
         let Some(mut classic) = self.soft.groups.remove(group_id.as_str()) else { return };
         classic.cancel_timers(&mut self.soft.timers);
 
+        // `abandon` returns each waiting request with a placeholder response of its type.
         let mut waiting = Vec::new();
         classic.abandon(&mut waiting);
         for (ticket, answer) in waiting {
@@ -103,8 +110,10 @@ fn members_of(classic: &ClassicGroup, topics: &Topics) -> Result<Vec<(Str, Consu
             return Err(CUSTOM);
         }
 
+        // The consumer protocol names topics by id. Partitions of deleted topics are dropped.
         let by_name = assignment.topics.into_iter();
         let by_id = collect(by_name.filter_map(|(name, numbers)| Some((topics.topic(&name)?.id, numbers))));
+        // Each partition is stored with the epoch since which the member has owned it.
         let epoch = classic.generation;
         let assigned: HeldPartitions = by_id
             .into_iter()

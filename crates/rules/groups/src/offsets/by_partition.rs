@@ -64,6 +64,7 @@ impl<T> ByPartition<T> {
 
     /// The groups that have this topic, with its partitions.
     pub(crate) fn of_topic<'a>(&'a self, topic: &'a Str) -> impl Iterator<Item = (&'a Str, &'a BTreeMap<i32, T>)> {
+        // The empty name sorts first, so the range begins at the topic's first group.
         let from_topic = self.readers.range((topic.clone(), Str::EMPTY)..);
         let readers = from_topic.take_while(move |(read_topic, _)| read_topic == topic);
         readers.filter_map(|(topic, group)| Some((group, self.groups.get(group)?.get(topic)?)))
@@ -80,8 +81,10 @@ impl<T> ByPartition<T> {
 }
 
 impl<T: WithText> ByPartition<T> {
+    /// Sets a value, and updates the index and the memory estimate.
     pub(crate) fn insert(&mut self, group: &Str, topic: &Str, partition: i32, value: T) {
         let (group, topics) = child(&mut self.groups, group);
+        // Empty entries are never kept, so this one was just created.
         if topics.is_empty() {
             self.bytes += GROUP_BYTES + group.len();
         }
@@ -98,6 +101,7 @@ impl<T: WithText> ByPartition<T> {
         }
     }
 
+    /// Removes a value, and its topic and its group if they become empty.
     pub(crate) fn remove(&mut self, group: &str, topic: &str, partition: i32) -> Option<T> {
         let topics = self.groups.get_mut(group)?;
         let partitions = topics.get_mut(topic)?;

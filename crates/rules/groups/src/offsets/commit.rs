@@ -115,8 +115,10 @@ impl Owned {
 }
 
 impl DecisionContext<'_> {
+    /// Writes a record for each acceptable offset, and responds with a result for each partition.
     pub(crate) fn commit_offsets(&mut self, ticket: Ticket, command: CommitOffsets) {
         let mut records = Vec::new();
+        // The partitions are processed even after a failed check, because the response must list them all.
         let checked = self.check_commit(&command);
         let owned = checked.as_ref().ok().and_then(Option::as_ref);
         let mut topics = Vec::with_capacity(command.topics.len());
@@ -146,8 +148,10 @@ impl DecisionContext<'_> {
     /// Whether these offsets fit into the memory limit. One that replaces an offset and has no longer metadata needs no
     /// memory, except while its transaction is open. New offsets have a lower limit, which reserves memory for that.
     fn has_memory_for(&self, command: &CommitOffsets, records: &[GroupRecord], size: usize) -> bool {
+        // In the worst case, each offset creates a new group and a new topic in the map.
         let worst_case = self.soft.usage.offset_bytes().saturating_add(size + records.len() * MAX_ENTRY_BYTES);
         let limit = self.soft.options.max_offset_bytes;
+        // `for_newcomers` is seven eighths of the limit.
         if worst_case <= for_newcomers(limit) {
             return true;
         }
@@ -165,22 +169,27 @@ impl DecisionContext<'_> {
 
     /// Checks a commit. A commit also shows that its member is alive, and must not wait behind the member's held
     /// heartbeat.
+    /// That is a heartbeat whose response the coordinator is delaying. `Some` limits the commit to certain partitions,
+    /// because its member epoch is old.
     fn check_commit(&mut self, command: &CommitOffsets) -> Result<Option<Owned>, ErrorCode> {
         if command.transaction.is_some() && command.group_id.is_empty() {
             return Err(ErrorCode::InvalidGroupId);
         }
+        // The error is retriable, and the retry finds a new group when the deletion is complete.
         if self.soft.is_being_deleted(&command.group_id) {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
 
         if let Some(consumers) = self.consumer_group(&command.group_id) {
-            let scope = consumers.check_commit(command);
+            let checked = consumers.check_commit(command);
+            // The held heartbeat gets its response even if the commit is rejected.
             self.release_consumer(&command.group_id, &command.member_id);
-            return Ok(scope?.map(Box::new).map(Owned::Partitions));
+            return Ok(checked?.map(Box::new).map(Owned::Partitions));
         }
         if let Some(streams) = self.streams_group(&command.group_id) {
             return Ok(streams.check_commit(command)?.map(Owned::Tasks));
         }
+        // A share group keeps its positions at the share coordinators, and has no committed offsets.
         if self.share_group(&command.group_id).is_some() {
             return Err(ErrorCode::GroupIdNotFound);
         }
@@ -188,8 +197,11 @@ impl DecisionContext<'_> {
         Ok(None)
     }
 
+    /// Checks a commit to a classic group. Outside a transaction, an accepted commit also restarts the member's
+    /// session.
     fn check_classic_commit(&mut self, command: &CommitOffsets) -> Result<(), ErrorCode> {
         let is_transactional = command.transaction.is_some();
+        // Only a group with members or joining clients has in-memory state.
         let Some(mut group) = self.live_group(&command.group_id) else { return self.check_empty_commit(command) };
         let state = group.group.state();
         if command.generation < 0 && state == GroupState::Empty {
@@ -202,14 +214,17 @@ impl DecisionContext<'_> {
             return if is_transactional { Ok(()) } else { Err(ErrorCode::UnknownMemberId) };
         }
         group.group.validate_member(&command.member_id, command.instance_id.as_deref())?;
+        // `canary::planted` enables a deliberate bug, and is true only in tests.
         if command.generation != group.group.generation && !types::canary::planted("stale-commit-taken") {
             return Err(ErrorCode::IllegalGeneration);
         }
+        // A producer sends this commit, so it does not show that the member is alive.
         if is_transactional {
             return Ok(());
         }
 
         group.complete_held_heartbeat(&command.member_id, ErrorCode::None);
+        // The member has the new generation, but not its assignment yet.
         if state == GroupState::CompletingRebalance {
             return Err(ErrorCode::RebalanceInProgress);
         }
@@ -220,6 +235,7 @@ impl DecisionContext<'_> {
     /// The same for a group without members, or one that does not exist.
     fn check_empty_commit(&self, command: &CommitOffsets) -> Result<(), ErrorCode> {
         let exists = self.has_group(&command.group_id);
+        // A commit without a generation comes from a client that is no member, and may create the group.
         if command.generation < 0 {
             let has_capacity = exists || self.has_capacity_for_group();
             return if has_capacity { Ok(()) } else { Err(ErrorCode::PolicyViolation) };
@@ -263,8 +279,11 @@ impl DecisionContext<'_> {
         CommittedTopic { name: topic.name.clone(), topic_id: topic.topic_id, partitions: results }
     }
 
+    /// The record that stores one partition's offset.
     fn commit_record(&self, command: &CommitOffsets, topic: &CommitTopic, partition: &CommitPartition) -> GroupRecord {
         let now_ms = self.now.wall_ms;
+        // `LOCAL` and `RESET` are markers in place of a leader epoch, for a commit without one to a mirrored topic.
+        // They become flags, and the epoch is stored as -1. `order` is set when the record is applied.
         let offset = OffsetAndMetadata {
             offset: partition.offset,
             leader_epoch: partition.leader_epoch.max(types::NO_EPOCH),

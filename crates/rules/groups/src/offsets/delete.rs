@@ -64,6 +64,8 @@ impl DecisionContext<'_> {
     }
 
     /// One tombstone for each offset, however often it is named.
+    /// Deletes the named offsets, except in topics that the group reads. Fails as a whole if the tombstones do not fit
+    /// into one batch.
     fn delete_unread(&mut self, command: &DeleteOffsets) -> Result<Vec<DeletedOffsets>, ErrorCode> {
         let group_id = &command.group_id;
         let named = command.topics.iter().map(|(name, _)| name);
@@ -72,6 +74,7 @@ impl DecisionContext<'_> {
         let consumers = self.consumer_group(group_id);
         let streams = self.streams_group(group_id);
         let committed = self.durable.offsets.group(group_id);
+        // Pending offsets belong to open transactions. A tombstone removes them too.
         let pending = self.durable.pending.group(group_id);
 
         let mut to_delete = BTreeSet::new();
@@ -111,6 +114,7 @@ impl GroupCoordinator {
         let committed = self.offsets.group(group_id).into_iter().flatten().flat_map(move |(topic, offsets)| {
             offsets.keys().map(move |&partition| GroupRecord::offset_tombstone(group_id, topic, partition))
         });
+        // A tombstone also drops the pending offsets of its partition, so only the other partitions need one more.
         let pending = self.pending.group(group_id).into_iter().flatten().flat_map(move |(topic, open)| {
             let uncommitted = move |&&partition: &&i32| self.offsets.get(group_id, topic, partition).is_none();
             let open = open.keys().filter(uncommitted);

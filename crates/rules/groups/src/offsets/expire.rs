@@ -9,6 +9,9 @@
 //!
 //! An offset that was committed with an expiry time expires at that time. An offset with a pending transactional commit
 //! does not expire.
+//!
+//! A *decision* is the handling of one request or timeout. Its records are appended as one batch, which a `WriteBudget`
+//! limits. A classic group is *live* while it has in-memory state, which a group with members always has.
 
 use std::collections::BTreeMap;
 
@@ -46,6 +49,7 @@ fn remaining<'a, T>(
     stage: Stage,
     cursor: Option<&ExpiryCursor>,
 ) -> impl Iterator<Item = (&'a Str, &'a T)> + use<'a, T> {
+    // The search has finished an earlier stage, continues this one at the cursor, or has not begun it.
     let first = match cursor {
         Some((cursor_stage, _)) if *cursor_stage > stage => None,
         Some((cursor_stage, group_id)) if *cursor_stage == stage => Some(group_id.clone()),
@@ -89,6 +93,7 @@ impl DecisionContext<'_> {
         let durable = self.durable;
         for (group_id, group) in remaining(&durable.consumers, Stage::Consumer, resumed) {
             let is_read = |topic: &str| group.is_subscribed_to(topic);
+            // An empty group's last target assignment was computed when its last member left.
             let since = if group.is_empty() { Since::Moment(group.target_timestamp) } else { Since::Commit };
             let (mut records, all_expired) = self.expired_offsets(group_id, since, is_read);
             let removes_group = all_expired
@@ -113,8 +118,10 @@ impl DecisionContext<'_> {
     fn expire_streams(&mut self, budget: &mut WriteBudget, resumed: Option<&ExpiryCursor>) -> bool {
         let durable = self.durable;
         for (group_id, _) in remaining(&durable.streams, Stage::Streams, resumed) {
+            // The current decision may have changed or removed the group.
             let Some(group) = self.streams_group(group_id) else { continue };
             let is_read = |topic: &str| group.is_subscribed_to(topic);
+            // An empty group's last target assignment was computed when its last member left.
             let since = if group.is_empty() { Since::Moment(group.target_timestamp) } else { Since::Commit };
             let (mut records, all_expired) = self.expired_offsets(group_id, since, is_read);
             let removes_group = all_expired && group.is_empty() && !durable.pending.has_group(group_id);
@@ -163,6 +170,7 @@ impl DecisionContext<'_> {
         let is_read = |topic: &str| read.contains(topic.as_bytes());
 
         let (mut records, all_expired) = self.expired_offsets(group_id, since, is_read);
+        // An idle group has no members, and no client that has received an id and is about to join.
         if all_expired && !self.durable.pending.has_group(group_id) && live.is_none_or(ClassicGroup::is_idle) {
             records.push(GroupRecord::group_tombstone(group_id));
         }
@@ -208,6 +216,7 @@ impl DecisionContext<'_> {
     }
 }
 
+/// When the retention starts for a classic group with in-memory state.
 fn since_of_live(group: &ClassicGroup) -> Since {
     // A group without a protocol type has never had members.
     if group.protocol_type.is_none() {
@@ -216,13 +225,16 @@ fn since_of_live(group: &ClassicGroup) -> Since {
     match group.state() {
         GroupState::Empty => group.state_timestamp().map_or(Since::Commit, Since::Moment),
         GroupState::Stable if group.uses_consumer_protocol() => Since::Commit,
+        // During a rebalance, or with another protocol type, it is not known which topics the group reads.
         _ => Since::Never,
     }
 }
 
+/// The same for a classic group without in-memory state, which is empty.
 fn since_of_stored(stored: &StoredGroup) -> Since {
     match (&stored.protocol_type, stored.state_timestamp) {
         (Some(_), Some(at)) => Since::Moment(at),
+        // The group has never had members, or its record is too old to have a timestamp.
         _ => Since::Commit,
     }
 }

@@ -138,6 +138,7 @@ impl DecisionContext<'_> {
         }
     }
 
+    /// The offsets of the requested partitions. `committed` has all offsets of the group.
     fn fetch_topic(
         &self,
         group_id: &Str,
@@ -146,6 +147,7 @@ impl DecisionContext<'_> {
         require_stable: bool,
     ) -> FetchedTopic {
         let offsets = committed.and_then(|topics| topics.get(topic.name.as_str()));
+        // An offset counts only for the topic that it was committed for, not for a later one of the same name.
         let topic_id = if topic.topic_id.is_zero() { self.present_id(&topic.name) } else { topic.topic_id };
         let partitions = topic.partitions.iter().map(|&partition| {
             if require_stable && self.durable.pending.is_open(group_id, &topic.name, partition) {
@@ -160,6 +162,7 @@ impl DecisionContext<'_> {
         FetchedTopic { name: topic.name, topic_id: topic.topic_id, partitions }
     }
 
+    /// All offsets of the group, without those of deleted topics whose name was reused.
     fn fetch_all(
         &self,
         group_id: &Str,
@@ -172,6 +175,7 @@ impl DecisionContext<'_> {
             let current = offsets.iter().filter(|(_, offset)| is_same_topic(offset.topic_id, topic_id));
             let partitions: Vec<i32> = current.map(|(&partition, _)| partition).collect();
             if !partitions.is_empty() {
+                // The request has named no topic id, so the response has none either.
                 let topic = FetchTopic { name: name.clone(), topic_id: Uuid::ZERO, partitions };
                 fetched.push(self.fetch_topic(group_id, committed, topic, require_stable));
             }

@@ -51,7 +51,9 @@ pub struct OffsetAndMetadata {
 }
 
 impl OffsetAndMetadata {
+    /// The offset in a record. `order` is the record's sequence number.
     pub(crate) fn from_value(value: &OffsetCommitValue, order: u64) -> OffsetAndMetadata {
+        // This tagged field is Vltava's own, and marks a commit to a mirrored topic.
         let local = value.local_commit();
         OffsetAndMetadata {
             offset: value.offset,

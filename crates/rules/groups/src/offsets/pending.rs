@@ -24,6 +24,7 @@ impl WithText for BTreeSet<i64> {
 }
 
 impl PendingOffsets {
+    /// Adds an offset to the producer's open transaction.
     pub(crate) fn insert(
         &mut self,
         producer: i64,

@@ -1,4 +1,7 @@
 //! Removes the committed offsets of a deleted topic from every group.
+//!
+//! A *decision* is the handling of one request or timeout. Its records are appended as one batch, which a `WriteBudget`
+//! limits.
 
 use state_machine::Ticket;
 use types::{ErrorCode, Str, Uuid};
@@ -24,6 +27,7 @@ impl DecisionContext<'_> {
         self.soft.deleted_topics.extend(topics);
         self.remove_deleted_topics();
 
+        // The limit applies to what is left after this decision's removals.
         let limit = self.soft.options.max_deleted_topics;
         let fits = self.soft.deleted_topics.len() <= limit;
         if !fits {
@@ -38,6 +42,8 @@ impl DecisionContext<'_> {
         let mut budget = WriteBudget::new(&self.soft.options);
         while let Some(topic) = self.soft.deleted_topics.front().cloned() {
             for record in self.durable.topic_tombstones(&topic) {
+                // The written tombstones are applied before the timer fires, so the next step finds only the remaining
+                // offsets.
                 if !budget.admits(&record) {
                     self.soft.timers.schedule(Timer::DeletedTopics, self.now.monotonic);
                     return;
@@ -45,6 +51,7 @@ impl DecisionContext<'_> {
                 self.out.records.push(record);
             }
             self.soft.deleted_topics.pop_front();
+            // The topic is remembered until the next decision, so that the removal can be repeated if the append fails.
             self.soft.cleared_topics.push(topic);
         }
     }
@@ -52,9 +59,11 @@ impl DecisionContext<'_> {
 
 impl GroupCoordinator {
     /// The tombstones for all offsets of a topic, including pending ones.
+    /// Pending offsets belong to open transactions.
     fn topic_tombstones<'t>(&'t self, topic: &'t DeletedTopic) -> impl Iterator<Item = GroupRecord> + 't {
         let committed = self.offsets.of_topic(&topic.name).flat_map(move |(group_id, offsets)| {
             offsets.iter().filter_map(move |(&partition, offset)| {
+                // An offset without a topic id is matched by the name alone.
                 let is_gone = offset.topic_id.is_zero() || offset.topic_id == topic.topic_id;
                 is_gone.then(|| GroupRecord::offset_tombstone(group_id, &topic.name, partition))
             })

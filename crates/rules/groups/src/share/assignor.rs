@@ -17,6 +17,7 @@ pub(super) fn each(partitions: &Partitions) -> impl Iterator<Item = TopicPartiti
 }
 
 /// The initialized partitions of a topic.
+/// Only those can be assigned, because only they have state at the share coordinators.
 pub(super) fn assignable(group: &ShareGroup, topics: &Topics, name: &str) -> Vec<TopicPartition> {
     let Some(topic) = topics.topic(name) else { return Vec::new() };
     let numbers =
@@ -26,6 +27,7 @@ pub(super) fn assignable(group: &ShareGroup, topics: &Topics, name: &str) -> Vec
 
 /// The targets of all members, in the order of their ids. Topics with the same subscribers are balanced together.
 pub(super) fn assign(group: &ShareGroup, topics: &Topics) -> Vec<Partitions> {
+    // A member is identified by its index in the order of the ids.
     let mut subscribers = BTreeMap::<&Str, Vec<usize>>::new();
     for (index, member) in group.members.values().enumerate() {
         for name in member.topics.iter() {
@@ -33,11 +35,13 @@ pub(super) fn assign(group: &ShareGroup, topics: &Topics) -> Vec<Partitions> {
         }
     }
 
+    // A class is a set of subscribers, with the partitions of all topics that exactly these members subscribe to.
     let mut classes = BTreeMap::<Vec<usize>, Vec<TopicPartition>>::new();
     for (name, members) in subscribers {
         classes.entry(members).or_default().extend(assignable(group, topics, name));
     }
 
+    // The members that have each partition in their current target.
     let mut previous = BTreeMap::<TopicPartition, Vec<usize>>::new();
     for (index, id) in group.members.keys().enumerate() {
         for partition in group.targets.get(id).into_iter().flat_map(|target| each(target)) {
@@ -77,6 +81,7 @@ fn balance(
     let mut all_owners = vec![BTreeSet::new(); partitions.len()];
     for (partition, owners) in partitions.iter().zip(&mut all_owners) {
         for member in previous.get(partition).into_iter().flatten() {
+            // A previous owner that is not in this class no longer subscribes to the topic.
             let Some(load) = loads.get_mut(member) else { continue };
             if owners.len() < sharing && (*load < quota || (*load == quota && extras > 0)) {
                 extras -= usize::from(*load == quota);

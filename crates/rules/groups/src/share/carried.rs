@@ -3,6 +3,8 @@
 //! The group first records them with the partitions that it is initializing, so it retries until the share coordinators
 //! have them. A backup consists of such records. The offsets stay afterwards, so that a mirror can tell its own copy
 //! from a position that a consumer or an operator has changed.
+//!
+//! A *mirror* copies topics and groups from another cluster. A `Draft` is a working copy of the group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,6 +44,7 @@ fn unmarked(stored: Offset) -> Offset {
 }
 
 impl StateTopics {
+    /// Stores the offsets, and marks their partitions as initializing, also those that were initialized before.
     fn carry(&mut self, topics: &CarriedOffsets, name_of: impl Fn(Uuid) -> Str) {
         for (&id, topic) in topics.iter().filter(|(_, topic)| !topic.offsets.is_empty()) {
             let stored = self.carried.entry(id).or_default();
@@ -61,6 +64,8 @@ impl StateTopics {
 
     /// The start offset for a partition without state. In a carried topic, the group may have had a position that did
     /// not arrive, so `share.auto.offset.reset=latest` could skip records.
+    /// So a partition of such a topic starts at 0 unless it has a carried offset. In other topics the result is
+    /// `NO_OFFSET`, which leaves the choice to that setting.
     pub(super) fn first_offset(&self, id: Uuid, partition: i32) -> Offset {
         self.carried.get(&id).map_or(NO_OFFSET, |topic| topic.offsets.get(&partition).copied().map_or(0, unmarked))
     }
@@ -104,11 +109,13 @@ impl ShareGroup {
     pub fn backup_records(&self, group_id: &Str, offsets: &BTreeMap<(Uuid, i32), Offset>) -> [GroupRecord; 2] {
         let mut carried = CarriedOffsets::new();
         for (&(id, number), &offset) in offsets {
+            // A generation of -1 means that the offsets belong to no mirror.
             let topic = carried.entry(id).or_insert_with(|| CarriedTopic { generation: -1, ..Default::default() });
             topic.offsets.insert(number, offset);
         }
         let mut topics = StateTopics::default();
         topics.carry(&carried, |id| self.topics.names.get(&id).cloned().unwrap_or_default());
+        // The hash of the subscribed topics is 0, because the group has no members.
         [Entry::Group(Some((INITIAL_EPOCH, 0))), Entry::Topics(Some(Arc::new(topics)))]
             .map(|entry| GroupRecord::Share(ShareRecord { group: group_id.clone(), entry }))
     }
@@ -129,6 +136,7 @@ impl ShareRecord {
                 topic.offsets.iter().filter_map(|(&number, &offset)| Some((number, offset.min(end_of(id, number)?))));
             topic.offsets = limited.collect();
         }
+        // Rebuilding the state also drops the removed partitions from those that are initializing.
         let mut new = StateTopics::default();
         new.carry(&carried, |id| old.names.get(&id).cloned().unwrap_or_default());
         *old = Arc::new(new);
@@ -151,6 +159,7 @@ impl GroupCoordinator {
 }
 
 impl DecisionContext<'_> {
+    /// Sets the start offsets of a group without members. The response follows when the share coordinators have them.
     /// Creates the group if it does not exist.
     pub(super) fn carry_share_offsets(
         &mut self,
@@ -160,6 +169,7 @@ impl DecisionContext<'_> {
     ) -> Result<(), Refusal> {
         let mut draft = self.open_share(group_id)?;
         self.check_idle(&draft)?;
+        // A topic's old state is still being deleted, so the caller gets a retriable error.
         if topics.keys().any(|id| draft.group.topics.deleting.contains(id)) {
             return Err(ErrorCode::CoordinatorLoadInProgress.into());
         }

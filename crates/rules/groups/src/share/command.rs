@@ -1,4 +1,7 @@
 //! The commands, responses and settings of share groups.
+//!
+//! An *order* is a set of requests to the share coordinators. The *driver*, the broker's code that runs this
+//! coordinator, sends them and reports the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

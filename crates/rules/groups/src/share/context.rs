@@ -1,4 +1,7 @@
 //! Drafts of share groups within a decision, and the in-memory state of an active group.
+//!
+//! A *decision* is the handling of one request or timeout. *Share state* is a group's delivery state in a partition,
+//! which the share coordinators keep.
 
 use std::sync::Arc;
 
@@ -46,12 +49,15 @@ impl Draft {
         self.records.push(GroupRecord::Share(ShareRecord { group: self.id.clone(), entry }));
     }
 
+    /// Raises the group epoch, and stores the hash of the subscribed topics with it, which later shows if they have
+    /// changed.
     pub(super) fn bump_epoch(&mut self, topics: &Topics) {
         let epoch = self.group.epoch.max(self.group.target_epoch).max(INITIAL_EPOCH).saturating_add(1);
         self.write(Entry::Group(Some((epoch, topics.hash_of(self.group.subscribed_topics())))));
     }
 
     /// Writes the state topics if `change` changes them.
+    /// They record which partitions have share state, or are about to get or lose it.
     pub(super) fn change_topics(&mut self, change: impl FnOnce(&mut StateTopics)) {
         let mut topics = StateTopics::clone(&self.group.topics);
         change(&mut topics);
@@ -95,6 +101,7 @@ impl DecisionContext<'_> {
     }
 
     /// Adds a draft's records to the decision.
+    /// Fails if they exceed the batch size or the memory limit, which is lower for a join.
     pub(super) fn commit_share(&mut self, mut draft: Draft, is_join: bool) -> Result<(), Refusal> {
         if draft.records.is_empty() {
             return Ok(());
@@ -103,11 +110,13 @@ impl DecisionContext<'_> {
         let growth = draft.group.bytes().saturating_sub(self.share_group(&draft.id).map_or(0, ShareGroup::bytes));
         self.check_limits(&draft.id, &draft.records, growth, is_join)?;
 
+        // The event is for the broker's log. A member that was removed is only in the group before the draft.
         if let Some((reason, member_id)) = &draft.rebalance {
             let event = EventKind::ShareRebalance { epoch: draft.group.epoch, reason: *reason };
             self.soft.events.push(&draft.id, Some(member_id), event);
             let before = self.share_group(&draft.id).and_then(|group| group.members.get(member_id));
             let member = draft.group.members.get(member_id).or(before);
+            // Members of share groups have no rebalance timeout.
             let client = member.map(|member| crate::MemberClient::new(&member.client_id, &member.client_host, None));
             self.soft.events.identify(member_id, client);
         }
@@ -122,6 +131,8 @@ impl DecisionContext<'_> {
         for member_id in group.members.keys() {
             self.restart_share_session(group_id, member_id);
         }
+        // The previous coordinator may have left work unfinished: a deletion, or start offsets from a restore or a
+        // mirror that are still arriving.
         if !group.members.is_empty() || !group.topics.deleting.is_empty() || group.topics.arriving().next().is_some() {
             self.recheck_share(group_id);
         }
@@ -139,6 +150,7 @@ impl DecisionContext<'_> {
         self.soft.timers.schedule(Timer::ShareState(group_id.clone()), self.now.monotonic);
     }
 
+    /// Schedules a check of the groups that subscribe to one of these topics, or whose topics have gained partitions.
     pub(crate) fn share_topics_changed(&mut self, names: &[Str]) {
         for (group_id, group) in &self.durable.shares {
             let subscribed = group.subscribed_topics();

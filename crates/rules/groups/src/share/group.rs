@@ -69,6 +69,7 @@ pub(super) struct StateTopics {
 }
 
 impl StateTopics {
+    /// Forgets a topic. Returns its name, or `None` if it was unknown.
     pub(super) fn remove(&mut self, id: &Uuid) -> Option<Str> {
         self.initializing.remove(id);
         self.initialized.remove(id);
@@ -107,9 +108,11 @@ impl ShareGroup {
         self.members.values().flat_map(|member| member.topics.iter()).collect()
     }
 
+    /// Applies a record's entry, and updates the memory estimate.
     /// Each key has a place of its own, so the order of keys in a compacted log does not matter.
     pub(super) fn apply(&mut self, entry: &Entry) {
         let replaced = match entry.clone() {
+            // These two have a fixed size, so they return before the estimate is updated.
             Entry::Group(value) => return (self.epoch, self.metadata_hash) = value.unwrap_or_default(),
             Entry::TargetEpoch(value) => return (self.target_epoch, self.target_timestamp) = value.unwrap_or_default(),
             Entry::Member(id, value) => Entry::Member(id.clone(), put(&mut self.members, id, value)),
@@ -121,6 +124,7 @@ impl ShareGroup {
     }
 }
 
+/// The approximate memory of an entry's content.
 fn memory(entry: &Entry) -> usize {
     match entry {
         _ if entry.is_tombstone() => 0,
@@ -129,6 +133,7 @@ fn memory(entry: &Entry) -> usize {
     }
 }
 
+/// Sets the value, or removes it for `None`. Returns the previous one.
 fn put<V: Clone>(map: &mut SharedMap<Str, V>, id: Str, value: Option<V>) -> Option<V> {
     match value {
         Some(value) => map.insert(id, value),

@@ -1,6 +1,9 @@
 //! ShareGroupHeartbeat (76): a member joins, gets its partitions, leaves or times out.
 //!
 //! Only heartbeats compute assignments. A group that is changing can have a short heartbeat interval (`holding.rs`).
+//!
+//! A `Draft` is a working copy of the group, whose changes take effect only with `commit_share`. A member's *target* is
+//! the assignment that was computed for it. *Share state* is what the share coordinators keep for each partition.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,6 +24,7 @@ const JOINS: i32 = 0;
 const LEAVES: i32 = -1;
 
 impl DecisionContext<'_> {
+    /// Updates the member, computes new targets if they are due, and returns the member's epoch and assignment.
     pub(super) fn share_heartbeat(&mut self, group_id: &Str, request: &ShareHeartbeat) -> Result<ShareAnswer, Refusal> {
         validate(group_id, request)?;
 
@@ -36,10 +40,12 @@ impl DecisionContext<'_> {
 
         let live = self.soft.shares.get(&group_id);
         let topics = &self.soft.topics;
+        // An administrator's request or a mirror's is waiting for the share coordinators, so the member must retry.
         if live.is_some_and(|live| live.waiting().is_some()) {
             return Err(Refusal::new(ErrorCode::CoordinatorLoadInProgress, "The group's offsets are being changed."));
         }
 
+        // The comparison is skipped while `is_current` shows that nothing has changed since the last heartbeat.
         let is_stale = !live.is_some_and(|live| live.is_current) && has_other_topics(&draft.group, topics);
         let reason = draft.update_member(&member_id, request).or(is_stale.then_some(RebalanceReason::TopicsChanged));
         if let Some(reason) = reason {
@@ -55,6 +61,7 @@ impl DecisionContext<'_> {
         self.commit_share(draft, joins)?;
         self.restart_share_session(&group_id, &member_id);
         if reason.is_some() {
+            // A new subscription may include partitions whose share state must be initialized.
             self.recheck_share(&group_id);
         }
 
@@ -62,15 +69,17 @@ impl DecisionContext<'_> {
         let live = self.soft.shares.entry(group_id).or_default();
         live.is_current = true;
         if has_changed || is_assigning {
+            // The members get a short heartbeat interval for a while, if `holding` allows that for their client.
             live.recent_change.note(self.now);
         }
 
-        // A member with the previous epoch has missed a response.
-        let is_unknown = is_new || request.topics.is_some() || request.member_epoch != assignment.epoch;
+        // A member with the previous epoch has missed a response. One that sends its topics gets its assignment again
+        // too.
+        let sends_assignment = is_new || request.topics.is_some() || request.member_epoch != assignment.epoch;
         Ok(ShareAnswer::Heartbeat {
             member_epoch: assignment.epoch,
             interval_ms: live.recent_change.interval_ms(self.now, holding, options.heartbeat_interval_ms, members),
-            assignment: is_unknown.then(|| Arc::unwrap_or_clone(assignment.partitions)),
+            assignment: sends_assignment.then(|| Arc::unwrap_or_clone(assignment.partitions)),
         })
     }
 
@@ -79,11 +88,12 @@ impl DecisionContext<'_> {
         let Ok(draft) = self.share_draft(group_id) else { return };
         match self.remove_share_member(draft, member_id, RebalanceReason::TimedOut(Timeout::Session)) {
             Ok(()) => self.soft.events.push(group_id, Some(member_id), EventKind::MemberTimedOut(Timeout::Session)),
-            // The tombstones exceed `max.message.bytes`, which an operator may raise.
+            // The tombstones exceed `max.message.bytes`, which an operator may raise. The next timeout tries again.
             Err(_) => self.restart_share_session(group_id, member_id),
         }
     }
 
+    /// Deletes the member's records, and raises the group epoch.
     fn remove_share_member(&mut self, mut draft: Draft, id: &Str, reason: RebalanceReason) -> Result<(), Refusal> {
         // Kafka's replay requires this order.
         draft.write(Entry::Assignment(id.clone(), None));
@@ -92,7 +102,8 @@ impl DecisionContext<'_> {
         draft.bump_epoch(&self.soft.topics);
         draft.rebalance = Some((reason, id.clone()));
         let group = draft.id.clone();
-        self.commit_share(draft, false)?;
+        let is_join = false;
+        self.commit_share(draft, is_join)?;
         self.recheck_share(&group);
         self.soft.timers.cancel(Timer::ShareSession { group, member: id.clone() });
         Ok(())
@@ -104,6 +115,8 @@ impl Draft {
     fn update_member(&mut self, id: &Str, request: &ShareHeartbeat) -> Option<RebalanceReason> {
         let old = self.group.members.get(id).cloned();
         let topics = request.topics.as_ref().map(|names| Arc::new(names.iter().map(Str::detached).collect()));
+        // A field that the request omits keeps its value. Strings are detached, which copies them out of the request's
+        // buffer.
         let new = ShareMember {
             rack_id: request.rack_id.as_ref().map(Str::detached).or_else(|| old.as_ref()?.rack_id.clone()),
             client_id: request.client_id.detached(),
@@ -122,6 +135,7 @@ impl Draft {
     /// Brings the targets to the group epoch. A group that reads nothing does not wait for the assignment interval.
     fn update_targets(&mut self, topics: &Topics, options: &ShareOptions, wall_ms: i64) {
         let group = self.group.clone();
+        // A timestamp in the future is not recent, so a clock that was set back delays nothing.
         let is_recent =
             (0..options.assignment_interval_ms.into()).contains(&wall_ms.saturating_sub(group.target_timestamp));
         if group.epoch <= group.target_epoch || (is_recent && group.targets.values().any(|target| !target.is_empty())) {
@@ -136,6 +150,7 @@ impl Draft {
     }
 
     /// Gives the member its target, without topics that it has dropped since. Also returns whether that is a change.
+    /// `has_rebalanced` means that this heartbeat has raised the group epoch.
     fn reconcile(&mut self, id: &Str, topics: &Topics, has_rebalanced: bool) -> (ShareAssignment, bool) {
         let old = self.group.assignments.get(id).cloned().unwrap_or_default();
         let epoch = self.group.target_epoch;
@@ -164,6 +179,7 @@ fn has_other_topics(group: &ShareGroup, topics: &Topics) -> bool {
     let names = group.subscribed_topics();
     let wanted: BTreeSet<_> = names.iter().flat_map(|name| assignable(group, topics, name)).collect();
     let assigned: BTreeSet<_> = group.targets.values().flat_map(|target| each(target)).collect();
+    // While a new target is outstanding, the partitions are expected to differ.
     (group.epoch <= group.target_epoch && wanted != assigned) || topics.hash_of(names) != group.metadata_hash
 }
 
@@ -198,6 +214,7 @@ fn find_member(
             let message = format!("Member {} is not a member of group {}.", request.member_id, draft.id);
             Err(Refusal::new(ErrorCode::UnknownMemberId, message))
         } else if group.members.len() >= options.max_group_size {
+            // This counts the rejection for the operator. The zero means that the limit that would suffice is unknown.
             rejections.note_for(&limits::SHARE_MEMBERS, &draft.id, 0);
             let message = format!("The share group has {} members (group.share.max.size).", options.max_group_size);
             Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message))
@@ -205,8 +222,10 @@ fn find_member(
             Ok(request.member_id.detached())
         };
     };
+
     let (epoch, previous) =
         group.assignments.get(id).map_or((JOINS, JOINS), |assignment| (assignment.epoch, assignment.previous_epoch));
+    // The previous epoch is accepted, because the response with the new one may have been lost.
     if ![JOINS, LEAVES, epoch, previous].contains(&received) {
         let message = format!("The member epoch is {epoch}, not {received}. The member must rejoin.");
         return Err(Refusal::new(ErrorCode::FencedMemberEpoch, message));

@@ -1,6 +1,9 @@
 //! Administration of an empty share group: altering and deleting its offsets, and deleting the group.
 //!
 //! No member can join until the share coordinators have responded.
+//!
+//! A `Draft` is a working copy of the group. An *order* is a set of requests to the share coordinators, and the
+//! administrator's request gets its response when the order is done.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,6 +17,7 @@ use crate::consumer::Refusal;
 use crate::coordinator::DecisionContext;
 
 impl DecisionContext<'_> {
+    /// Sets new start offsets, by topic id and partition.
     /// Creates the group if it does not exist.
     pub(super) fn alter_share_offsets(
         &mut self,
@@ -23,11 +27,13 @@ impl DecisionContext<'_> {
     ) -> Result<(), Refusal> {
         let mut draft = self.open_share(group_id)?;
         self.check_idle(&draft)?;
+        // A topic's old state is still being deleted, so the client gets a retriable error.
         if offsets.keys().any(|(id, _)| draft.group.topics.deleting.contains(id)) {
             return Err(ErrorCode::CoordinatorLoadInProgress.into());
         }
         // The new state epoch fences leaders that still have the old state.
         draft.bump_epoch(&self.soft.topics);
+        // If a mirror copies this group's offsets from another cluster, it must not undo the reset.
         draft.change_topics(|state| {
             for &(id, number) in offsets.keys() {
                 state.mark_reset(id, number);
@@ -36,6 +42,7 @@ impl DecisionContext<'_> {
         self.order_initialization(draft, offsets, Some(ticket))
     }
 
+    /// Deletes the group's share state in these topics, or in all for `None`.
     pub(super) fn delete_share_offsets(
         &mut self,
         ticket: Ticket,
@@ -49,9 +56,11 @@ impl DecisionContext<'_> {
     }
 
     /// Deletes a group whose offsets are deleted. Returns `None` if the decision is full.
+    /// A decision is the handling of one request or timeout, and `budget` limits the size of its records.
     pub(crate) fn delete_share_group(&mut self, group_id: &Str, budget: &mut WriteBudget) -> Option<ErrorCode> {
         let mut draft = match self.share_draft(group_id).and_then(|draft| self.check_idle(&draft).map(|()| draft)) {
             Ok(draft) if draft.group.topics.names.is_empty() => draft,
+            // The group still has share state, which the broker deletes first. The error is retriable.
             Ok(_) => return Some(ErrorCode::CoordinatorLoadInProgress),
             Err(refusal) => return Some(refusal.code),
         };
@@ -59,15 +68,18 @@ impl DecisionContext<'_> {
         for entry in [Entry::TargetEpoch(None), Entry::Topics(None), Entry::Group(None)] {
             draft.write(entry);
         }
+        // The three tombstones are small, and are written together if the budget admits the first.
         if draft.records.iter().take_while(|record| budget.admits(record)).count() == 0 {
             return None;
         }
         self.out.records.append(&mut draft.records);
         self.soft.shares.remove(group_id);
+        // `None` hides the group from the rest of this decision.
         self.share_drafts.insert(draft.id, None);
         Some(ErrorCode::None)
     }
 
+    /// Fails if the group has members, or with a retriable error if an order is running.
     pub(super) fn check_idle(&self, draft: &Draft) -> Result<(), Refusal> {
         if !draft.group.members.is_empty() {
             Err(Refusal::new(ErrorCode::NonEmptyGroup, "The group is not empty. Stop its members first."))

@@ -76,28 +76,30 @@ impl Entry {
         )
     }
 
+    /// An upper estimate of its encoded size.
     pub(super) fn estimated_bytes(&self) -> usize {
-        let of = |partitions: &Partitions| {
-            partitions.values().map(|partition| TOPIC_BYTES + 4 * partition.len()).sum::<usize>()
-        };
+        // A partition number takes four bytes.
+        let partitions_bytes =
+            |partitions: &Partitions| partitions.values().map(|numbers| TOPIC_BYTES + 4 * numbers.len()).sum::<usize>();
         match self {
             Entry::Group(_) | Entry::TargetEpoch(_) | Entry::Topics(None) => 0,
             Entry::Member(id, None) | Entry::Target(id, None) | Entry::Assignment(id, None) => id.len(),
             Entry::Member(id, Some(state)) => {
+                // `TOPIC_BYTES` also serves as a generous overhead for each string.
                 let texts = [id, &state.client_id, &state.client_host]
                     .into_iter()
                     .chain(&state.rack_id)
                     .chain(state.topics.iter());
                 texts.map(|text| TOPIC_BYTES + text.len()).sum()
             }
-            Entry::Target(id, Some(state)) => id.len() + of(state),
-            Entry::Assignment(id, Some(state)) => id.len() + of(&state.partitions),
-            // A topic can be in two of the lists.
+            Entry::Target(id, Some(state)) => id.len() + partitions_bytes(state),
+            Entry::Assignment(id, Some(state)) => id.len() + partitions_bytes(&state.partitions),
+            // A topic can be in two of the lists, so its name counts twice.
             Entry::Topics(Some(state)) => {
                 let names = state.names.values().map(|name| TOPIC_BYTES + 2 * name.len());
                 let deleted = state.deleted.iter().map(|name| TOPIC_BYTES + name.len());
-                of(&state.initializing)
-                    + of(&state.initialized)
+                partitions_bytes(&state.initializing)
+                    + partitions_bytes(&state.initialized)
                     + names.chain(deleted).sum::<usize>()
                     + carried::encoded_bytes(&state.carried)
             }
@@ -128,6 +130,7 @@ impl ShareRecord {
     }
 
     /// Decodes a record. Returns `None` for a key of another type.
+    /// Strings are detached: copied out of the log's read buffer, which they would otherwise keep allocated.
     pub(crate) fn from_parts(key: Key, value: Option<Bytes>) -> Result<Option<ShareRecord>, RecordError> {
         let (group, entry) = match key {
             Key::ShareGroupMetadata(key) => {
@@ -189,6 +192,7 @@ impl ShareRecord {
     }
 }
 
+/// Decodes and converts a value. A tombstone gives `None`.
 fn read<V: CoordinatorValue, T>(value: Option<Bytes>, convert: impl Fn(V) -> T) -> Result<Option<T>, RecordError> {
     Ok(value.map(decode_value).transpose()?.map(convert))
 }
@@ -227,6 +231,8 @@ fn assignment_value(assignment: ShareAssignment) -> Value {
     })
 }
 
+/// The deleted topics, and the start offsets that a restore or a mirror has carried here, are in Vltava's own tagged
+/// fields.
 fn topics(value: TopicsValue) -> Arc<StateTopics> {
     let initializing = value.initializing_topics.iter().map(|topic| (topic.topic_id, topic.topic_name.detached()));
     let initialized = value.initialized_topics.iter().map(|topic| (topic.topic_id, topic.topic_name.detached()));
@@ -254,6 +260,7 @@ fn topics_value(topics: &StateTopics) -> Value {
     };
     if !topics.deleted.is_empty() {
         let names: Vec<&str> = topics.deleted.iter().map(Str::as_str).collect();
+        // A topic's name cannot contain a comma.
         value.set_deleted_topics(names.join(","));
     }
     if !topics.carried.is_empty() {

@@ -2,6 +2,10 @@
 //!
 //! The group first records its intent (`initializing`, `deleting`), then the driver carries out an order, then the
 //! group records the result. A new coordinator continues from the records. A group has one order at a time.
+//!
+//! The *driver* is the broker's code that runs this coordinator. A `Draft` is a working copy of the group, whose
+//! changes take effect only with `commit_share`. A topic is *carried* if a restore or a mirror has set start offsets in
+//! it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -75,6 +79,7 @@ impl DecisionContext<'_> {
     /// Finishes deletions, and then initializes the subscribed and the added partitions that have no state.
     pub(crate) fn reconcile_share_state(&mut self, group_id: &Str) {
         let Ok(draft) = self.share_draft(group_id) else { return };
+        // The end of the running order schedules this again.
         if self.soft.pending_order(group_id).is_some() {
             return;
         }
@@ -86,26 +91,33 @@ impl DecisionContext<'_> {
             let numbers = (0..topic.partitions).filter(|&number| !state.is_initialized(topic.id, number));
             missing.extend(numbers.map(|number| ((topic.id, number), state.initial_offset(&topic, number))));
         }
+        // A partition that was added to a topic is read from its beginning.
         missing.extend(state.added_partitions(&self.soft.topics).map(|partition| (partition, 0)));
+        // The arriving partitions have carried offsets, which the share coordinators do not have yet.
         missing.extend(state.arriving().map(|(id, number)| ((id, number), state.first_offset(id, number))));
 
+        let no_request = None;
         let result = if !state.deleting.is_empty() {
-            self.order_deletion(draft, &state.deleting, None)
+            self.order_deletion(draft, &state.deleting, no_request)
         } else if !missing.is_empty() {
-            self.order_initialization(draft, missing, None)
+            self.order_initialization(draft, missing, no_request)
         } else {
+            // Without members and without work, the group needs no in-memory state.
             if draft.group.members.is_empty() {
                 self.soft.shares.remove(group_id);
             }
             Ok(())
         };
 
+        // An order fails here if its record exceeds a limit. The group is then reported as waiting for its assignment.
         self.soft.note_assignment(group_id, result.is_ok());
         if result.is_err() {
             self.retry_share_state(group_id);
         }
     }
 
+    /// Records the intent, and orders that these partitions get state with these start offsets. `ticket` is the request
+    /// that waits for the result, if there is one.
     pub(super) fn order_initialization(
         &mut self,
         mut draft: Draft,
@@ -129,6 +141,8 @@ impl DecisionContext<'_> {
         self.order(draft, changes.collect(), ticket.map(|ticket| (ticket, StateFailures::new())))
     }
 
+    /// Records the intent, and orders that the state in these topics be deleted. `ticket` is as for
+    /// `order_initialization`.
     pub(super) fn order_deletion(
         &mut self,
         mut draft: Draft,
@@ -140,10 +154,13 @@ impl DecisionContext<'_> {
         draft.change_topics(|state| {
             for &id in ids {
                 let topics = &self.soft.topics;
+                // The group has no state in such a topic. Failures are keyed by partition, so partition 0 stands for
+                // the topic.
                 if state.remove(&id).is_none() {
                     unknown.insert((id, 0), ErrorCode::UnknownTopicOrPartition);
                 } else if let Some(topic) = topics.name(id).and_then(|name| topics.topic(&name)) {
-                    // The share coordinators remove the state of a deleted topic by themselves.
+                    // The share coordinators remove the state of a deleted topic by themselves, so only an existing one
+                    // needs an order.
                     changes.extend((0..topic.partitions).map(|number| ((id, number), StateChange::Delete)));
                     state.deleting.insert(id);
                     state.deleted.retain(|name| *name != topic.name);
@@ -154,6 +171,7 @@ impl DecisionContext<'_> {
         self.order(draft, changes, ticket.map(|ticket| (ticket, unknown)))
     }
 
+    /// Commits the draft, and hands the changes to the driver as the group's pending order.
     fn order(
         &mut self,
         draft: Draft,
@@ -161,25 +179,30 @@ impl DecisionContext<'_> {
         request: Option<(Ticket, StateFailures)>,
     ) -> Result<(), Refusal> {
         let order = Arc::new(StateOrder { group_id: draft.id.clone(), state_epoch: draft.group.epoch, changes });
-        self.commit_share(draft, false)?;
+        let is_join = false;
+        self.commit_share(draft, is_join)?;
         let live = self.soft.shares.entry(order.group_id.clone()).or_default();
         live.pending = Some(PendingOrder { order: order.clone(), request });
+        // `DRIVER` is the driver's own ticket. It carries out the order once the draft's records are committed.
         self.answer(DRIVER, Answer::Share(ShareAnswer::Order(order)));
         Ok(())
     }
 
+    /// Records the result of an order, schedules the next step or a retry, and responds to the request that waited for
+    /// it. The result of an order that is no longer pending is ignored.
     pub(super) fn finish_order(&mut self, order: &Arc<StateOrder>, mut failures: StateFailures) {
         let group_id = &order.group_id;
         let Some(live) = self.soft.shares.get_mut(group_id) else { return };
         let Some(pending) = live.pending.take_if(|pending| Arc::ptr_eq(&pending.order, order)) else { return };
         if pending.request.is_none() {
-            // Such a partition has state already, left by an earlier group of this name.
+            // Such a partition has state already, left by an earlier group of this name, so it counts as initialized.
             failures.retain(|_, code| *code != ErrorCode::FencedStateEpoch);
         }
 
         let result = self.share_draft(group_id).and_then(|mut draft| {
             draft.change_topics(|state| state.record_result(order, &failures));
-            self.commit_share(draft, false)
+            let is_join = false;
+            self.commit_share(draft, is_join)
         });
 
         self.recheck_share(group_id);
@@ -189,23 +212,25 @@ impl DecisionContext<'_> {
             self.retry_share_state(group_id);
         }
 
-        if let Some((ticket, known)) = pending.request {
-            failures.extend(known);
+        if let Some((ticket, earlier_failures)) = pending.request {
+            failures.extend(earlier_failures);
             self.answer(ticket, Answer::Share(result.map_or_else(Into::into, |()| ShareAnswer::Changed(failures))));
         }
     }
 
+    /// Schedules `reconcile_share_state` after a backoff that doubles with each failure in a row.
     fn retry_share_state(&mut self, group_id: &Str) {
         let max_ms = self.soft.options.of_share_group(group_id).max_retry_backoff_ms;
         let live = self.soft.shares.entry(group_id.clone()).or_default();
         live.failures = live.failures.saturating_add(1);
-        // A ledger has no source of randomness.
+        // The coordinator is a deterministic state machine, so the delay has no jitter.
         let backoff = Backoff::new(FIRST_BACKOFF, Duration::from_millis(max_ms.max(0) as u64));
         let backoff_ms = backoff.exact_delay(live.failures).as_millis() as i64;
         self.soft.timers.schedule(Timer::ShareState(group_id.clone()), self.now.after_ms(backoff_ms));
     }
 
     /// Schedules `forget_deleted_share_topics` for the groups that need it, so that no decision grows too large.
+    /// A decision is the handling of one request or timeout, and its records must fit into one batch.
     pub(crate) fn find_deleted_share_topics(&mut self) {
         for (group_id, group) in &self.durable.shares {
             if group.topics.names.keys().any(|&id| self.soft.topics.name(id).is_none()) {
@@ -214,13 +239,15 @@ impl DecisionContext<'_> {
         }
     }
 
+    /// Removes the topics that no longer exist from the group's state.
     pub(crate) fn forget_deleted_share_topics(&mut self, group_id: &Str) {
         let Ok(mut draft) = self.share_draft(group_id) else { return };
         let before = draft.group.topics.clone();
         let deleted = before.names.keys().filter(|&&id| self.soft.topics.name(id).is_none());
         draft.change_topics(|state| deleted.for_each(|id| state.note_deleted(id)));
+        let is_join = false;
         // After a failure, the next cleanup finds the group again.
-        let _ = self.commit_share(draft, false);
+        let _ = self.commit_share(draft, is_join);
     }
 }
 
@@ -232,6 +259,7 @@ impl StateTopics {
             || self.names.iter().any(|(id, name)| *name == topic.name && *id != topic.id);
         let is_original = self.initializing.get(&topic.id).is_some_and(|numbers| numbers.contains(&number));
         let is_new = is_recreated || (self.names.contains_key(&topic.id) && !is_original);
+        // `NO_OFFSET` (-1) leaves the choice to `share.auto.offset.reset`. A carried offset takes precedence over both.
         self.first_offset(topic.id, number).max(if is_new { 0 } else { NO_OFFSET })
     }
 
@@ -247,7 +275,9 @@ impl StateTopics {
         })
     }
 
+    /// Forgets a deleted topic, but remembers its name, so that a new topic of that name is read from its beginning.
     fn note_deleted(&mut self, id: &Uuid) {
+        // If the group's state in the topic was being deleted anyway, a new topic is a fresh start.
         let was_read = !self.deleting.contains(id);
         let Some(name) = self.remove(id).filter(|name| was_read && !name.is_empty()) else { return };
         self.deleted.retain(|deleted| *deleted != name);
@@ -255,6 +285,7 @@ impl StateTopics {
         self.deleted.drain(..self.deleted.len().saturating_sub(MAX_DELETED_TOPICS));
     }
 
+    /// Marks the partitions that succeeded as initialized, and forgets the topics whose state was deleted completely.
     fn record_result(&mut self, order: &StateOrder, failures: &StateFailures) {
         let failed_topics: BTreeSet<Uuid> = failures.keys().map(|(id, _)| *id).collect();
         for (&(id, number), change) in order.changes.iter().filter(|(partition, _)| !failures.contains_key(*partition))
@@ -264,6 +295,7 @@ impl StateTopics {
                     self.remove(&id);
                 }
             } else if self.names.contains_key(&id) {
+                // A topic that was deleted during the order has no name any more, and is skipped.
                 self.initializing.entry(id).or_default().remove(&number);
                 self.initialized.entry(id).or_default().insert(number);
             }

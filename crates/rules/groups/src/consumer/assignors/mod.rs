@@ -65,6 +65,7 @@ impl Assignor {
     }
 
     /// Computes the targets of all members, including empty ones.
+    /// A member's target is the set of partitions that it should eventually own.
     pub fn assign(self, spec: &AssignmentSpec) -> BTreeMap<Str, Partitions> {
         if spec.members.is_empty() {
             return BTreeMap::new();

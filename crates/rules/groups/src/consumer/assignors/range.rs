@@ -20,6 +20,7 @@ struct RangeCursor {
 }
 
 impl RangeCursor {
+    /// The next subscriber's range. It is empty when the partitions are used up.
     fn take(&mut self) -> std::ops::Range<i32> {
         let mut length = self.quota;
         if self.extra > 0 {
@@ -33,16 +34,18 @@ impl RangeCursor {
     }
 }
 
+/// Returns the partitions of each member, by member id.
 pub(super) fn assign(spec: &AssignmentSpec) -> BTreeMap<Str, Partitions> {
-    let mut readers: BTreeMap<Uuid, i32> = BTreeMap::new();
+    let mut subscriber_counts: BTreeMap<Uuid, i32> = BTreeMap::new();
     for topic in spec.members.values().flat_map(|member| &member.topics) {
-        *readers.entry(*topic).or_default() += 1;
+        *subscriber_counts.entry(*topic).or_default() += 1;
     }
 
     let mut cursors: BTreeMap<Uuid, RangeCursor> = BTreeMap::new();
-    for (topic, reader_count) in readers {
+    for (topic, subscriber_count) in subscriber_counts {
         let Some(&end) = spec.topics.get(&topic) else { continue };
-        cursors.insert(topic, RangeCursor { next: 0, end, quota: end / reader_count, extra: end % reader_count });
+        cursors
+            .insert(topic, RangeCursor { next: 0, end, quota: end / subscriber_count, extra: end % subscriber_count });
     }
 
     let mut members: Vec<(&Str, &MemberSpec)> = spec.members.iter().collect();

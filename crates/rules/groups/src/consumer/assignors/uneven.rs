@@ -21,13 +21,14 @@ struct Table<'a> {
     readers: BTreeMap<Uuid, Vec<usize>>,
 }
 
+/// Returns the target assignment of each member, by member id.
 pub(super) fn assign(spec: &AssignmentSpec) -> BTreeMap<Str, Partitions> {
     let mut table = Table::of(spec);
     let mut free = table.free(spec);
     free.sort_by_key(|(topic, number)| (table.readers[topic].len(), *topic, *number));
     for (topic, number) in free {
-        if let Some(least) = table.least_loaded_reader(topic) {
-            table.give(least, topic, number);
+        if let Some(least_loaded) = table.least_loaded_reader(topic) {
+            table.give(least_loaded, topic, number);
         }
     }
 
@@ -36,6 +37,7 @@ pub(super) fn assign(spec: &AssignmentSpec) -> BTreeMap<Str, Partitions> {
 }
 
 impl<'a> Table<'a> {
+    /// Starts from the members' previous targets, without the topics that they no longer subscribe to.
     fn of(spec: &'a AssignmentSpec) -> Table<'a> {
         let mut readers: BTreeMap<Uuid, Vec<usize>> = BTreeMap::new();
         let mut targets = Vec::with_capacity(spec.members.len());
@@ -88,21 +90,21 @@ impl<'a> Table<'a> {
     /// Moves one partition of the topic from its most loaded owner to its least loaded subscriber, if they differ by
     /// more than one. Returns whether it did.
     fn even_out_topic(&mut self, topic: Uuid) -> bool {
-        let Some(least) = self.least_loaded_reader(topic) else { return false };
+        let Some(least_loaded) = self.least_loaded_reader(topic) else { return false };
         let readers = self.readers[&topic].iter().copied();
         let owners = readers.filter(|reader| self.targets[*reader].contains_key(&topic));
-        let Some(most) = owners.max_by_key(|owner| self.sizes[*owner]) else { return false };
-        if self.sizes[most] <= self.sizes[least] + 1 {
+        let Some(most_loaded) = owners.max_by_key(|owner| self.sizes[*owner]) else { return false };
+        if self.sizes[most_loaded] <= self.sizes[least_loaded] + 1 {
             return false;
         }
 
-        let Some(numbers) = self.targets[most].get_mut(&topic) else { return false };
+        let Some(numbers) = self.targets[most_loaded].get_mut(&topic) else { return false };
         let Some(number) = numbers.pop_last() else { return false };
         if numbers.is_empty() {
-            self.targets[most].remove(&topic);
+            self.targets[most_loaded].remove(&topic);
         }
-        self.sizes[most] -= 1;
-        self.give(least, topic, number);
+        self.sizes[most_loaded] -= 1;
+        self.give(least_loaded, topic, number);
         true
     }
 }

@@ -10,7 +10,9 @@ use types::{Str, Uuid};
 use super::AssignmentSpec;
 use crate::consumer::partitions::{Partitions, count};
 
+/// Returns the target assignment of each member, by member id.
 pub(super) fn assign(spec: &AssignmentSpec) -> BTreeMap<Str, Partitions> {
+    // All members subscribe to the same topics, so the first one's stand for all.
     let Some(first) = spec.members.values().next() else { return BTreeMap::new() };
     let topics: BTreeMap<Uuid, i32> =
         first.topics.iter().filter_map(|topic| Some((*topic, *spec.topics.get(topic)?))).collect();
