@@ -41,6 +41,7 @@ impl Membership {
     }
 
     /// The voter set in effect after the records below `end_offset`.
+    /// Returns `None` if the static voters apply there.
     pub(crate) fn voters_before(&self, end_offset: Offset) -> Option<&VoterSet> {
         last_before(&self.voters, end_offset)
     }
@@ -76,6 +77,7 @@ impl Membership {
     }
 
     /// Resets the history to the values of an installed snapshot.
+    /// `last_offset` is the last offset that it covers, and `voters` is `None` if it has no Voters record.
     pub(crate) fn replaced_by(&mut self, last_offset: Offset, kraft_version: i16, voters: Option<VoterSet>) {
         self.kraft_versions = vec![(last_offset, kraft_version)];
         self.voters = voters.map(|voters| (last_offset, voters)).into_iter().collect();
@@ -86,9 +88,10 @@ fn last_before<T>(history: &[(Offset, T)], end_offset: Offset) -> Option<&T> {
     history.iter().rfind(|(offset, _)| *offset < end_offset).map(|(_, value)| value)
 }
 
+/// Drops the entries before the last one at or below `start_offset`, which is still in effect there.
 fn drop_before<T>(history: &mut Vec<(Offset, T)>, start_offset: Offset) {
-    let last_before = history.partition_point(|(offset, _)| *offset <= start_offset).saturating_sub(1);
-    history.drain(..last_before);
+    let index_in_effect = history.partition_point(|(offset, _)| *offset <= start_offset).saturating_sub(1);
+    history.drain(..index_in_effect);
 }
 
 #[cfg(test)]

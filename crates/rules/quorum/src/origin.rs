@@ -54,6 +54,8 @@ impl History {
         // A stored position counts only if the log still has it, with the same epoch.
         let stored = recovered.committed.iter().copied().filter(|end| log.position_at(end.end_offset) == Some(*end));
         let snapshot = log.latest_snapshot().map(|id| EpochEnd { epoch: id.epoch, end_offset: id.end_offset });
+        // An empty log has no first batch, so a stored origin does not describe it. A snapshot contains only committed
+        // records, so its end counts as committed.
         History {
             origin: recovered.identity.and_then(|identity| identity.origin).filter(|_| log.end_offset() > 0),
             committed: stored.chain(snapshot).max().unwrap_or_default(),
@@ -62,6 +64,7 @@ impl History {
         }
     }
 
+    /// The checksum of the epoch's first batch; `None` if it was not read, or the log no longer had the batch.
     fn checksum(&self, epoch: LeaderEpoch) -> Option<u64> {
         self.checksums.get(&epoch).copied().flatten()
     }
@@ -70,6 +73,7 @@ impl History {
 impl Quorum {
     /// The summary to send with each request and response.
     pub fn log_summary(&self) -> LogSummary {
+        // The driver, which does this state machine's I/O, adds the slow fsync with `LogSummary::with_slow_fsync`.
         LogSummary {
             node_id: self.options.local.id,
             origin: self.history.origin,
@@ -89,6 +93,8 @@ impl Quorum {
 
     /// A value for `RecoveredLog::committed` at the next start. Storing it needs no fsync.
     pub fn committed_position(&self) -> Option<EpochEnd> {
+        // A possible voter that finds a stored position beyond its log end concludes that it has lost records. So it
+        // stores no position that is not durable yet.
         let durable = if self.must_sync() { self.log.synced_end_offset() } else { Offset::MAX };
         self.log.position_at(self.history.committed.end_offset.min(durable))
     }
@@ -102,14 +108,17 @@ impl Quorum {
     /// returns the checksum of the batch at an offset, if that batch starts with a LeaderChange record.
     pub fn read_checksums(&mut self, read: impl Fn(Offset) -> Option<u64>) {
         let history = &mut self.history;
+        // A canary is a deliberate bug that only tests turn on.
         let reads_before_commit = types::canary::planted("origin-before-commit");
         let committed = if reads_before_commit { self.log.end_offset() } else { history.committed.end_offset };
+        // The origin can be read only once offset 0 is committed, and only while the log still has it.
         if history.origin.is_none() && committed > 0 && self.log.start_offset() == 0 {
             history.origin = read(0);
         }
 
         let newest_first = self.log.epochs().iter().rev().filter(|start| start.start_offset < committed);
         for start in newest_first.take(MAX_CHECKSUMS) {
+            // Earlier calls have read this epoch and the older ones.
             if history.checksums.contains_key(&start.epoch) {
                 break;
             }
@@ -123,12 +132,14 @@ impl Quorum {
 
     /// Like `step`, for a request or a response that may have come with its sender's summary.
     pub fn step_from(&mut self, now: Now, sender: Option<&LogSummary>, input: Input, out: &mut Vec<Output>) {
+        // A request from another cluster fails in `step` with its own error, so its summary is ignored.
         let is_this_cluster = match &input {
             Input::Request { request, .. } => self.is_this_cluster(request.cluster_id()),
             _ => true,
         };
         let Some(sender) = sender.filter(|_| is_this_cluster) else { return self.step(now, input, out) };
 
+        // Either side may detect the mismatch: the peer reports it with the error `UNRELATED`.
         if self.is_unrelated(sender) || matches!(input, Input::Response { result: Err(UNRELATED), .. }) {
             let input = self.reject(sender, input, out);
             return self.step(now, input, out);
@@ -137,12 +148,15 @@ impl Quorum {
         // An empty replica adopts the sender's origin with its epoch, so that it never spreads the epoch without the
         // origin.
         let is_first_contact = self.log.end_offset() == 0 && sender.voters.contains(&sender.node_id);
+        // A fetch without an error or a divergence shows that the sender's log continues this one.
         let continues_log = matches!(&input, Input::Response { result: Ok(Response::Fetch(fetch)), .. }
             if fetch.error.is_none() && fetch.diverging.is_none());
         if is_first_contact || continues_log {
             self.history.origin = self.history.origin.or(sender.origin);
         }
 
+        // The voting restrictions need the sender's log end and committed position, and the election timers need the
+        // duration of its writes. Its voter set is kept only while its message is handled.
         self.record_summary(sender);
         self.record_write_time(sender);
         self.eligibility.sender_voters = Some(sender.voters.clone());
@@ -162,16 +176,20 @@ impl Quorum {
         let first_batches_differ = differ(self.history.checksum(other.epoch), peer.epoch_checksum);
         // In one log, the later of two positions has the higher offset.
         let positions_conflict = earlier != later && earlier.end_offset >= later.end_offset;
+        // Positions are ordered by epoch, then by offset.
         let is_unrelated = origins_differ
             || first_batches_differ
             || positions_conflict
             // This log has another epoch at the peer's committed offset.
             || (other < own && self.log.position_at(other.end_offset).is_some_and(|here| here != other));
+        // Only a test's canary turns the check off.
         is_unrelated && !types::canary::planted("other-origin-followed")
     }
 
     /// Rejects a message from a peer with an unrelated log. Returns the input to handle in its place.
     fn reject(&mut self, sender: &LogSummary, input: Input, out: &mut Vec<Output>) -> Input {
+        // An alarm is an abnormal condition that the driver reports to the operator. A sole voter that has committed
+        // records on its own can have no other leader, so such a leader belongs to another quorum.
         let alarm = match &input {
             Input::Request { request: Request::BeginQuorumEpoch(begin), .. } if self.has_committed_alone() => {
                 Alarm::ForeignLeader { leader_id: begin.leader_id, epoch: begin.epoch }
@@ -181,10 +199,12 @@ impl Quorum {
         out.push(Output::Alarm(alarm));
 
         match input {
+            // The request is answered here, and a tick takes its place so that the timers still run.
             Input::Request { ticket, .. } => {
                 out.push(Output::Respond { ticket, response: Err(UNRELATED) });
                 Input::Tick
             }
+            // The request counts as failed, like one to an unreachable peer, which starts the retry backoff.
             Input::Response { from, correlation, .. } => {
                 if self.election.leader_id == Some(from) {
                     self.history.rejected_epoch = Some(self.election.epoch);

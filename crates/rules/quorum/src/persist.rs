@@ -23,6 +23,8 @@ use crate::state::QuorumState;
 impl Quorum {
     /// Persists the election state if it has changed.
     pub(crate) fn persist(&mut self, out: &mut Vec<Output>) {
+        // With a dynamic voter set (kraft.version 1) the voters are in the log, so only format 0 of the file lists
+        // them.
         let dynamic = self.membership.is_dynamic();
         let state = QuorumState {
             epoch: self.election.epoch,
@@ -50,6 +52,7 @@ impl Quorum {
     }
 
     /// Returns true if no snapshot installation or required fsync is pending.
+    /// During an installation a downloaded snapshot is about to replace the log.
     pub(crate) fn may_fetch(&self) -> bool {
         self.installing.is_none() && (!self.must_sync() || self.log.synced_end_offset() == self.log.end_offset())
     }
@@ -66,11 +69,13 @@ impl Quorum {
         out.push(Output::Sync { end_offset, epoch });
     }
 
+    /// Handles `Input::LogSynced`: the log is durable up to `end_offset`, by an fsync that was requested in `epoch`.
     pub(crate) fn on_log_synced(&mut self, end_offset: Offset, epoch: LeaderEpoch, out: &mut Vec<Output>) {
         if epoch != self.election.epoch {
             return;
         }
         self.log.synced(end_offset);
+        // The leader's own durable offset counts towards the high watermark (rule 3).
         if matches!(self.role, Role::Leader(_)) {
             self.leader_log_is_durable(out);
         }
@@ -81,6 +86,7 @@ impl Quorum {
         assert!(high_watermark <= self.log.end_offset(), "the high watermark must not exceed the log end offset");
         if self.committed.is_none_or(|committed| committed < high_watermark) {
             self.committed = Some(high_watermark);
+            // `history.committed` pairs the offset with its epoch, and also covers commits before the last restart.
             if let Some(position) = self.log.position_at(high_watermark) {
                 self.history.committed = self.history.committed.max(position);
             }

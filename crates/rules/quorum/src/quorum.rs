@@ -87,6 +87,7 @@ pub struct Quorum {
 
 impl Quorum {
     /// Starts a replica from its state on disk. `stored` is the content of `quorum-state`, if that file exists.
+    /// The actions that the driver, which does all I/O, must perform are appended to `out`.
     ///
     /// A former leader starts as resigned and never leads the same epoch again: it may have lost records, and no two
     /// records may have the same offset and epoch. A sole voter is the leader of the next epoch when this returns.
@@ -101,14 +102,21 @@ impl Quorum {
             options.local.id >= 0 && options.local.directory_id.is_some(),
             "a replica needs a node id and a directory id"
         );
+
         let view = LogView::new(log);
-        let found = stored.clone().unwrap_or_default();
-        let mut election = Election { epoch: found.epoch, leader_id: found.leader_id, voted: found.voted };
+        let stored_or_default = stored.clone().unwrap_or_default();
+        let mut election = Election {
+            epoch: stored_or_default.epoch,
+            leader_id: stored_or_default.leader_id,
+            voted: stored_or_default.voted,
+        };
         if election.epoch < view.last_epoch() {
             // The log is ahead of the file, so the stored vote and leader belong to an older epoch.
             election = Election { epoch: view.last_epoch(), leader_id: None, voted: None };
         }
 
+        // The role is a placeholder until `resume`. The node id is mixed into the seed, so that replicas with the same
+        // seed draw different election timeouts.
         let mut quorum = Quorum {
             election,
             leader_endpoints: Endpoints::default(),
@@ -145,11 +153,15 @@ impl Quorum {
         let local = self.options.local;
         if leader_id == Some(local.id) {
             self.leader_endpoints = self.options.endpoints.clone();
-            self.role = self.resigned_role(now, Vec::new());
+            // The followers' progress was lost with the restart, so there are no preferred successors.
+            let preferred_successors = Vec::new();
+            self.role = self.resigned_role(now, preferred_successors);
         } else if voted.is_some_and(|voted| voted.matches(&local)) && leader_id.is_none() && self.is_voter() {
+            // This replica had voted for itself, and the election had no known winner.
             self.role = self.candidate_role(now);
         } else if let Some(leader_id) = leader_id {
             let endpoints = self.membership.voters().endpoints(leader_id);
+            // Without an address of the leader, the replica has to discover one from other nodes.
             if endpoints.of(&self.options.listener).is_some() {
                 self.leader_endpoints = endpoints;
                 self.role = self.follower_role(now);
@@ -161,6 +173,7 @@ impl Quorum {
         }
 
         self.persist(out);
+        // A sole voter needs no other vote, so it does not wait for an election timeout.
         if self.membership.voters().is_only(&local) {
             match self.role.name() {
                 RoleName::Candidate => self.lead_if_elected(now, out),
@@ -172,6 +185,7 @@ impl Quorum {
     /// Polls the current role until no further transition occurs.
     fn poll(&mut self, now: Now, out: &mut Vec<Output>) {
         self.needs_poll = true;
+        // A replica that may have lost records has voting restrictions until it has durably caught up with a leader.
         self.complete_if_caught_up();
         for _ in 0..MAX_TRANSITIONS_PER_STEP {
             let before = self.transitions;
@@ -190,6 +204,7 @@ impl Quorum {
         }
 
         self.polled_at = now.monotonic;
+        // One fsync covers all appends of this step.
         self.request_sync(out);
 
         let Election { epoch, leader_id, .. } = self.election;
@@ -199,6 +214,8 @@ impl Quorum {
         }
     }
 
+    /// Passes a peer's response, or the failure of the request, to the handler for that type of request. Each handler
+    /// returns false if the exchange made no progress, which starts the retry backoff for the peer.
     fn handle_response(
         &mut self,
         now: Now,
@@ -207,12 +224,15 @@ impl Quorum {
         result: Result<Response, ErrorCode>,
         out: &mut Vec<Output>,
     ) {
+        // The request is unknown if a role transition or a newer request has replaced it.
         let Some(kind) = self.connections.complete(from, correlation) else { return };
+        // If the driver has reported this peer as a lost leader, the failure confirms that and brings the election
+        // forward.
         if result.is_err() {
             self.confirm_leader_loss(now, from);
         }
 
-        let progress = match (kind, result) {
+        let made_progress = match (kind, result) {
             (RequestKind::PreVote | RequestKind::Vote, Ok(Response::Vote(response))) => {
                 self.on_vote_response(now, from, &response, out)
             }
@@ -238,22 +258,26 @@ impl Quorum {
             (RequestKind::UpdateVoter, Ok(Response::UpdateVoter(response))) => {
                 self.on_update_response(now, from, &response, out)
             }
+            // A leader without UpdateRaftVoter cannot use the update, so the follower stops sending it.
             (RequestKind::UpdateVoter, Err(ErrorCode::UnsupportedVersion)) => self.leader_needs_no_update(),
             (RequestKind::ApiVersions, Ok(Response::ApiVersions(response))) => {
                 self.on_api_versions(now, from, Ok(response.kraft_version), out)
             }
             (RequestKind::ApiVersions, Err(error)) => self.on_api_versions(now, from, Err(error), out),
             (RequestKind::PreVote, Err(ErrorCode::UnsupportedVersion)) => self.campaign_without_pre_vote(now, out),
+            // The peer is unreachable, which is ordinary and raises no alarm.
             (_, Err(ErrorCode::BrokerNotAvailable)) => false,
             (_, Err(error)) => self.unexpected(from, error, out),
+            // The response has another type than the request.
             (_, Ok(_)) => self.unexpected(from, ErrorCode::CorruptMessage, out),
         };
 
-        if !progress {
+        if !made_progress {
             self.connections.back_off(from, now.monotonic);
         }
     }
 
+    /// Handles a request that arrived on `listener`. `ticket` identifies it in the response.
     fn handle_request(
         &mut self,
         now: Now,
@@ -262,6 +286,7 @@ impl Quorum {
         request: Request,
         out: &mut Vec<Output>,
     ) {
+        // The handlers that take the ticket respond themselves, possibly in a later step.
         let response = match request {
             Request::Vote(request) => self.on_vote(now, &listener, &request, out),
             Request::BeginQuorumEpoch(request) => self.on_begin_epoch(now, &listener, request, out),
@@ -272,18 +297,21 @@ impl Quorum {
             Request::AddVoter(request) => return self.on_add_voter(now, ticket, request, out),
             Request::RemoveVoter(request) => return self.on_remove_voter(now, ticket, &request, out),
             Request::UpdateVoter(request) => return self.on_update_voter(now, ticket, listener, request, out),
+            // The driver handles ApiVersions itself.
             Request::ApiVersions => Err(ErrorCode::InvalidRequest),
         };
         out.push(Output::Respond { ticket, response });
     }
 
     /// Raises an alarm for an unexpected response. Returns false, which starts the retry backoff.
+    /// An alarm is an abnormal condition that the driver reports to the operator.
     pub(crate) fn unexpected(&self, from: NodeId, error: ErrorCode, out: &mut Vec<Output>) -> bool {
         out.push(Output::Alarm(Alarm::UnexpectedResponse { from, error }));
         false
     }
 
     /// Sends a request if the peer is ready for one.
+    /// A peer is ready if it has no request in flight and no retry backoff. Returns true if the request was sent.
     pub(crate) fn send(
         &mut self,
         now: Now,
@@ -295,6 +323,7 @@ impl Quorum {
             return false;
         }
         let request = request(&*self);
+        // Only DescribeQuorum has no kind, and a replica never sends it.
         let Some(kind) = request.kind() else { return false };
         let correlation = self.connections.sent(to.id, kind, now.monotonic);
         out.push(Output::Send { correlation, to, request });
@@ -302,6 +331,7 @@ impl Quorum {
     }
 
     /// A random deadline one to two election timeouts from now; earlier during a failover.
+    /// A failover is the short period after the leader was reported as lost or has resigned.
     pub(crate) fn election_deadline(&mut self, now: Now) -> Duration {
         let timeout = self.options.election_timeout_ms.max(0);
         let configured_ms = timeout + self.random.below(timeout as u64) as i64;
@@ -392,6 +422,7 @@ impl Quorum {
 
     /// Returns true when the graceful shutdown that `Input::Shutdown` started is complete.
     pub fn may_stop(&self) -> bool {
+        // A voter with peers stays until another node leads, because the election may need its vote.
         let remote_leader = self.election.leader_id.is_some_and(|id| id != self.options.local.id);
         self.shutting_down && (!self.is_voter() || self.membership.voters().len() == 1 || remote_leader)
     }
@@ -402,6 +433,7 @@ impl Machine for Quorum {
     type Output = Output;
 
     fn step(&mut self, now: Now, input: Input, out: &mut Vec<Output>) {
+        // Timers do not count the time for which the driver was blocked in writes.
         let now = self.unblocked_time(now);
         match input {
             Input::Tick => {}
@@ -437,6 +469,7 @@ impl Machine for Quorum {
             return Some(self.polled_at + self.write_times.total);
         }
         let timers = self.role.timers(self.is_voter()).into_iter().chain(self.connections.deadlines());
+        // An expired deadline is left out, or the driver would tick without a pause.
         let next = timers.chain(self.heartbeat_deadline()).filter(|instant| *instant > self.polled_at).min()?;
         Some(next + self.write_times.total)
     }

@@ -52,6 +52,7 @@ impl WriteTimes {
 impl Quorum {
     /// The driver calls this before the next step when a write has blocked it. It must report every `Persist`, because
     /// a replica with a fast disk also waits for the slow ones.
+    /// The driver does the state machine's I/O, and `Persist` is its write of the `quorum-state` file.
     pub fn write_returned(&mut self, took: Duration) {
         let longest_counted = self.fetch_timeout() * MAX_WRITE_FETCH_TIMEOUTS;
         let times = &mut self.write_times;
@@ -62,6 +63,7 @@ impl Quorum {
         let extension = longest.saturating_sub(FAST_WRITE) * WRITES_PER_STEP;
         // A timer that runs through several writes is extended only once.
         let longest_timer_ms = self.options.check_quorum_ms().max(self.options.election_timeout_ms.saturating_mul(2));
+        // So the deadline is capped at the longest possible timer plus one extension, counted from the last step.
         let latest = self.polled_at + Duration::from_millis(longest_timer_ms.max(0) as u64) + extension;
 
         let deadline = match &mut self.role {
@@ -73,6 +75,7 @@ impl Quorum {
             Role::Follower(_) | Role::Resigned(_) => None,
         };
         if let Some(deadline) = deadline {
+            // The cap never shortens a running timer.
             *deadline = latest.min(*deadline + extension).max(*deadline);
         }
     }
@@ -97,30 +100,37 @@ impl Quorum {
     /// brings the fetch deadline forward, so a heartbeat then checks the suspected leader at once.
     pub(crate) fn heartbeat_deadline(&self) -> Option<Duration> {
         let Role::Follower(follower) = &self.role else { return None };
+        // Without a snapshot installation, only a pending fsync prevents a fetch.
         let awaits_fsync = self.installing.is_none() && !self.may_fetch();
         if !awaits_fsync || !self.is_voter() || !self.eligibility.is_writable {
             return None;
         }
         let timeout = self.fetch_timeout();
+        // The fetch deadline is one timeout after the last response, so this is a quarter of the timeout after it.
         Some(follower.fetch_deadline.saturating_sub(timeout - timeout / HEARTBEATS_PER_FETCH_TIMEOUT))
     }
 
+    /// Sends a heartbeat, unless the leader has a request in flight or is in its retry backoff.
     pub(crate) fn send_heartbeat(&mut self, now: Now, leader: Destination, out: &mut Vec<Output>) {
         if !self.connections.is_ready(leader.id, now.monotonic) {
             return;
         }
+        // If no record is durable, the default is offset 0 in epoch 0.
         let durable = self.log.position_at(self.log.synced_end_offset()).unwrap_or_default();
+        // The records are discarded, so the request asks for as few bytes as possible, and is not parked.
         let request = Request::Fetch(FetchRequest {
             fetch_offset: durable.end_offset,
             last_fetched_epoch: durable.epoch,
             max_bytes: 1,
             ..self.fetch_with_wait(0)
         });
+        // Unlike `send`, this tracks the request as a heartbeat, so that its response is not applied to the log.
         let correlation = self.connections.sent(leader.id, RequestKind::Heartbeat, now.monotonic);
         out.push(Output::Send { correlation, to: leader, request });
     }
 
     /// The response only shows that the leader is alive. The next ordinary fetch gets its content again.
+    /// Returns false to start the retry backoff.
     pub(crate) fn on_heartbeat_response(
         &mut self,
         now: Now,
@@ -128,8 +138,9 @@ impl Quorum {
         response: &FetchResponse,
         out: &mut Vec<Output>,
     ) -> bool {
+        // The common handling adopts a newer epoch, and deals with the errors that any request can get.
         match self.handle_common_response(now, from, response.error, &response.leader, out) {
-            Handling::Done(learned) => learned,
+            Handling::Done(made_progress) => made_progress,
             Handling::ForRole if response.error.is_none() => {
                 self.reset_fetch_timer(now);
                 true

@@ -23,6 +23,7 @@ impl Quorum {
     /// Returns `None` if the log does not contain the record before `end_offset`, or if a snapshot already ends there.
     pub fn snapshot_point(&self, end_offset: Offset) -> Option<SnapshotPoint> {
         let id = SnapshotId::new(end_offset, self.log.epoch_before(end_offset)?);
+        // Only an existing snapshot has a size.
         if self.log.snapshot_size(id).is_some() {
             return None;
         }

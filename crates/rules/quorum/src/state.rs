@@ -53,6 +53,7 @@ impl QuorumState {
         let leader = self.leader_id.unwrap_or(types::NO_NODE);
         let voted = self.voted.map_or(types::NO_NODE, |key| key.id);
         let epoch = self.epoch;
+        // Format 0 has `clusterId` and `appliedOffset` only because Kafka's schema does. `parse` ignores them.
         if self.data_version == 0 {
             let voters: Vec<String> = self.voters.iter().map(|id| format!("{{\"voterId\":{id}}}")).collect();
             let voters = voters.join(",");
@@ -94,6 +95,7 @@ impl QuorumState {
             return Err(InvalidQuorumState::Field("leaderEpoch"));
         }
 
+        // Format 0 has no directory id, and `ReplicaKey::new` takes the zero id for none.
         let directory = if data_version == 1 { directory(&fields)? } else { Uuid::ZERO };
         let voted = some_node(number(&fields, "votedId")?).map(|id| ReplicaKey::new(id, directory));
         let voters = if data_version == 0 { voters(&fields)? } else { Vec::new() };
@@ -115,6 +117,7 @@ fn directory(fields: &Map<String, Value>) -> Result<Uuid, InvalidQuorumState> {
     text.and_then(|text| text.parse().ok()).ok_or(InvalidQuorumState::Field("votedDirectoryId"))
 }
 
+/// The node ids in `currentVoters`; empty if the field is missing or null.
 fn voters(fields: &Map<String, Value>) -> Result<Vec<NodeId>, InvalidQuorumState> {
     let invalid = InvalidQuorumState::Field("currentVoters");
     let list = match fields.get("currentVoters") {

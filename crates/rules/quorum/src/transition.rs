@@ -20,11 +20,13 @@ impl Quorum {
     /// Persists the election state, drops the in-flight requests and replaces the role.
     fn enter(&mut self, role: Role, out: &mut Vec<Output>) {
         self.persist(out);
+        // Responses to the old role's requests must not reach the new role.
         self.connections.reset_all();
         self.transitions += 1;
         match std::mem::replace(&mut self.role, role) {
             Role::Leader(leader) => self.leave_leadership(*leader, out),
             Role::Follower(follower) => {
+                // The driver, which does the I/O, deletes the partly downloaded file.
                 if let Some(download) = follower.download {
                     out.push(Output::AbandonSnapshot(download.id));
                 }
@@ -56,6 +58,7 @@ impl Quorum {
             Role::Prospective(prospective) if !prospective.votes.is_lost() => Some(prospective.election_deadline),
             Role::Candidate(candidate) => Some(candidate.election_deadline),
             Role::Resigned(resigned) => Some(resigned.election_deadline),
+            // These have no timer to keep, so a new one starts. A lost pre-vote round counts as finished.
             Role::Prospective(_) | Role::Follower(_) | Role::Leader(_) => None,
         };
         running.unwrap_or_else(|| self.election_deadline(now))
@@ -75,6 +78,7 @@ impl Quorum {
         let voted = if epoch == self.election.epoch { self.election.voted } else { None };
         self.election = Election { epoch, leader_id: Some(leader_id), voted };
         self.leader_endpoints = endpoints;
+        // A failover shortens the timers after the loss of a leader. A leader of a later epoch ends it.
         self.end_failover_before(epoch);
         let role = self.follower_role(now);
         self.enter(role, out);
@@ -82,11 +86,14 @@ impl Quorum {
 
     /// Starts a pre-vote round, without changing the epoch or the vote.
     pub(crate) fn become_prospective(&mut self, now: Now, out: &mut Vec<Output>) {
+        // No election starts while a downloaded snapshot is replacing the log.
         if !self.is_voter() || self.installing.is_some() {
             return;
         }
         let votes = self.new_votes();
+        // A sole voter has won with its own vote.
         let won = votes.is_won();
+        // During a failover each further round gets a longer timeout, so the round is counted first.
         self.count_failover_round();
         let election_deadline = self.election_deadline(now);
         self.enter(Role::Prospective(Prospective { votes, election_deadline, yielded: false }), out);
@@ -97,6 +104,7 @@ impl Quorum {
 
     /// Votes for itself in the next epoch.
     pub(crate) fn become_candidate(&mut self, now: Now, out: &mut Vec<Output>) {
+        // At the maximum epoch no election is possible. The alarm reports that to the operator.
         let Some(epoch) = self.election.epoch.checked_add(1) else {
             out.push(Output::Alarm(Alarm::EpochsExhausted(self.election.epoch)));
             let leader_id = self.election.leader_id;
@@ -113,6 +121,8 @@ impl Quorum {
     /// Becomes the leader if this candidate has won the election.
     pub(crate) fn lead_if_elected(&mut self, now: Now, out: &mut Vec<Output>) {
         let Role::Candidate(candidate) = &self.role else { return };
+        // `abstention` is a reason not to lead, such as an unwritable log or a peer with committed records that this
+        // log lacks. It can arise while the votes are being collected.
         if !candidate.votes.is_won() || self.installing.is_some() || self.abstention().is_some() {
             return;
         }
@@ -120,11 +130,13 @@ impl Quorum {
         self.become_leader(now, granting_voters, out);
     }
 
+    /// Starts the epoch as its leader, and appends the LeaderChange record that lists the `granting_voters`.
     fn become_leader(&mut self, now: Now, granting_voters: Vec<NodeId>, out: &mut Vec<Output>) {
         let local = self.options.local.id;
         self.election = Election { leader_id: Some(local), voted: None, ..self.election };
         self.leader_endpoints = self.options.endpoints.clone();
         self.end_failover();
+        // The leader's log defines the epoch, so the voting restrictions for a replica that may have lost records end.
         self.eligibility.completeness = Completeness::Complete;
 
         let epoch_start_offset = self.log.end_offset();
@@ -138,11 +150,13 @@ impl Quorum {
         self.append_control(records, out);
 
         out.push(Output::BecameLeader { epoch: self.election.epoch, epoch_start_offset });
+        // This initializes the leader's durable offset with the part of the log that is already fsynced.
         self.leader_log_is_durable(out);
     }
 
     /// With kraft.version 1, a new leader writes the voter set if only the bootstrap checkpoint has it, or if its own
     /// entry is out of date.
+    /// The bootstrap checkpoint is the snapshot that formatting writes. It is not replicated, and its offset is -1.
     fn voters_of_new_epoch(&self) -> Vec<ControlRecord> {
         let voters = self.membership.voters();
         let local = self.options.local_voter();
@@ -154,6 +168,7 @@ impl Quorum {
             Some(voters) => {
                 vec![ControlRecord::KRaftVersion(self.membership.kraft_version()), ControlRecord::Voters(voters)]
             }
+            // The voter set does not contain this replica.
             None => Vec::new(),
         }
     }
@@ -169,11 +184,15 @@ impl Quorum {
         Role::unattached(deadline)
     }
 
+    /// The tally for a new round, with this replica's own vote.
     fn new_votes(&self) -> Votes {
         let votes = Votes::new(self.membership.voters(), self.options.local.id);
+        // A replica that must not lead cannot win its round.
         if self.abstention().is_some() {
             votes.unwinnable()
         } else if self.log_end_offset() == 0 && self.options.unanimous_bootstrap {
+            // Any voter with records rejects an empty candidate, so voters that lost their disks cannot start a new
+            // log.
             votes.unanimous()
         } else {
             votes

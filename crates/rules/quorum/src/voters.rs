@@ -93,6 +93,7 @@ impl VoterSet {
     /// first of `controller.listener.names`. An empty string gives an empty set.
     pub fn parse(text: &str, listener: &str) -> Result<VoterSet, InvalidVoters> {
         let entries = text.split(',').map(str::trim).filter(|entry| !entry.is_empty());
+        // The setting has no directory ids or supported levels, so the voters count as supporting only kraft.version 0.
         let voters = entries.map(|entry| {
             let invalid = || InvalidVoters::Entry(entry.to_owned());
             let (id, address) = entry.split_once('@').ok_or_else(invalid)?;
@@ -217,6 +218,7 @@ impl VoterSet {
     }
 
     /// Returns the set with the entry for `voter`'s node id replaced, regardless of its directory id.
+    /// Returns `None` if the node is not a voter.
     pub fn replaced(&self, voter: Voter) -> Option<VoterSet> {
         let mut set = self.clone();
         let entry = set.0.get_mut(&voter.key.id)?;
@@ -236,8 +238,9 @@ impl VoterSet {
 
     /// Returns true if the two sets differ by at most one voter, so that their majorities intersect.
     pub fn overlaps(&self, other: &VoterSet) -> bool {
-        let missing = |from: &VoterSet, of: &VoterSet| {
-            of.iter().filter(|voter| from.get(voter.key.id).is_none_or(|known| known.key != voter.key)).count()
+        // The number of voters in `set` that `other_set` lacks. Another directory id makes another voter.
+        let missing = |other_set: &VoterSet, set: &VoterSet| {
+            set.iter().filter(|voter| other_set.get(voter.key.id).is_none_or(|known| known.key != voter.key)).count()
         };
         missing(self, other) <= 1 && missing(other, self) <= 1
     }
@@ -249,6 +252,7 @@ pub fn parse_bootstrap_servers(text: &str) -> Result<Vec<Destination>, InvalidVo
     if entries.len() > MAX_VOTERS {
         return Err(InvalidVoters::TooMany(entries.len()));
     }
+    // The servers' node ids are unknown. Negative ids cannot collide with a real node's, and -1 means no node.
     let servers = entries.iter().zip((NodeId::MIN..=-2).rev()).map(|(entry, id)| {
         let (host, port) = parse_host_port(entry).ok_or_else(|| InvalidVoters::Entry((*entry).to_owned()))?;
         Ok(Destination { id, host: Str::from(host), port })

@@ -74,6 +74,8 @@ impl<K: Clone + Ord + Hash> FetchSession<K> {
     pub fn set(&mut self, key: K, position: Position) {
         let previous = self.partitions.insert(key.clone(), Entry { position, errors: 0 });
         let was_delayed = self.delayed.remove(&key).is_some();
+        // An incremental fetch names only the partitions that are new to the leader's session or have moved. A delayed
+        // partition has left that session.
         if was_delayed || previous.is_none_or(|entry| entry.position != position) {
             self.forgotten.remove(&key);
             self.changed.push(key);
@@ -89,12 +91,14 @@ impl<K: Clone + Ord + Hash> FetchSession<K> {
     }
 
     /// Leaves a partition out after an error, for at most `max_backoff`. Returns the number of errors in a row.
+    /// That is 0 for a partition that is not in the session.
     pub fn delay(&mut self, key: &K, position: Position, max_backoff: Duration, now: Duration) -> u32 {
         let Some(entry) = self.partitions.get_mut(key) else { return 0 };
         *entry = Entry { position, errors: entry.errors.saturating_add(1) };
         // Without jitter, the partitions that failed in one response return in one request.
         let delay = Backoff::new(FIRST_BACKOFF, max_backoff).exact_delay(entry.errors);
         self.delayed.insert(key.clone(), now + delay);
+        // The leader would otherwise keep returning the partition, so it leaves the leader's session during the delay.
         self.forgotten.insert(key.clone());
         entry.errors
     }
@@ -116,6 +120,7 @@ impl<K: Clone + Ord + Hash> FetchSession<K> {
             self.resume_delayed(now);
         }
 
+        // Every partition is delayed, or there is none. A partition is marked as changed again when its delay ends.
         if self.partitions.len() == self.delayed.len() {
             self.changed.clear();
             return None;
@@ -134,6 +139,7 @@ impl<K: Clone + Ord + Hash> FetchSession<K> {
         self.changed.dedup();
 
         let mut partitions = Vec::with_capacity(self.changed.len());
+        // Skip the keys that were removed or delayed after they had changed.
         for key in self.changed.drain(..) {
             if let Some(entry) = self.partitions.get(&key)
                 && !self.delayed.contains_key(&key)
@@ -144,6 +150,7 @@ impl<K: Clone + Ord + Hash> FetchSession<K> {
         Some(SessionFetch { session_id: self.id, session_epoch: self.epoch, partitions, forgotten })
     }
 
+    /// Puts the partitions whose backoff has ended into the next request.
     #[cold]
     fn resume_delayed(&mut self, now: Duration) {
         for (key, _) in self.delayed.extract_if(.., |_, due| *due <= now) {

@@ -79,6 +79,7 @@ impl Leader {
     }
 
     /// Looks for followers that lag for longer than `max_lag`. Returns the high watermark if it moved.
+    /// `max_lag` is `replica.lag.time.max.ms`. A follower that has all records never lags, however long it is silent.
     pub fn check_lag(&mut self, max_lag: Duration, now: Duration) -> Option<Offset> {
         for follower in &mut self.followers {
             if follower.log_end < self.local_end && now.saturating_sub(follower.caught_up) > max_lag {
@@ -88,6 +89,7 @@ impl Leader {
                 follower.standing = Standing::Fetching;
             }
         }
+        // `reconsider` proposes an ISR change if one is due, and then advances the high watermark.
         self.reconsider()
     }
 
@@ -108,6 +110,7 @@ impl Leader {
         let local_end = self.local_end;
         let follower =
             self.followers.iter_mut().find(|follower| follower.node == node && follower.log_end < local_end)?;
+        // `last_fetch` has the leader's log end offset and the time at the follower's last fetch.
         let (_, fetched_at) = follower.last_fetch?;
         if fetched_at > since {
             return None;
@@ -130,10 +133,12 @@ impl Leader {
 
     /// The controller committed this change under a new partition epoch. Returns the high watermark if it moved.
     pub fn change_accepted(&mut self, change: &IsrChange, partition_epoch: i32, now: Duration) -> Option<Offset> {
+        // A newer registration from the metadata log may already have ended the pending change.
         if self.pending.as_ref() != Some(change) {
             return None;
         }
         let in_sync = change.isr.iter().map(|&(node, _)| node).collect();
+        // Any change that the controller accepts also reports the recovery from an unclean election.
         self.update(LeaderView { in_sync, partition_epoch, is_recovering: false, ..self.view.clone() }, now)
     }
 
@@ -158,12 +163,14 @@ impl Leader {
     #[inline]
     pub(crate) fn holds_high_watermark(&self, follower: &Follower) -> bool {
         let is_proposed = || self.pending.iter().flat_map(|change| &change.isr).any(|&(node, _)| node == follower.node);
+        // A canary is a deliberate bug that only tests turn on.
         if types::canary::planted("proposed-follower-not-awaited") {
             return follower.is_in_isr;
         }
         follower.is_in_isr || follower.standing == Standing::KeepingUp || is_proposed()
     }
 
+    /// Makes the next due change pending, unless one is pending already.
     pub(crate) fn propose(&mut self) {
         if self.pending.is_none()
             && let Some(reason) = self.due_change()
@@ -183,6 +190,8 @@ impl Leader {
             IsrReason::Recovered => {}
         }
 
+        // The controller uses the broker epochs to reject a follower that has restarted since its fetch (KIP-903). The
+        // leader has no entry for itself, and -1 is not checked.
         let epoch_of = |node| {
             self.followers.iter().find(|follower| follower.node == node).map_or(-1, |follower| follower.broker_epoch)
         };
@@ -192,7 +201,10 @@ impl Leader {
         self.is_unsent = true;
     }
 
+    /// The reason for the next ISR change, if one is due. Each change adds or removes a single follower.
     fn due_change(&self) -> Option<IsrReason> {
+        // After an unclean election, the controller allows no further member until the leader has reported its
+        // recovery.
         if self.view.is_recovering {
             return Some(IsrReason::Recovered);
         }

@@ -24,6 +24,7 @@ pub struct Follower {
     pub(crate) connection: Option<u64>,
     /// The leader's log end offset and the time at its last fetch.
     pub(crate) last_fetch: Option<(Offset, Duration)>,
+    /// What its last fetch, disconnection or lag check has shown. It decides on ISR changes.
     pub(crate) standing: Standing,
     /// It is in the ISR of the current registration. Each fetch needs that several times.
     pub(crate) is_in_isr: bool,
@@ -67,7 +68,9 @@ pub struct LeaderView {
 #[derive(Clone, Debug)]
 pub struct Leader {
     pub(crate) view: LeaderView,
+    /// The first offset of this leader epoch.
     start: Offset,
+    /// The leader's log end offset, without the records that it withholds from its followers.
     pub(crate) local_end: Offset,
     high_watermark: Offset,
     min_in_sync: usize,
@@ -80,6 +83,7 @@ pub struct Leader {
 
 impl Follower {
     fn new(node: NodeId, now: Duration) -> Follower {
+        // A new follower counts as caught up now, so that it has the full lag time for its first fetch.
         Follower {
             node,
             log_end: NO_OFFSET,
@@ -102,6 +106,7 @@ impl Leader {
 
     /// Starts a leader epoch with a log that ends with the offsets `withheld`. Until [`Leader::local_end`] passes them,
     /// they are not committed, and a follower that lacks them does not lag.
+    /// A diskless topic withholds its records until they are uploaded to the object store.
     pub fn withholding(
         view: LeaderView,
         withheld: Range<Offset>,
@@ -121,14 +126,16 @@ impl Leader {
             view,
         };
         leader.note_isr();
+        // The result is not needed, because the caller reads the high watermark of the new leader.
         leader.reconsider();
         leader
     }
 
-    /// Follows each change of `view`.
+    /// Copies the ISR of `view` into the followers' flags. It must be called after each change of `view`.
     fn note_isr(&mut self) {
         for follower in &mut self.followers {
             let is_in_isr = self.view.in_sync.contains(&follower.node);
+            // A removed follower must fetch again before it can be proposed for the ISR.
             if follower.is_in_isr && !is_in_isr {
                 follower.standing = Standing::Unknown;
             }
@@ -163,7 +170,9 @@ impl Leader {
 
     /// The lowest log start offset of the followers that could be elected. While the ISR is too small, that can be any
     /// of them (KIP-966).
+    /// Returns `None` if no follower counts.
     pub fn low_watermark(&self) -> Option<Offset> {
+        // The high watermark waits for the ISR, for a proposed member, and for a follower that keeps up.
         let counts = |follower: &&Follower| self.holds_high_watermark(follower) || !self.has_enough_in_sync();
         self.followers.iter().filter(counts).map(|follower| follower.log_start).min()
     }
@@ -229,6 +238,7 @@ impl Leader {
     }
 
     /// The leader's log now ends at `offset`. Returns the high watermark if it moved.
+    /// `now` is a closure, so that the clock is read only if a follower needs it.
     pub fn local_end(&mut self, offset: Offset, now: impl FnOnce() -> Duration) -> Option<Offset> {
         let previous = self.local_end;
         if offset <= previous {
@@ -258,20 +268,21 @@ impl Leader {
 
         // Under load a follower never reaches the log end. It keeps up if it has what the leader had at its last fetch.
         let previous_fetch = follower.last_fetch.replace((local_end, now));
-        let caught_up = match previous_fetch {
+        let caught_up_at = match previous_fetch {
             _ if fetch.offset >= local_end => Some(now),
             Some((leader_end, fetched_at)) if fetch.offset >= leader_end => Some(fetched_at),
             _ => None,
         };
-        if let Some(caught_up) = caught_up {
-            follower.caught_up = follower.caught_up.max(caught_up);
+        if let Some(instant) = caught_up_at {
+            follower.caught_up = follower.caught_up.max(instant);
         }
 
         follower.broker_epoch = fetch.broker_epoch;
         follower.connection = Some(fetch.connection);
         follower.log_end = fetch.offset;
         follower.log_start = fetch.log_start;
-        follower.standing = match caught_up {
+        // `Unknown` keeps a follower from being proposed for the ISR.
+        follower.standing = match caught_up_at {
             _ if !fetch.is_eligible => Standing::Unknown,
             Some(_) => Standing::KeepingUp,
             None => Standing::Fetching,
@@ -280,6 +291,7 @@ impl Leader {
     }
 
     /// Proposes an ISR change if one is due, and moves the high watermark.
+    /// Returns the high watermark if it moved.
     pub(crate) fn reconsider(&mut self) -> Option<Offset> {
         self.propose();
         self.advance()
@@ -294,10 +306,13 @@ impl Leader {
             "the leader follows itself"
         );
 
+        // Below `min.insync.replicas` nothing is committed, so the replicas that have left the ISR since still have all
+        // committed records (KIP-966).
         if !self.has_enough_in_sync() {
             return None;
         }
 
+        // These are the ISR, a proposed member, and the followers that keep up outside the ISR.
         let awaited = self.followers.iter().filter(|follower| self.holds_high_watermark(follower));
         let committed = awaited.map(|follower| follower.log_end).fold(self.local_end, Offset::min);
         if committed <= self.high_watermark {

@@ -118,10 +118,13 @@ pub struct Rejections(Arc<Mutex<BTreeMap<&'static Limit, Vec<Rejection>>>>);
 impl Rejections {
     /// Notes a rejection that concerns no single group or topic.
     pub fn note(&self, limit: &'static Limit) {
-        self.note_for(limit, "", 0);
+        let no_subject = "";
+        let needed_unknown = 0;
+        self.note_for(limit, no_subject, needed_unknown);
     }
 
     /// Notes a rejection with its [`Rejection::subject`] and [`Rejection::needed`].
+    /// Once a limit has `MAX_SUBJECTS` subjects, rejections for further ones are dropped until the next `take`.
     #[cold]
     pub fn note_for(&self, limit: &'static Limit, subject: &str, needed: usize) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);

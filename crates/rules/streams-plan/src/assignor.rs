@@ -50,6 +50,7 @@ pub fn assign(subtopologies: &[Tasks], members: &[Member], standby_replicas: usi
     let mut state = State::new(members);
     state.assign_active(&tasks, [&previous_active, &previous_standby]);
 
+    // The remaining tasks are the stateful ones. The quota is the average number of tasks per member in both roles.
     let active_count = tasks.len();
     // A process never gets a task twice, and one process has the active task.
     let replicas = standby_replicas.min(state.process_tasks.len() - 1);
@@ -59,7 +60,7 @@ pub fn assign(subtopologies: &[Tasks], members: &[Member], standby_replicas: usi
     state.assignments
 }
 
-/// The members that had each task in one role.
+/// The members that had each task in one role, as indexes into the list of members.
 type Owners = BTreeMap<TaskId, Vec<usize>>;
 
 fn owners(members: &[Member], role: fn(&Assignment) -> &BTreeSet<TaskId>) -> Owners {
@@ -121,6 +122,7 @@ impl State {
         self.assignments[member].active.len() + self.assignments[member].standby.len()
     }
 
+    /// Whether the member's process does not have the task yet, in either role.
     fn may_take(&self, member: usize, task: TaskId) -> bool {
         !self.process_tasks[self.positions[member].process].contains(&task)
     }
@@ -140,6 +142,7 @@ impl State {
     }
 
     /// Gives the task to the least loaded of its previous owners that have fewer tasks than `quota`.
+    /// Returns that member, or `None` if no previous owner can take the task.
     fn give_back(&mut self, task: TaskId, owners: &Owners, quota: usize, role: Role) -> Option<usize> {
         let candidates = owners.get(&task)?.iter().copied();
         let member = candidates
@@ -149,6 +152,7 @@ impl State {
         Some(member)
     }
 
+    /// Gives the task to the least loaded member whose process does not have it yet, if there is one.
     fn give_to_least_loaded(&mut self, task: TaskId, role: Role) {
         let member = self.by_load.iter().map(|&(_, _, member)| member).find(|&member| self.may_take(member, task));
         if let Some(member) = member {
@@ -156,6 +160,7 @@ impl State {
         }
     }
 
+    /// Assigns every task once. `preferred` has the previous owners that are tried first and second.
     fn assign_active(&mut self, tasks: &[TaskId], preferred: [&Owners; 2]) {
         let share = tasks.len() / self.assignments.len();
         // The number of members that may still exceed the share by one.
@@ -165,6 +170,7 @@ impl State {
         let mut unassigned = tasks.to_vec();
         unassigned.sort_by_key(|task| (task.partition, task.subtopology));
         for owners in preferred {
+            // `retain` keeps the tasks that no previous owner has taken.
             unassigned.retain(|&task| {
                 let quota = if spare > 0 { share + 1 } else { share };
                 let Some(member) = self.give_back(task, owners, quota, Role::Active) else { return true };
@@ -175,12 +181,15 @@ impl State {
             });
         }
 
+        // In the order of subtopologies, the tasks of each one are spread over the members.
         unassigned.sort();
         for task in unassigned {
             self.give_to_least_loaded(task, Role::Active);
         }
     }
 
+    /// Assigns `replicas` standbys of each task. A previous owner in `preferred` gets one back only while it has fewer
+    /// than `quota` tasks.
     fn assign_standbys(&mut self, tasks: &[TaskId], replicas: usize, quota: usize, preferred: [&Owners; 2]) {
         let mut unassigned: Vec<TaskId> = tasks.iter().flat_map(|&task| std::iter::repeat_n(task, replicas)).collect();
         for owners in preferred {

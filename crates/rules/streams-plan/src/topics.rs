@@ -99,11 +99,13 @@ pub fn plan(subtopologies: &[Subtopology], partitions_of: &dyn Fn(&str) -> Optio
     // The counts so far are those of existing topics, or are set by the topology. Only derived ones may change.
     let mut rigid: BTreeSet<&str> = counts.keys().copied().collect();
     derive_repartition_counts(subtopologies, &mut counts)?;
+    // Topics that are joined form a copartition group, and need equal partition counts.
     for group in subtopologies.iter().flat_map(|subtopology| &subtopology.copartition_groups) {
         copartition(group, &mut rigid, &mut counts)?;
     }
 
     let mut plan = Plan::default();
+    // Each internal topic with the partition count that it needs.
     let mut internal: BTreeMap<&str, (&InternalTopic, i32)> = BTreeMap::new();
     for subtopology in subtopologies {
         let count = widest_input(subtopology, &counts);
@@ -116,12 +118,14 @@ pub fn plan(subtopologies: &[Subtopology], partitions_of: &dyn Fn(&str) -> Optio
             let partitions = counts.get(topic.name.as_str()).copied().unwrap_or(count);
             internal.insert(&topic.name, (topic, partitions));
         }
+        // A changelog has one partition per task. If several subtopologies share it, the widest one decides.
         for topic in &subtopology.changelog_topics {
             let (_, partitions) = internal.entry(&topic.name).or_insert((topic, count));
             *partitions = count.max(*partitions);
         }
     }
 
+    // An internal topic is either created, or must already have exactly that count.
     for (name, (topic, partitions)) in internal {
         match partitions_of(name) {
             None => plan.missing_topics.push(InternalTopic { partitions, ..topic.clone() }),
@@ -179,6 +183,7 @@ fn derive_repartition_counts<'a>(subtopologies: &'a [Subtopology], counts: &mut 
     let mut ready: BTreeSet<usize> = (0..widths.len()).filter(|&index| widths[index] > 0).collect();
     while let Some(index) = ready.pop_first() {
         for name in &subtopologies[index].repartition_sink_topics {
+            // A count that the topology sets, or that was derived earlier, stays as it is.
             if counts.contains_key(name.as_str()) {
                 continue;
             }
@@ -208,10 +213,10 @@ fn copartition<'a>(
     counts: &mut Counts<'a>,
 ) -> Result<(), PlanError> {
     let known = || group.iter().filter_map(|name| Some((name.as_str(), *counts.get(name.as_str())?)));
-    let deciding: Vec<(&str, i32)> = known().filter(|(name, _)| rigid.contains(name)).collect();
-    let rigid_count = deciding.first().map(|&(_, count)| count);
-    if deciding.iter().any(|&(_, count)| Some(count) != rigid_count) {
-        let sizes: Vec<String> = deciding.iter().map(|(name, count)| format!("{name} has {count}")).collect();
+    let rigid_topics: Vec<(&str, i32)> = known().filter(|(name, _)| rigid.contains(name)).collect();
+    let rigid_count = rigid_topics.first().map(|&(_, count)| count);
+    if rigid_topics.iter().any(|&(_, count)| Some(count) != rigid_count) {
+        let sizes: Vec<String> = rigid_topics.iter().map(|(name, count)| format!("{name} has {count}")).collect();
         return Err(PlanError::IncorrectlyPartitioned(format!(
             "Joined topics must have the same number of partitions, but {}. Repartition one of them before the join.",
             sizes.join(", ")
@@ -223,6 +228,7 @@ fn copartition<'a>(
     for name in group {
         if let Some(entry) = counts.get_mut(name.as_str()) {
             *entry = count;
+            // A count that follows from a rigid topic must not be changed by a later group.
             if rigid_count.is_some() {
                 rigid.insert(name);
             }

@@ -55,6 +55,8 @@ struct Entry {
 
 impl Catalog {
     /// Applies a record. Returns the partition that it concerns.
+    /// That is `None` if the record was ignored. `version` is the caller's number for this change, and is kept in the
+    /// partition.
     pub fn apply(&mut self, record: &RemoteLogRecord, version: u64) -> Option<PartitionKey> {
         let partition = match record {
             RemoteLogRecord::RemoteLogSegmentMetadata(record) => self.add(record)?,
@@ -70,6 +72,7 @@ impl Catalog {
         Some(key)
     }
 
+    /// Adds the segment of a record that starts a copy. Returns `None` if the record describes no possible segment.
     fn add(&mut self, record: &RemoteLogSegmentMetadataRecord) -> Option<&mut PartitionCatalog> {
         let segment = events::segment_of(record)?;
         let named = &record.remote_log_segment_id.topic_id_partition;
@@ -82,6 +85,8 @@ impl Catalog {
             segments: BTreeMap::new(),
         });
 
+        // Apache Kafka's records have no writer epoch, but the segment's last epoch also proves that such a leader
+        // existed.
         partition.note_leader(record.writer_epoch());
         partition.leader_epoch = partition.leader_epoch.max(segment.last_epoch().unwrap_or(NO_EPOCH));
         partition.created_by = partition.created_by.max(record.metadata_offset());
@@ -95,6 +100,7 @@ impl Catalog {
         Some(partition)
     }
 
+    /// Moves a segment to the state in the record. Returns `None` if the partition or the segment is unknown.
     fn update(&mut self, record: &RemoteLogSegmentMetadataUpdateRecord) -> Option<&mut PartitionCatalog> {
         let id = record.remote_log_segment_id.id;
         let named = &record.remote_log_segment_id.topic_id_partition;
@@ -106,6 +112,7 @@ impl Catalog {
         match (*state, record.remote_log_segment_state) {
             (State::Copying, COPY_FINISHED) => {
                 *state = State::Finished;
+                // Aiven's tiered storage plug-in records the names of a segment's objects when the copy has finished.
                 if let Some(location) = record.custom_metadata.as_ref().and_then(events::location_of) {
                     Arc::make_mut(segment).location = Some(location);
                 }
@@ -116,6 +123,7 @@ impl Catalog {
             (_, DELETE_FINISHED) => {
                 partition.segments.remove(&id);
             }
+            // A repeated or late record never moves the state back.
             _ => {}
         }
         Some(partition)
@@ -133,6 +141,7 @@ impl Catalog {
 }
 
 impl PartitionCatalog {
+    /// Raises the highest known leader epoch to that of a record's writer, if the record has one.
     fn note_leader(&mut self, writer_epoch: Option<i64>) {
         let epoch = writer_epoch.and_then(|epoch| epoch.try_into().ok());
         self.leader_epoch = self.leader_epoch.max(epoch.unwrap_or(NO_EPOCH));
@@ -157,14 +166,20 @@ impl PartitionCatalog {
     ///
     /// Segments of a history that an unclean election has discarded stay until the log start passes them. Another
     /// unclean election can bring that history back.
+    /// The chain is the selection of segments that forms the leader's log. A segment that compaction has rewritten has
+    /// a generation above 0, and shadows the lower generations at its offsets.
     pub fn garbage(&self, chain: &Chain) -> Vec<(Arc<RemoteSegment>, Event)> {
         let deletion_event = |segment: &RemoteSegment, state: State| match state {
+            // The segment is below the log start offset.
             _ if segment.end <= chain.log().start => Some(Event::DeleteStarted),
             State::Deleting => Some(Event::DeleteStarted),
             // If it finishes first, the segments that it shadows may be deleted.
             State::Copying if segment.generation > 0 => Some(Event::CopyAborted),
             // If it finishes first, replicas may delete their local copies, so other segments must have its records.
-            State::Copying => chain.covers(segment.start..segment.end, 0).then_some(Event::DeleteStarted),
+            State::Copying => {
+                let any_generation = 0;
+                chain.covers(segment.start..segment.end, any_generation).then_some(Event::DeleteStarted)
+            }
             State::Finished => chain.shadows(segment).then_some(Event::DeleteStarted),
         };
 
@@ -180,15 +195,18 @@ impl PartitionCatalog {
 
     /// The offset from which compaction must keep tombstones and markers. The store may still hold an older version of
     /// the records there, which a restore would fall back on if the newer one were lost.
+    /// Returns `Offset::MAX` if there is no such version.
     pub fn keeps_tombstones_from(&self, chain: &Chain) -> Offset {
         let is_used = |segment: &RemoteSegment, offset| {
             chain.from(offset).first().is_some_and(|piece| piece.segment.id == segment.id)
         };
+        // A segment is outdated if it has records of this log, but the chain reads their start from another segment.
         let outdated_starts = self.all().filter_map(|segment| {
             let offsets = chain.valid_part(segment);
             (!offsets.is_empty() && !is_used(segment, offsets.start)).then_some(offsets.start)
         });
 
+        // A canary is a deliberate bug that only tests turn on.
         match outdated_starts.min() {
             Some(start) if !types::canary::planted("tombstone-gone-before-segment") => start,
             _ => Offset::MAX,

@@ -35,6 +35,7 @@ impl Piece {
     }
 
     fn size_below(&self, offset: Offset) -> u64 {
+        // The product of a size and an offset count can exceed 64 bits.
         let offsets_below = (offset.clamp(self.start, self.end) - self.start) as u128;
         let segment_offsets = (self.segment.end - self.segment.start) as u128;
         (u128::from(self.segment.size) * offsets_below / segment_offsets) as u64
@@ -47,6 +48,7 @@ pub struct Chain {
     pieces: Vec<Piece>,
     /// The ranges without a gap.
     covered: Vec<Range<Offset>>,
+    /// The log's leader epochs, each with its first offset.
     history: Vec<(LeaderEpoch, Offset)>,
     log: Range<Offset>,
     rewritten_end: Offset,
@@ -56,6 +58,8 @@ pub struct Chain {
 
 impl Chain {
     /// Selects the segments for a log with these leader epochs and offsets.
+    /// `history` has each epoch with its first offset. Where segments overlap, the highest generation wins: 0 is a
+    /// plain copy, and compaction writes higher ones.
     pub fn new(
         segments: impl IntoIterator<Item = Arc<RemoteSegment>>,
         history: &[(LeaderEpoch, Offset)],
@@ -87,6 +91,7 @@ impl Chain {
             let next_start = candidates.get(next).map(|piece| piece.start);
             let best = open.peek().map(|&(_, Reverse(index))| &candidates[index]);
             match (best, next_start) {
+                // The best candidate has ended.
                 (Some(best), _) if best.end <= offset => {
                     open.pop();
                 }
@@ -106,7 +111,9 @@ impl Chain {
         chain
     }
 
+    /// Appends a piece, and joins it with the previous one if both are from the same segment.
     fn push(&mut self, piece: Piece) {
+        // Only a segment that compaction wrote has a `cleaned_to`, the offset up to which it had seen the keys.
         if piece.segment.cleaned_to > 0 {
             self.rewritten_end = piece.end;
         }
@@ -124,8 +131,10 @@ impl Chain {
 
     /// The offsets at which a segment has the log's records. Two logs with the same epoch at one offset are equal up
     /// to that offset.
+    /// The range is empty if the segment has none of them.
     pub(crate) fn valid_part(&self, segment: &RemoteSegment) -> Range<Offset> {
         // The history starts late if its file was lost, or if the oldest batches have no epoch.
+        // A segment before it cannot be compared, and is accepted whole.
         let precedes_history = self
             .history
             .first()
@@ -192,6 +201,7 @@ impl Chain {
 
     /// Is it still right after appends have given the log these offsets?
     pub fn fits(&self, log: &Range<Offset>) -> bool {
+        // An append matters only if it makes more of a segment valid.
         self.log.start == log.start && (self.log.end == log.end || !self.exceeds_log)
     }
 
@@ -202,6 +212,7 @@ impl Chain {
 
     /// The first offset whose key compaction has not seen.
     pub fn first_dirty(&self) -> Offset {
+        // `cleaned_to` is the offset up to which the compaction that wrote a segment had seen the keys.
         match self.pieces.iter().find(|piece| piece.segment.cleaned_to < piece.end) {
             Some(piece) => piece.segment.cleaned_to.max(piece.start),
             None => self.pieces.last().map_or(self.log.start, |last| last.end),
@@ -228,6 +239,7 @@ impl Chain {
 
     /// The log start offset after retention: the oldest pieces go while they are older than `oldest_ms`, or fit into
     /// the bytes by which the log is too large. A piece after a gap says nothing about the records in the gap.
+    /// `local_start` is the first offset on the local disk.
     pub fn retained_from(&self, oldest_ms: TimestampMs, mut excess_bytes: u64, local_start: Offset) -> Offset {
         let mut start = self.log.start;
         for piece in &self.pieces {
@@ -245,6 +257,7 @@ impl Chain {
 }
 
 /// The newest history of leader epochs in these segments. An epoch cuts off all lower ones at its first offset.
+/// The result has each epoch with its first offset, in ascending order.
 pub fn history_of(segments: &[Arc<RemoteSegment>]) -> Vec<(LeaderEpoch, Offset)> {
     let mut starts = BTreeMap::<LeaderEpoch, Offset>::new();
     for &(epoch, start) in segments.iter().flat_map(|segment| segment.epochs.iter()) {
@@ -259,6 +272,7 @@ pub fn history_of(segments: &[Arc<RemoteSegment>]) -> Vec<(LeaderEpoch, Offset)>
         predecessors.insert(later_epoch, earlier_epoch);
     }
 
+    // Walk down from the highest epoch, so `history.last()` is the next higher epoch that was kept.
     let mut history: Vec<(LeaderEpoch, Offset)> = Vec::new();
     for (epoch, start) in starts.into_iter().rev() {
         let is_in_history = history.last().is_none_or(|&(next_epoch, next_start)| {

@@ -27,14 +27,19 @@ pub struct Chunks {
 }
 
 impl Chunks {
+    /// The layout of an uncompressed segment of `size` bytes.
     pub(crate) fn plain(size: u32, checksums: Option<Vec<u32>>) -> Chunks {
         Chunks { size, chunk_bytes: CHUNK_BYTES, compressed_ends: None, checksums }
     }
 
     /// `table` is the manifest's `transformedChunks`.
+    /// It has the compressed size of each chunk, as Zstandard in Base64. `size` and `chunk_bytes` count uncompressed
+    /// bytes. Returns `None` if the table is invalid.
     pub(crate) fn compressed(size: u32, chunk_bytes: u32, table: &str) -> Option<Chunks> {
         let table = base64::engine::general_purpose::STANDARD.decode(table).ok()?;
         let mut sizes = decode_sizes(&zstd::bulk::decompress(&table, MAX_TABLE_BYTES).ok()?)?;
+        // The bounds limit the memory that a corrupt manifest can claim. They leave ample room for a chunk that
+        // compression has made larger.
         let is_valid = (1..=MAX_CHUNK_BYTES).contains(&chunk_bytes)
             && sizes.len() >= size.div_ceil(chunk_bytes) as usize
             && sizes.iter().all(|&compressed_size| compressed_size <= 2 * u64::from(chunk_bytes) + 1024);
@@ -70,6 +75,7 @@ impl Chunks {
         let Range { start, end } = self.positions(chunk);
         let Some(ends) = &self.compressed_ends else { return start.into()..end.into() };
         let end_of = |chunk: u32| ends.get(chunk as usize).copied().unwrap_or(0);
+        // A chunk starts where the previous one ends.
         chunk.checked_sub(1).map_or(0, end_of)..end_of(chunk)
     }
 
@@ -98,6 +104,8 @@ impl Chunks {
 
 /// `count: int32 | base: int32 | width: int8 | all sizes but the last, less the base | last size: int32`. With one
 /// size, there is no base and no width.
+/// Returns the sizes, or `None` if the table is malformed. Numbers are big-endian, and `width` is the bytes of one
+/// size.
 fn decode_sizes(mut table: &[u8]) -> Option<Vec<u64>> {
     let mut read_number = |width: usize| {
         let (digits, rest) = table.split_at_checked(width)?;
@@ -155,6 +163,7 @@ impl ChunkChecksums {
         self.size
     }
 
+    /// Returns the checksum of each chunk, including the last, partial one.
     pub(crate) fn finish(mut self) -> Vec<u32> {
         self.finish_chunk();
         self.finished

@@ -33,7 +33,10 @@ impl Cut {
     }
 
     /// Removes the truncated offsets from what earlier leaders have stored about the partition.
+    /// A section is a partition's batches in a WAL object. A mark has the offsets that a leader has reported, and
+    /// `stored` those that a broker's receipt lists as uploaded.
     pub fn apply(self, sections: &mut Vec<Section>, mark: &mut Mark, stored: Option<&mut StoredLog>) {
+        // Drop an earlier leader's sections that lie wholly beyond the truncation, and shorten the others.
         sections.retain(|section| section.leader_epoch >= self.leader_epoch || section.first < self.offset);
         for section in sections {
             self.lower(section.leader_epoch, [&mut section.next, &mut section.log_start, &mut section.high_watermark]);

@@ -59,6 +59,8 @@ impl Author {
             ..Default::default()
         };
         record.set_writer_epoch(i64::from(self.leader_epoch));
+        // Kafka has no state for an aborted copy, so a tagged field marks the deletion as conditional. Only its
+        // presence counts.
         record.set_if_unfinished((event == Event::CopyAborted).then_some(1));
 
         record.remote_log_segment_id.id = segment.id;
@@ -69,8 +71,10 @@ impl Author {
         RemoteLogRecord::RemoteLogSegmentMetadataUpdate(record)
     }
 
+    /// The record that starts a copy, and describes the whole segment.
     fn started(&self, partition: &PartitionId, segment: &RemoteSegment) -> RemoteLogRecord {
         let epoch = |(leader_epoch, offset)| SegmentLeaderEpoch { leader_epoch, offset, ..Default::default() };
+        // Kafka's end offset is inclusive.
         let mut record = RemoteLogSegmentMetadataRecord {
             start_offset: segment.start,
             end_offset: segment.end - 1,
@@ -89,6 +93,7 @@ impl Author {
         if self.metadata_offset >= 0 {
             record.set_metadata_offset(self.metadata_offset);
         }
+        // Only a segment that compaction has rewritten has a generation, and an offset up to which its keys were seen.
         if segment.generation > 0 {
             record.set_generation(segment.generation as i64);
             record.set_cleaned_to(segment.cleaned_to);
@@ -109,6 +114,7 @@ pub(crate) fn segment_of(record: &RemoteLogSegmentMetadataRecord) -> Option<Remo
         record.segment_leader_epochs.iter().map(|entry| (entry.leader_epoch, entry.offset)).collect();
     epochs.sort_unstable();
 
+    // Kafka's end offset is inclusive. A segment without the tagged fields is a plain copy, which has generation 0.
     let segment = RemoteSegment {
         id: record.remote_log_segment_id.id,
         start: record.start_offset,
@@ -125,6 +131,7 @@ pub(crate) fn segment_of(record: &RemoteLogSegmentMetadataRecord) -> Option<Remo
 }
 
 /// Aiven's custom metadata is a section of tagged fields. Tag 1 has the key prefix and tag 2 the path.
+/// Returns these two in that order; `None` if the bytes are malformed or have neither.
 pub(crate) fn location_of(custom_metadata: &Bytes) -> Option<Box<[Option<String>; 2]>> {
     let mut reader = Reader::new(custom_metadata.clone());
     let mut location = [None, None];
@@ -145,11 +152,13 @@ pub(crate) fn location_of(custom_metadata: &Bytes) -> Option<Box<[Option<String>
 /// The inverse of [`location_of`].
 fn custom_metadata_of(location: &[Option<String>; 2]) -> Option<Bytes> {
     let varint = |value: usize| {
+        // A 32-bit varint has at most five bytes.
         let mut writer = Writer::with_capacity(5);
         writer.unsigned_varint(value as u32);
         writer.into_bytes().ok()
     };
 
+    // The count and the tags are below 128, so each is a varint of one byte.
     let field_count = location.iter().flatten().count();
     let mut content = vec![field_count as u8];
     for (tag, text) in (1_u8..).zip(location) {

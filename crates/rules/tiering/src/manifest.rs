@@ -52,6 +52,7 @@ impl Manifest {
     ) -> (Bytes, Bytes) {
         let indexes = sections.concat();
         let mut position = 0;
+        // The sections follow each other in the `.indexes` object. An empty transaction index is written as `null`.
         let sections = list(SECTION_NAMES.iter().zip(sections).map(|(name, section)| {
             position += section.len();
             match (*name, section.len()) {
@@ -62,6 +63,7 @@ impl Manifest {
 
         let RemoteSegment { id, start, size, max_timestamp, generation, cleaned_to, .. } = segment;
         let last_offset = segment.end - 1;
+        // The size of the last chunk, which is full if the segment ends at a chunk boundary.
         let last_chunk = size.checked_sub(1).map_or(0, |last_position| last_position % CHUNK_BYTES + 1);
         // A JSON value displays with its quotes and escapes.
         let topic = Value::from(&*partition.topic);
@@ -72,6 +74,7 @@ impl Manifest {
         let indexes_crc = crc_fast::crc32_iscsi(&indexes);
         let Author { broker, now_ms, .. } = author;
 
+        // The text is built by hand, because the checksum must cover exactly the bytes before its field.
         let text = [
             format!(r#"{{"version":"1","chunkIndex":{{"type":"fixed","originalChunkSize":{CHUNK_BYTES},"#),
             format!(r#""originalFileSize":{size},"transformedChunkSize":{CHUNK_BYTES},"#),
@@ -101,9 +104,9 @@ impl Manifest {
         let json: Value = serde_json::from_str(text).map_err(|error| FormatError(error.to_string()))?;
 
         // A manifest of Vltava has both its own field and the checksum. One of Aiven's plug-in has neither.
-        let own = &json["remoteLogSegmentMetadata"]["vltava"];
+        let vltava_field = &json["remoteLogSegmentMetadata"]["vltava"];
         let crc = text.rsplit_once(CRC_FIELD).map(|(before, _)| crc_fast::crc32_iscsi(before.as_bytes()));
-        if crc != number(&own["manifestCrc"]) || crc.is_none() != own.is_null() {
+        if crc != number(&vltava_field["manifestCrc"]) || crc.is_none() != vltava_field.is_null() {
             return Err("wrong checksum".into());
         }
         if !json["encryption"].is_null() {
@@ -134,11 +137,13 @@ fn uuid(value: &Value) -> Option<Uuid> {
     value.as_str()?.parse().ok()
 }
 
+/// Extracts a manifest from its JSON. Returns `None` if a field is missing or invalid, or the version is not 1.
 fn parse(json: &Value) -> Option<Manifest> {
     let index = &json["chunkIndex"];
     let metadata = &json["remoteLogSegmentMetadata"];
     let own = &metadata["vltava"];
 
+    // A segment's size is an int32 in Kafka, and must not be negative.
     let size = u32::try_from(number::<i32>(&index["originalFileSize"])?).ok()?;
     let chunks = if json["compression"].as_bool()? {
         Chunks::compressed(size, number(&index["originalChunkSize"])?, index["transformedChunks"].as_str()?)?
@@ -150,6 +155,7 @@ fn parse(json: &Value) -> Option<Manifest> {
     let mut sections: [Range<usize>; 5] = Default::default();
     for (section, name) in sections.iter_mut().zip(SECTION_NAMES) {
         let entry = &json["segmentIndexes"][name];
+        // Only the transaction index may be absent, and then keeps its empty range.
         if name != "transaction" || !entry.is_null() {
             let position: usize = number(&entry["position"])?;
             *section = position..position.checked_add(number(&entry["size"])?)?;
@@ -162,6 +168,8 @@ fn parse(json: &Value) -> Option<Manifest> {
     epochs.sort_unstable();
 
     let [.., transaction_index] = &sections;
+    // `endOffset` is inclusive. A manifest without Vltava's field describes a plain copy, which no compaction has
+    // rewritten. The location of the objects is not part of a manifest.
     let segment = RemoteSegment {
         id: uuid(&metadata["remoteLogSegmentId"]["id"])?,
         start: metadata["startOffset"].as_i64()?,

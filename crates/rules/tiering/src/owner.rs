@@ -40,6 +40,7 @@ impl Owner {
         let lines = unseal(content)?;
         let owner = values::<String>(lines, "cluster.id=").zip(values(lines, "incarnation=")).next();
         let (cluster_id, incarnation) = owner.ok_or("it names no cluster")?;
+        // The line is present only after a claim.
         let claim = values::<bool>(lines, "claim.accepts.loss=").next();
         Ok(Owner { cluster_id, incarnation, is_claimed: claim.is_some(), accepts_loss: claim == Some(true) })
     }
@@ -88,6 +89,8 @@ impl Lineage {
 
     /// Can it describe a cluster with this origin and these topics? A newly formatted cluster knows its origin.
     pub fn admits(&self, origin: Option<u64>, has_topic: impl Fn(Uuid) -> bool) -> bool {
+        // The cluster is rejected only on evidence: it knows its origin, that origin is not this one, it has none of
+        // the topics, and this lineage has something to compare.
         origin.is_none()
             || origin == self.origin
             || self.topics.iter().copied().any(has_topic)

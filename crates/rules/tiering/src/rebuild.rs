@@ -51,17 +51,21 @@ pub struct Plan {
 
 impl Plan {
     /// Adds a gap if the log ends before the offset in its latest receipt.
+    /// A receipt lists what a broker has put into the bucket, and `stored` is this partition's entry. `mark` has the
+    /// offsets that the latest leader has reported.
     pub fn compare_with(&mut self, stored: StoredLog, mark: Mark) {
         // A later leader may have truncated the log, but not below the start of its epoch.
         let end = match self.highest_epoch {
             epoch if epoch <= stored.leader_epoch => stored.end,
             epoch if epoch == mark.leader_epoch => stored.end.min(mark.epoch_start),
+            // The start of the latest epoch is unknown, so the receipt proves nothing.
             _ => return,
         };
         self.highest_epoch = self.highest_epoch.max(stored.leader_epoch);
 
         let missing = self.offsets.end.max(stored.start)..end;
         match self.gaps.last_mut() {
+            // A gap after the log's end is known already, so it is extended.
             Some(last) if last.start >= self.offsets.end => last.end = last.end.max(end),
             _ if missing.is_empty() => {}
             _ => self.gaps.push(missing),
@@ -70,6 +74,8 @@ impl Plan {
 }
 
 /// Finds the log in the segments and sections of one partition.
+/// A section is consecutive batches in a WAL object. `mark` has the latest offsets that a leader has reported, among
+/// them `tiered_end`, below which remote segments hold the records.
 pub fn plan(segments: &[Span], sections: &[Section], mark: Mark) -> Plan {
     // An unclean election can lower the log start offset and the high watermark, so only the latest leader's count.
     let latest_epoch = sections.iter().map(|section| section.leader_epoch).fold(mark.leader_epoch, Ord::max);
@@ -78,6 +84,7 @@ pub fn plan(segments: &[Span], sections: &[Section], mark: Mark) -> Plan {
     let mut committed = latest_sections().map(|section| section.high_watermark).fold(0, Ord::max);
     if mark.leader_epoch == latest_epoch {
         log_start = log_start.max(mark.log_start);
+        // Only committed records are tiered.
         committed = committed.max(mark.tiered_end);
     }
 
@@ -92,6 +99,7 @@ pub fn plan(segments: &[Span], sections: &[Section], mark: Mark) -> Plan {
     let start = match last {
         Some(last) => tiered_start(segments, last, log_start, &mut gaps),
         None => {
+            // Without a segment the log starts with its first section, or at `committed` if that is lower.
             let retained = sections.iter().filter(|section| section.next > log_start);
             let first_uploaded = retained.map(|section| section.first).min();
             first_uploaded.map_or(committed, |first| first.min(committed)).max(log_start)
@@ -108,12 +116,15 @@ pub fn plan(segments: &[Span], sections: &[Section], mark: Mark) -> Plan {
     let tiered_epoch = last.map_or(NO_EPOCH, |last| last.last_epoch);
     let pieces = continuation(sections, (tiered_end, tiered_epoch));
     let end = pieces.last().map_or(tiered_end, |piece| piece.offsets.end);
+    // Committed records are missing. The gap also covers what the latest leader uploaded after them, which cannot be
+    // attached to the log.
     if end < committed {
         let uploaded_end = latest_sections().map(|section| section.next).fold(committed, Ord::max);
         gaps.push(end..uploaded_end);
     }
 
     let highest_epoch = segments.iter().map(|segment| segment.last_epoch).fold(latest_epoch, Ord::max);
+    // Tiered records are committed, and the committed records that are lost are reported as a gap instead.
     Plan { offsets: start..end, last_segment, pieces, committed: committed.clamp(tiered_end, end), gaps, highest_epoch }
 }
 
@@ -121,6 +132,8 @@ pub fn plan(segments: &[Span], sections: &[Section], mark: Mark) -> Plan {
 /// or a later one, has reported those offsets as tiered.
 fn is_abandoned(segment: &Span, sections: &[Section], mark: Mark) -> bool {
     sections.iter().any(|section| {
+        // `batch_epoch` is the epoch of the section's records, and `leader_epoch` that of the leader that uploaded
+        // them.
         let is_overwritten = section.batch_epoch > segment.last_epoch && section.first < segment.offsets.end;
         let is_confirmed = mark.leader_epoch >= section.leader_epoch && segment.offsets.end <= mark.tiered_end;
         is_overwritten && !is_confirmed
@@ -161,6 +174,7 @@ pub fn continuation(sections: &[Section], (mut end, mut epoch): (Offset, LeaderE
         later = rest;
 
         let candidates = open.iter().copied().filter(|section| continues(section, end, epoch));
+        // The latest leader wins, and among its sections the one that reaches furthest.
         let Some(&best) = candidates.max_by_key(|section| (section.leader_epoch, section.next)) else { return pieces };
 
         // The piece ends early where the section of a later leader branches off.
@@ -178,6 +192,7 @@ pub fn continuation(sections: &[Section], (mut end, mut epoch): (Offset, LeaderE
 
 /// Whether the section can continue a log that ends at `end` with a record of `epoch`. An unknown epoch matches any.
 fn continues(section: &Section, end: Offset, epoch: LeaderEpoch) -> bool {
+    // If the section starts before `end`, it has the preceding record itself. Otherwise it names that record's epoch.
     let epoch_before_end = if section.first < end { section.batch_epoch } else { section.previous_epoch };
     section.batch_epoch >= epoch && (epoch_before_end == epoch || epoch_before_end == NO_EPOCH || epoch == NO_EPOCH)
 }

@@ -44,6 +44,7 @@ impl PartitionId {
     /// `Objects.hash` of the two halves of the topic id and the number.
     pub fn routing_key((topic_id, partition): PartitionKey) -> [u8; 4] {
         let id = u128::from_be_bytes(topic_id.to_bytes());
+        // This is Java's `Long.hashCode`. The low half of the id comes first.
         let fold = |half: u64| (half ^ (half >> 32)) as i32;
         let parts = [fold(id as u64), fold((id >> 64) as u64), partition];
         parts.into_iter().fold(1_i32, |hash, part| hash.wrapping_mul(31).wrapping_add(part)).to_be_bytes()
@@ -95,6 +96,7 @@ impl RemoteSegment {
         self.epochs.last().map(|&(epoch, _)| epoch)
     }
 
+    /// Whether the offsets are neither negative nor empty, and the epochs ascend.
     pub(crate) fn is_valid(&self) -> bool {
         (0..self.end).contains(&self.start)
             && self
@@ -105,8 +107,10 @@ impl RemoteSegment {
 
 /// The entries of a log's leader epochs for a segment with these offsets. Kafka requires at least one.
 pub fn epochs_within(history: &[(LeaderEpoch, Offset)], offsets: Range<Offset>) -> Box<[(LeaderEpoch, Offset)]> {
+    // The epoch in effect at the first offset may have started before it.
     let first = history.partition_point(|&(_, start)| start <= offsets.start).saturating_sub(1);
     let within = history[first..].iter().take_while(|&&(_, start)| start < offsets.end);
     let epochs: Box<[_]> = within.map(|&(epoch, start)| (epoch, start.max(offsets.start))).collect();
+    // A log without epochs counts as epoch 0.
     if epochs.is_empty() { Box::new([(0, offsets.start)]) } else { epochs }
 }

@@ -15,11 +15,13 @@ const VERSION: u8 = 0;
 
 impl Catalog {
     /// The records that rebuild this catalog, and the position up to which the topic was read.
+    /// `topic_id` is that of `__remote_log_metadata`. Returns `None` if a record cannot be encoded.
     pub fn snapshot(&self, topic_id: Uuid, next_offset: Offset, last_epoch: LeaderEpoch) -> Option<Vec<u8>> {
         let mut content =
             [&[VERSION][..], &topic_id.to_bytes(), &next_offset.to_be_bytes(), &last_epoch.to_be_bytes()].concat();
 
         for partition in self.partitions() {
+            // The author is made up, so that replaying the records restores the partition's own fields.
             let author = Author {
                 broker: NO_NODE,
                 leader_epoch: partition.leader_epoch,
@@ -46,6 +48,8 @@ impl Catalog {
     }
 
     /// Reads a snapshot; `None` if it is corrupt or belongs to another topic.
+    /// Returns the catalog with the next offset to read and the leader epoch of the last record read. `version` becomes
+    /// the version of each partition in it.
     pub fn from_snapshot(content: &Bytes, topic_id: Uuid, version: u64) -> Option<(Catalog, Offset, LeaderEpoch)> {
         let (body, crc) = content.split_last_chunk::<4>()?;
         if crc_fast::crc32_iscsi(body).to_be_bytes() != *crc {

@@ -256,7 +256,10 @@ pub struct Mark {
 
 impl Mark {
     /// Are the records that a leader uploaded below `next` tiered, deleted or truncated?
+    /// `leader_epoch` is that leader's epoch.
     pub fn supersedes(&self, leader_epoch: LeaderEpoch, next: Offset) -> bool {
+        // An earlier leader's records from the start of this epoch on were truncated. A mark says nothing about a later
+        // leader's uploads.
         let kept_end = if leader_epoch < self.leader_epoch { next.min(self.epoch_start) } else { next };
         leader_epoch <= self.leader_epoch && kept_end <= self.tiered_end.max(self.log_start)
     }
@@ -336,6 +339,7 @@ impl Receipt {
             put_stored_log(key, log, &mut out);
         }
         if let Some(time_ms) = self.time_ms {
+            // Only `end` has a meaning in this entry.
             put_stored_log(TIME_KEY, StoredLog { leader_epoch: 0, end: time_ms, start: 0 }, &mut out);
         }
         seal(out, RECEIPT_MAGIC)
@@ -364,11 +368,13 @@ impl Receipt {
 }
 
 /// The batches whose last offset is in this range.
+/// `records` must be batches in the order of their offsets.
 pub fn batches_in(records: &Bytes, offsets: Range<Offset>) -> Bytes {
     let length_below = |offset: Offset| -> usize {
         let batches = Batches::stored(records).map_while(Result::ok);
         batches.take_while(|batch| batch.last_offset() < offset).map(|batch| batch.bytes().len()).sum()
     };
+    // An inverted range counts as empty.
     records.slice(length_below(offsets.start)..length_below(offsets.end.max(offsets.start)))
 }
 
@@ -411,6 +417,7 @@ fn unseal<'t>(tail: &'t [u8], size: u64, magic: &[u8; 4]) -> Result<&'t [u8], Wa
     let length = trailer.get_u32() as usize;
     let crc = trailer.get_u32();
     let version = trailer.get_u16();
+    // The reads have advanced `trailer`, so only the magic is left in it.
     if trailer != magic || (length + TRAILER_BYTES) as u64 > size {
         return Err(WalError::Corrupt);
     }
@@ -418,6 +425,7 @@ fn unseal<'t>(tail: &'t [u8], size: u64, magic: &[u8; 4]) -> Result<&'t [u8], Wa
         return Err(WalError::Version(version));
     }
 
+    // The caller may have read too short a tail. The error tells it how many bytes to read.
     let start = before.len().checked_sub(length).ok_or(WalError::Incomplete(length + TRAILER_BYTES))?;
     let content = &before[start..];
     if checksum(content) == crc { Ok(content) } else { Err(WalError::Corrupt) }

@@ -56,6 +56,7 @@ impl VerifyPartitions {
 }
 
 impl DecisionContext<'_> {
+    /// Adds the partitions, and responds once that is committed. `ticket` identifies the request in its response.
     pub(crate) fn add_partitions(&mut self, ticket: Ticket, command: AddPartitions) {
         match self.check_added(&command) {
             Ok(Some(transaction)) => {
@@ -63,6 +64,7 @@ impl DecisionContext<'_> {
                 self.answer(ticket, Answer::Done(ErrorCode::None));
             }
             Ok(None) => self.answer(ticket, Answer::Done(ErrorCode::None)),
+            // The previous transaction still waits for its markers. `hold` parks the request until it is complete.
             Err(ErrorCode::ConcurrentTransactions) => {
                 let id = command.transactional_id.clone();
                 self.hold(ticket, &id, Command::AddPartitions(command));
@@ -74,6 +76,7 @@ impl DecisionContext<'_> {
     /// The transaction with the partitions added; `None` if it already has them.
     fn check_added(&self, command: &AddPartitions) -> Result<Option<Transaction>, ErrorCode> {
         let transaction = self.check_writer(&command.transactional_id, command.producer)?;
+        // A prepared transaction has its outcome, but its markers are not all written yet.
         if transaction.state.is_prepared() {
             return Err(ErrorCode::ConcurrentTransactions);
         }
@@ -92,11 +95,13 @@ impl DecisionContext<'_> {
         added.add(&command.partitions);
 
         let id = &command.transactional_id;
+        // The whole state of a transactional id must fit into one record batch.
         if !self.fits(id, &added) {
             // A Produce request can get this error too, and MESSAGE_TOO_LARGE would make its producer split the batch.
             return Err(ErrorCode::PolicyViolation);
         }
         let growth = added.bytes(id).saturating_sub(transaction.bytes(id));
+        // The limit applies to all coordinators of the node together. The note lets the node report it to the operator.
         if self.memory_with(growth) > self.soft.options.max_bytes {
             self.soft.rejections.note(&state_machine::limits::TRANSACTION_MEMORY);
             return Err(ErrorCode::PolicyViolation);
@@ -104,6 +109,7 @@ impl DecisionContext<'_> {
         Ok(Some(added))
     }
 
+    /// Reports for each partition whether it is part of the producer's transaction, without adding any.
     pub(crate) fn verify_partitions(&mut self, ticket: Ticket, command: VerifyPartitions) {
         let answer = match self.check_writer(&command.transactional_id, command.producer) {
             Err(code) => command.response_with(code),
@@ -127,6 +133,7 @@ impl DecisionContext<'_> {
 
     /// Checks that this is the producer's current id and epoch. While a transaction is completing, its successor is
     /// accepted too, because the client may already know it.
+    /// The successor is the producer id and epoch for the next transaction.
     fn check_writer(&self, transactional_id: &Str, producer: Producer) -> Result<&Transaction, ErrorCode> {
         if transactional_id.is_empty() {
             return Err(ErrorCode::InvalidRequest);

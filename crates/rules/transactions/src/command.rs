@@ -23,6 +23,7 @@ pub enum Command {
     /// The markers that were ordered are in the logs of all partitions.
     MarkersWritten(MarkersWritten),
     /// The driver skipped a marker order for this id because another was in progress. Repeats it if it is still needed.
+    /// An order is a side effect that the driver, which does the I/O, runs once the decision's records are committed.
     OrderMarkers(Str),
     /// DescribeTransactions (65), for one transactional id.
     Describe(Str),
@@ -60,6 +61,7 @@ impl Answer {
             ),
             Answer::Described(_) => Answer::Described(Err(error)),
             Answer::Listed(_) => Answer::Listed(Err(error)),
+            // An order has no client to receive an error, so it stays as it is.
             // Either the transaction was not prepared after all, or the next ledger orders the markers again.
             order @ Answer::WriteMarkers(_) => order,
             Answer::Done(_) => Answer::Done(error),
@@ -92,6 +94,8 @@ fn client_error(code: ErrorCode) -> ErrorCode {
         | ErrorCode::NotEnoughReplicasAfterAppend
         | ErrorCode::RequestTimedOut => ErrorCode::CoordinatorNotAvailable,
         ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError => ErrorCode::NotCoordinator,
+        // MESSAGE_TOO_LARGE would make a producer split its own batch, although the coordinator's record is what is too
+        // large.
         ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge => ErrorCode::PolicyViolation,
         other => other,
     }

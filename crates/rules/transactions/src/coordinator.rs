@@ -28,6 +28,7 @@ pub struct TransactionCoordinator {
 impl TransactionCoordinator {
     /// The soft state of a coordinator that starts now: open transactions keep their deadlines, and the markers of
     /// prepared ones are ordered at the first call of `expire`.
+    /// The soft state is what a coordinator keeps only in memory.
     pub fn resume(&self, options: TransactionOptions, now: Now) -> Soft {
         let mut soft = Soft::new(options, now);
         soft.bytes.set(self.bytes);
@@ -39,6 +40,8 @@ impl TransactionCoordinator {
                 soft.timers.schedule(Timer::Markers(id.clone()), now.monotonic);
             }
             let has_ended = transaction.state.is_prepared() || transaction.state.is_complete();
+            // From transaction version 2 the end of a transaction bumps the epoch. A retry whose response was lost
+            // still carries the previous epoch, which is not stored.
             if has_ended && transaction.client_version >= 2 {
                 soft.remember_last_epoch(id, transaction);
             }
@@ -82,15 +85,18 @@ impl Soft {
     /// Kafka aborts at its next periodic check, and applications whose transactions overrun a little depend on that.
     fn schedule_abort(&mut self, id: &Str, left_ms: i64, now: Now) {
         let deadline_ms = now.wall_ms.saturating_add(left_ms);
+        // The time from the deadline to the next multiple of the check interval.
         let until_check_ms = deadline_ms.saturating_neg().rem_euclid(self.options.abort_interval_ms.max(1));
         self.timers.schedule(Timer::TimeOut(id.clone()), now.after_ms(left_ms.saturating_add(until_check_ms)));
     }
 
     /// Remembers the epoch that the client had before its transaction ended.
     fn remember_last_epoch(&mut self, id: &Str, transaction: &Transaction) {
+        // The successor is the producer id and epoch for the next transaction.
         match transaction.successor().epoch {
             // This epoch is reserved for fencing, so it is not the result of a client's own end of a transaction.
             i16::MAX => {}
+            // Epoch 0 belongs to a new producer id, so the client had the last epoch of the old one.
             0 => {
                 self.last_epochs.insert(id.clone(), LAST_EPOCH);
             }
@@ -142,6 +148,7 @@ impl Ledger for TransactionCoordinator {
         // a long stop many timers are due at once; those whose records would make the batch too large also wait for the
         // next call.
         for _ in 0..context.soft.timers.count_due(now.monotonic) {
+            // Half of the batch limit leaves room for the records of the next timer.
             if written_bytes > context.soft.options.max_record_bytes / 2 {
                 break;
             }
@@ -151,6 +158,7 @@ impl Ledger for TransactionCoordinator {
             match timer {
                 Timer::TimeOut(id) => context.time_out(&id),
                 Timer::Markers(id) => context.order_markers(&id, Ending::Resumed),
+                // These requests were waiting for a transaction to complete, and now fail.
                 Timer::Held(id) => context.stop_holding(&id),
                 Timer::Expiration => context.remove_expired(),
             }
@@ -177,6 +185,7 @@ pub(crate) struct DecisionContext<'a> {
 
 impl<'a> DecisionContext<'a> {
     fn begin(durable: &'a TransactionCoordinator, soft: &'a mut Soft, now: Now) -> DecisionContext<'a> {
+        // The memory limit applies to all coordinators together, so the shared total must be current.
         durable.share_usage(soft);
         DecisionContext { durable, soft, now, out: Decision::default(), changed: BTreeMap::new() }
     }
@@ -197,6 +206,7 @@ impl<'a> DecisionContext<'a> {
         }
     }
 
+    /// Adds the response to a request. It is sent once the records of this decision are committed.
     pub(crate) fn answer(&mut self, ticket: Ticket, answer: Answer) {
         self.out.answers.push((ticket, answer));
     }
@@ -213,10 +223,12 @@ impl<'a> DecisionContext<'a> {
 
     /// Writes the new state of a transactional id, and sets or cancels its deadline.
     pub(crate) fn write(&mut self, transactional_id: &Str, transaction: Transaction) {
+        // Reuse the stored key, or copy the id, so that it does not keep the request's buffer alive.
         let id = match self.durable.transactions.get_key_value(transactional_id.as_str()) {
             Some((id, _)) => id.clone(),
             None => transactional_id.detached(),
         };
+        // The previous producer id identifies a retry after the id has changed.
         let previous_producer_id = self.transaction(&id).map(|before| before.producer.id);
         let transaction = Transaction {
             previous_producer_id: previous_producer_id.unwrap_or(transaction.previous_producer_id),
@@ -256,6 +268,7 @@ impl<'a> DecisionContext<'a> {
     /// Whether this state fits into one batch. If not, the rejection is noted.
     pub(crate) fn fits(&self, transactional_id: &Str, transaction: &Transaction) -> bool {
         let options = &self.soft.options;
+        // The estimate is an upper bound, so the record is encoded only if that is too large.
         let estimate = estimated_bytes(transactional_id, transaction);
         if estimate <= options.max_record_bytes {
             return true;
@@ -264,7 +277,8 @@ impl<'a> DecisionContext<'a> {
         let record = TransactionRecord::of(transactional_id, transaction.clone(), options.transaction_version);
         let size = record.batch_bytes().unwrap_or(estimate);
         if size > options.max_record_bytes {
-            self.soft.rejections.note_for(&state_machine::limits::TRANSACTION_RECORDS, "", size);
+            let no_subject = "";
+            self.soft.rejections.note_for(&state_machine::limits::TRANSACTION_RECORDS, no_subject, size);
         }
         size <= options.max_record_bytes
     }

@@ -50,6 +50,7 @@ enum Next {
 }
 
 impl DecisionContext<'_> {
+    /// Handles EndTxn. The response is sent once the Prepare record is committed, without waiting for the markers.
     pub(crate) fn end(&mut self, ticket: Ticket, command: EndTransaction) {
         let id = command.transactional_id.clone();
         let bumps_epoch = command.client_version >= 2;
@@ -60,10 +61,12 @@ impl DecisionContext<'_> {
                 let producer = self.transaction(&id).map_or(command.producer, |transaction| transaction.producer);
                 return self.answer(ticket, Answer::Producer(Ok(producer)));
             }
+            // `hold` parks the request, and decides it again when the transaction is complete.
             Ok(Next::Ending) => return self.hold(ticket, &id, Command::End(command)),
             Err(code) => return self.answer(ticket, Answer::Producer(Err(code))),
         };
 
+        // The checks above have found the transaction, so this cannot fail.
         let Some(known) = self.transaction(&id) else { return };
         let mut prepared = Transaction {
             state: if command.committed { TransactionState::PrepareCommit } else { TransactionState::PrepareAbort },
@@ -72,18 +75,23 @@ impl DecisionContext<'_> {
             ..known.clone()
         };
         if bumps_epoch {
+            // The producer id has no epoch left for a client, so a new id takes over after this transaction. Without
+            // one at hand, the driver repeats the command with one.
             if known.is_exhausted() {
                 let Some(fresh) = command.fresh_producer_id else {
                     return self.answer(ticket, Answer::NeedsProducerId);
                 };
                 prepared.next_producer_id = fresh;
             }
+            // A canary is a deliberate bug that only tests turn on.
             if !types::canary::planted("epoch-not-bumped") {
                 prepared.producer.epoch = known.producer.epoch.saturating_add(1);
             }
+            // An InitProducerId that still carries the previous epoch is then treated as a retry.
             self.soft.last_epochs.insert(id.detached(), known.producer.epoch);
         }
 
+        // The producer id and epoch for the next transaction.
         let producer = prepared.successor();
         self.prepare(&id, prepared, Ending::Client);
         self.answer(ticket, Answer::Producer(Ok(producer)));
@@ -94,6 +102,7 @@ impl DecisionContext<'_> {
         let known = self.known(&command.transactional_id)?;
         let current = known.producer;
         let requested = command.producer;
+        // The client is already ending its next transaction, which has to wait for this one.
         if known.state.is_prepared() && requested == known.successor() {
             return Ok(Next::Ending);
         }
@@ -110,6 +119,7 @@ impl DecisionContext<'_> {
         }
 
         let has_valid_epoch = match known.state {
+            // Only a retry can refer to a prepared transaction, whose producer id has not been replaced yet.
             state if state.is_prepared() => is_retry && !is_retry_with_old_id,
             state if state.is_complete() => is_retry || requested.epoch == current.epoch,
             _ => requested.epoch == current.epoch,
@@ -151,6 +161,7 @@ impl DecisionContext<'_> {
         }
     }
 
+    /// The state of a transactional id, or the error for an empty or unknown one.
     fn known(&self, transactional_id: &Str) -> Result<&Transaction, ErrorCode> {
         if transactional_id.is_empty() {
             return Err(ErrorCode::InvalidRequest);
@@ -159,6 +170,7 @@ impl DecisionContext<'_> {
     }
 
     /// Writes a transaction whose end is decided, and orders its markers. One without partitions is finished at once.
+    /// `ending` is why it ends. To order the markers is to have the driver write them once this record is committed.
     pub(crate) fn prepare(&mut self, id: &Str, prepared: Transaction, ending: Ending) {
         let is_empty = prepared.partitions.is_empty();
         self.write(id, prepared);

@@ -14,6 +14,7 @@ impl DecisionContext<'_> {
         let mut bytes_left = options.max_record_bytes / 2;
         let mut next_check = self.now.after_ms(options.expiration_check_interval_ms);
 
+        // The cursor is the empty string, which sorts first, unless the previous decision left the scan unfinished.
         let first_id = std::mem::take(&mut self.soft.expiry_cursor);
         for (id, transaction) in self.durable.transactions.range(first_id..) {
             let is_expired = transaction.state.is_idle() && transaction.last_update_ms <= expired_before;
@@ -23,6 +24,7 @@ impl DecisionContext<'_> {
 
             let record = TransactionRecord::Removed { transactional_id: id.clone() };
             let size = record.estimated_bytes();
+            // The first record is always written, so that each decision makes progress.
             if size > bytes_left && !self.out.records.is_empty() {
                 // The batch is full. The next decision is due at once, and continues with this id.
                 next_check = self.now.monotonic;
@@ -31,6 +33,7 @@ impl DecisionContext<'_> {
             }
             bytes_left = bytes_left.saturating_sub(size);
             self.out.records.push(record);
+            // No retry can refer to the previous epoch of a removed id.
             self.soft.last_epochs.remove(id.as_str());
         }
 

@@ -20,23 +20,26 @@ impl DecisionContext<'_> {
     }
 
     /// Aborts an open transaction and fences its producer.
+    /// `ending` is the reason, which is passed on with the order to write the markers.
     pub(crate) fn fence(&mut self, transactional_id: &Str, ending: Ending) {
-        let level = self.soft.options.transaction_version;
+        let transaction_version = self.soft.options.transaction_version;
         let Some(open) = self.transaction(transactional_id) else { return };
         let Producer { id, epoch } = open.producer;
         let prepared = Transaction {
             // The last epoch is reserved for this, so the bump is always possible.
             producer: Producer { id, epoch: epoch.saturating_add(1) },
             state: TransactionState::PrepareAbort,
-            client_version: level,
+            client_version: transaction_version,
             ..open.clone()
         };
 
-        if level >= 2 {
+        // `last_epochs` has the epoch with which the producer may still retry. Before version 2 it may not.
+        if transaction_version >= 2 {
             self.soft.last_epochs.insert(transactional_id.detached(), epoch);
         } else {
             self.soft.last_epochs.remove(transactional_id.as_str());
         }
+        // This writes the PrepareAbort record, and has the markers written.
         self.prepare(transactional_id, prepared, ending);
     }
 }

@@ -21,8 +21,10 @@ pub(crate) struct Held {
 
 impl DecisionContext<'_> {
     /// Lets a request wait until the transaction of this id is finished.
+    /// It fails with CONCURRENT_TRANSACTIONS instead if too many wait already, or if waiting is turned off.
     pub(crate) fn hold(&mut self, ticket: Ticket, transactional_id: &Str, command: Command) {
         let options = &self.soft.options;
+        // `detached` copies the id, so that the key does not keep the request's buffer alive.
         let held = self.soft.held.entry(transactional_id.detached()).or_default();
         if held.len() >= options.max_held || options.hold_ms <= 0 {
             // Do not leave behind the entry that the lookup has just created.

@@ -39,10 +39,12 @@ enum Next {
 }
 
 impl DecisionContext<'_> {
+    /// Handles InitProducerId. `ticket` identifies the request in its response.
     pub(crate) fn init_producer_id(&mut self, ticket: Ticket, command: InitProducerId) {
         let id = command.transactional_id.clone();
         match self.next_producer(&command) {
             Err(code) => self.answer(ticket, Answer::Producer(Err(code))),
+            // The driver, which does the I/O, obtains a producer id and repeats the command with it.
             Ok(Next::NeedsProducerId) => self.answer(ticket, Answer::NeedsProducerId),
             Ok(Next::Write(transaction)) => {
                 self.note_recovery(&id, command.expected, transaction.producer);
@@ -52,12 +54,14 @@ impl DecisionContext<'_> {
             }
             Ok(Next::Fence) => {
                 self.fence(&id, Ending::Fenced);
+                // `hold` parks the request, and decides it again once the abort is complete.
                 self.hold(ticket, &id, Command::InitProducerId(command));
             }
             Ok(Next::Wait) => self.hold(ticket, &id, Command::InitProducerId(command)),
         }
     }
 
+    /// Validates the request and chooses its next step, without changing any state.
     fn next_producer(&self, command: &InitProducerId) -> Result<Next, ErrorCode> {
         if command.transactional_id.is_empty() {
             return Err(ErrorCode::InvalidRequest);
@@ -78,6 +82,7 @@ impl DecisionContext<'_> {
                 return Err(ErrorCode::ProducerFenced);
             }
             TransactionState::Ongoing => return Ok(Next::Fence),
+            // The transaction is prepared, and its markers are not all written yet.
             state if !state.is_idle() => return Ok(Next::Wait),
             _ => {}
         }
@@ -85,6 +90,7 @@ impl DecisionContext<'_> {
         let Some(producer) = self.next_epoch(command, known)? else {
             return Ok(Next::NeedsProducerId);
         };
+        // The client's transaction version is not known until it adds a partition or ends a transaction.
         Ok(Next::Write(Box::new(Transaction {
             producer,
             next_producer_id: NO_PRODUCER_ID,
@@ -100,13 +106,16 @@ impl DecisionContext<'_> {
     /// The next step for a transactional id that is not known yet, if the limits allow one more.
     fn first_producer(&self, command: &InitProducerId) -> Result<Next, ErrorCode> {
         if self.durable.transactions.len() >= self.soft.options.max_transactional_ids {
+            // The note lets the node report the limit to the operator.
             self.soft.rejections.note(&state_machine::limits::TRANSACTIONAL_IDS);
             return Err(ErrorCode::PolicyViolation);
         }
 
+        // The limits are checked first, so that a rejected request does not use up a producer id.
         let producer_id = command.fresh_producer_id.unwrap_or(NO_PRODUCER_ID);
         let transaction = Transaction::new(producer_id, command.timeout_ms, self.now.wall_ms);
         let memory = self.memory_with(transaction.bytes(&command.transactional_id));
+        // New ids may use seven eighths of the limit. The rest is reserved for existing ones.
         if memory > state_machine::for_newcomers(self.soft.options.max_bytes) {
             self.soft.rejections.note(&state_machine::limits::TRANSACTION_MEMORY);
             return Err(ErrorCode::PolicyViolation);
@@ -121,6 +130,7 @@ impl DecisionContext<'_> {
     /// The next producer epoch; `None` if that needs a new producer id.
     fn next_epoch(&self, command: &InitProducerId, known: &Transaction) -> Result<Option<Producer>, ErrorCode> {
         let present = known.producer;
+        // The epoch that the producer had before its last bump, while a retry may still carry it.
         let last_epoch = self.soft.last_epochs.get(command.transactional_id.as_str()).copied();
         let fresh = command.fresh_producer_id.map(|id| Producer { id, epoch: 0 });
         match command.expected {
@@ -132,6 +142,7 @@ impl DecisionContext<'_> {
                 // is reserved for fencing is never given to a producer.
                 Ok(if present.epoch > LAST_EPOCH { fresh } else { Some(present) })
             }
+            // `LAST_EPOCH` is the highest epoch that a producer gets, and this id has reached it.
             _ if known.is_exhausted() => Ok(fresh),
             _ => Ok(Some(Producer { id: present.id, epoch: present.epoch + 1 })),
         }

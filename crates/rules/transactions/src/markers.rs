@@ -62,6 +62,7 @@ pub struct MarkersWritten {
 
 impl DecisionContext<'_> {
     /// Orders the markers of a transaction that is prepared.
+    /// The ledger is the coordinator's state machine, which does no I/O. It asks its driver to write them.
     pub(crate) fn order_markers(&mut self, transactional_id: &Str, ending: Ending) {
         let Some(transaction) = self.transaction(transactional_id) else { return };
         if !transaction.state.is_prepared() {
@@ -82,6 +83,7 @@ impl DecisionContext<'_> {
     /// Completes the transaction, and decides the requests that waited for that.
     pub(crate) fn markers_written(&mut self, ticket: Ticket, command: &MarkersWritten) {
         let id = &command.transactional_id;
+        // A repeated or late report must not complete a later transaction.
         let awaits_markers = self
             .transaction(id)
             .is_some_and(|transaction| transaction.state.is_prepared() && transaction.producer == command.producer);

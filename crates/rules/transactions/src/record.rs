@@ -61,6 +61,7 @@ impl TransactionRecord {
     pub(crate) fn of(transactional_id: &Str, transaction: Transaction, level: i16) -> TransactionRecord {
         let version = TransactionLogValue::written_version(level);
         let transaction = match version {
+            // -1 means no producer id.
             0 => Transaction { previous_producer_id: -1, next_producer_id: -1, client_version: 0, ..transaction },
             _ => transaction,
         };
@@ -73,9 +74,11 @@ impl TransactionRecord {
             TransactionRecordKey::TransactionLog(known) => known,
             TransactionRecordKey::Unknown(_) => return Ok(TransactionRecord::Unknown { key, value }),
         };
+        // `detached` makes the copy of the name.
         let transactional_id = known.transactional_id.detached();
         let Some(bytes) = value else { return Ok(TransactionRecord::Removed { transactional_id }) };
 
+        // The value starts with its version. One that is too short for that fails to decode below.
         let version = bytes.first_chunk().map_or(0, |version| i16::from_be_bytes(*version));
         let value: TransactionLogValue = decode_value(bytes).map_err(RecordError::from)?;
         let transaction = Transaction::from_value(&value).ok_or(CodecError::UnknownState(value.transaction_status))?;
@@ -99,8 +102,10 @@ impl TransactionRecord {
     }
 
     /// The size of an uncompressed batch with this record alone.
+    /// Returns `None` if the record cannot be encoded.
     pub(crate) fn batch_bytes(&self) -> Option<usize> {
         let (key, value) = self.to_bytes().ok()?;
+        // The zeros are a base offset and a timestamp, which do not affect the size. The record has no headers.
         Some(batch::BatchBuilder::new(0).append(0, Some(&key), value.as_deref(), &[]).size())
     }
 

@@ -111,6 +111,7 @@ impl Transaction {
             match self.partitions.get_mut(topic.as_str()) {
                 Some(known) => known.extend(numbers),
                 None => {
+                    // `detached` copies the name, so that it does not keep the request's buffer alive.
                     self.partitions.insert(topic.detached(), numbers.clone());
                 }
             }
@@ -143,6 +144,7 @@ impl Transaction {
             partition_ids: numbers.iter().copied().collect(),
             ..TransactionPartition::default()
         });
+        // The partitions are null in the state `Empty`.
         let mut value = TransactionLogValue {
             producer_id: self.producer.id,
             producer_epoch: self.producer.epoch,

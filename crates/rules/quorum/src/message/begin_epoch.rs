@@ -34,10 +34,13 @@ pub struct BeginQuorumEpochResponse {
 impl BeginQuorumEpochRequest {
     /// Converts from the wire message. Fails with the top-level error for a malformed request.
     pub fn from_wire(wire: &wire::BeginQuorumEpochRequest) -> Result<BeginQuorumEpochRequest, ErrorCode> {
+        // The request must name exactly partition 0 of `__cluster_metadata`. `only` returns a list's sole element.
         let topic = only(&wire.topics).filter(|topic| is_metadata(&topic.topic_name));
         let partition =
             topic.and_then(|topic| only(&topic.partitions)).filter(|partition| partition.partition_index == 0);
         let partition = partition.ok_or(ErrorCode::InvalidRequest)?;
+
+        // Version 0 does not name the recipient, so `voter_id` is -1 there.
         let voter = ReplicaKey::new(wire.voter_id, partition.voter_directory_id);
         Ok(BeginQuorumEpochRequest {
             cluster_id: wire.cluster_id.clone(),
@@ -86,11 +89,14 @@ impl BeginQuorumEpochRequest {
 impl BeginQuorumEpochResponse {
     /// Converts from the wire message. Fails with the response's top-level error.
     pub fn from_wire(wire: &wire::BeginQuorumEpochResponse) -> Result<BeginQuorumEpochResponse, ErrorCode> {
+        // `top_level` fails if the code is an error. A response for anything but the metadata partition fails with
+        // `MALFORMED`, which is `CORRUPT_MESSAGE`.
         top_level(wire.error_code)?;
         let topic = only(&wire.topics).filter(|topic| is_metadata(&topic.topic_name));
         let partition =
             topic.and_then(|topic| only(&topic.partitions)).filter(|partition| partition.partition_index == 0);
         let partition = partition.ok_or(MALFORMED)?;
+
         let endpoints = wire.node_endpoints.iter().map(|node| (node.node_id, node.host.clone(), node.port));
         let address = leader_address(partition.leader_id, endpoints);
         Ok(BeginQuorumEpochResponse {
@@ -109,6 +115,7 @@ impl BeginQuorumEpochResponse {
             ..Default::default()
         };
 
+        // The leader's endpoint is part of the response from version 1.
         let endpoint = self.leader.endpoint().filter(|_| version >= 1);
         let endpoint = endpoint.map(|(node_id, address)| begin_quorum_epoch_response::NodeEndpoint {
             node_id,

@@ -45,6 +45,7 @@ impl DescribeQuorumResponse {
     /// Returns true if the request is for the metadata partition. Any other request fails with
     /// `UNKNOWN_TOPIC_OR_PARTITION`.
     pub fn is_for_metadata_partition(wire: &wire::DescribeQuorumRequest) -> bool {
+        // `only` returns a list's sole element, so the request must name nothing else.
         let topic = only(&wire.topics).filter(|topic| is_metadata(&topic.topic_name));
         topic.and_then(|topic| only(&topic.partitions)).is_some_and(|partition| partition.partition_index == 0)
     }
@@ -82,6 +83,7 @@ impl DescribeQuorumResponse {
             ..Default::default()
         };
 
+        // A high watermark of -1 means that the leader's epoch has none yet. With an error, the numeric fields are 0.
         let partition = describe_quorum_response::Partition {
             partition_index: 0,
             error_code: self.error.code(),
@@ -113,6 +115,7 @@ impl DescribeQuorumResponse {
     }
 }
 
+/// The replica's directory id; zero if it is unknown, or if `version` lacks the field.
 fn directory(status: &ReplicaStatus, version: i16) -> types::Uuid {
     if version >= 2 { status.key.directory_or_zero() } else { types::Uuid::ZERO }
 }

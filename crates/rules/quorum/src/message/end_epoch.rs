@@ -36,10 +36,13 @@ pub struct EndQuorumEpochResponse {
 impl EndQuorumEpochRequest {
     /// Converts from the wire message. Fails with the top-level error for a malformed request.
     pub fn from_wire(wire: &wire::EndQuorumEpochRequest) -> Result<EndQuorumEpochRequest, ErrorCode> {
+        // The request must name exactly partition 0 of `__cluster_metadata`. `only` returns a list's sole element.
         let topic = only(&wire.topics).filter(|topic| is_metadata(&topic.topic_name));
         let partition =
             topic.and_then(|topic| only(&topic.partitions)).filter(|partition| partition.partition_index == 0);
         let partition = partition.ok_or(ErrorCode::InvalidRequest)?;
+
+        // Version 0 fills `preferred_successors`, and version 1 fills `preferred_candidates`.
         let preferred_candidates = if partition.preferred_candidates.is_empty() {
             partition.preferred_successors.iter().map(|&id| ReplicaKey::without_directory(id)).collect()
         } else {
@@ -102,11 +105,14 @@ impl EndQuorumEpochRequest {
 impl EndQuorumEpochResponse {
     /// Converts from the wire message. Fails with the response's top-level error.
     pub fn from_wire(wire: &wire::EndQuorumEpochResponse) -> Result<EndQuorumEpochResponse, ErrorCode> {
+        // `top_level` fails if the code is an error. A response for anything but the metadata partition fails with
+        // `MALFORMED`, which is `CORRUPT_MESSAGE`.
         top_level(wire.error_code)?;
         let topic = only(&wire.topics).filter(|topic| is_metadata(&topic.topic_name));
         let partition =
             topic.and_then(|topic| only(&topic.partitions)).filter(|partition| partition.partition_index == 0);
         let partition = partition.ok_or(MALFORMED)?;
+
         let endpoints = wire.node_endpoints.iter().map(|node| (node.node_id, node.host.clone(), node.port));
         let address = leader_address(partition.leader_id, endpoints);
         Ok(EndQuorumEpochResponse {
@@ -125,6 +131,7 @@ impl EndQuorumEpochResponse {
             ..Default::default()
         };
 
+        // The leader's endpoint is part of the response from version 1.
         let endpoint = self.leader.endpoint().filter(|_| version >= 1);
         let endpoint = endpoint.map(|(node_id, address)| end_quorum_epoch_response::NodeEndpoint {
             node_id,

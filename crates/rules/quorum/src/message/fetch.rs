@@ -78,9 +78,11 @@ impl FetchRequest {
             if by_id { topic.topic_id == Uuid::METADATA_TOPIC } else { is_metadata(&topic.topic) }
         };
 
+        // The request must name exactly partition 0 of `__cluster_metadata`. `only` returns a list's sole element.
         let topic = only(&wire.topics).filter(is_metadata_topic);
         let partition = topic.and_then(|topic| only(&topic.partitions)).filter(|partition| partition.partition == 0);
         let partition = partition.ok_or(ErrorCode::InvalidRequest)?;
+
         let replica_id = if version >= 15 { wire.replica_state.replica_id } else { wire.replica_id };
         Ok(FetchRequest {
             cluster_id: wire.cluster_id.clone(),
@@ -96,7 +98,8 @@ impl FetchRequest {
 
     /// Converts to the wire message for `version`.
     pub fn to_wire(&self, version: i16) -> wire::FetchRequest {
-        let in_state = version >= 15;
+        // The replica id goes into the field of this version, and the other field keeps its default of -1.
+        let uses_replica_state = version >= 15;
         let partition = fetch_request::Partition {
             partition: 0,
             current_leader_epoch: self.epoch,
@@ -116,9 +119,9 @@ impl FetchRequest {
 
         wire::FetchRequest {
             cluster_id: self.cluster_id.clone(),
-            replica_id: if in_state { NO_NODE } else { self.replica.id },
+            replica_id: if uses_replica_state { NO_NODE } else { self.replica.id },
             replica_state: fetch_request::ReplicaState {
-                replica_id: if in_state { self.replica.id } else { NO_NODE },
+                replica_id: if uses_replica_state { self.replica.id } else { NO_NODE },
                 ..Default::default()
             },
             max_wait_ms: self.max_wait_ms,
@@ -146,6 +149,8 @@ impl FetchResponse {
     /// Converts from the wire message and returns the records separately. The driver validates them and sets
     /// `FetchedRecords::Received`. Fails with the response's top-level error.
     pub fn from_wire(wire: wire::FetchResponse, version: i16) -> Result<(FetchResponse, Option<Records>), ErrorCode> {
+        // `top_level` fails if the code is an error. A response for anything but the metadata partition fails with
+        // `MALFORMED`, which is `CORRUPT_MESSAGE`.
         top_level(wire.error_code)?;
         let by_id = version >= 13;
         let topic = only(&wire.responses)
@@ -153,12 +158,16 @@ impl FetchResponse {
         let partition =
             topic.and_then(|topic| only(&topic.partitions)).filter(|partition| partition.partition_index == 0);
         let partition = partition.ok_or(MALFORMED)?;
+
         let leader_id = partition.current_leader.leader_id;
         let endpoints = wire
             .node_endpoints
             .iter()
             .filter_map(|node| u16::try_from(node.port).ok().map(|port| (node.node_id, node.host.clone(), port)));
         let address = leader_address(leader_id, endpoints);
+
+        // On the wire, -1 stands for an absent high watermark, diverging epoch or snapshot id. A snapshot id with only
+        // one negative part is kept, and the follower rejects it as invalid.
         let diverging = &partition.diverging_epoch;
         let snapshot = &partition.snapshot_id;
         let response = FetchResponse {
@@ -176,6 +185,7 @@ impl FetchResponse {
     }
 
     /// Converts to the wire message, with the records that the driver has read for `FetchedRecords::ReadFrom`.
+    /// The driver is the code that does the state machine's I/O.
     pub fn to_wire(&self, version: i16, records: Option<Records>) -> wire::FetchResponse {
         let diverging = self.diverging.unwrap_or(EpochEnd { epoch: NO_EPOCH, end_offset: NO_OFFSET });
         let snapshot = self.snapshot.unwrap_or(SnapshotId::new(NO_OFFSET, NO_EPOCH));

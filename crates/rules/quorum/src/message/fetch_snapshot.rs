@@ -62,6 +62,7 @@ pub struct FetchSnapshotResponse {
 impl FetchSnapshotRequest {
     /// Converts from the wire message. Fails with the top-level error for a malformed request.
     pub fn from_wire(wire: &wire::FetchSnapshotRequest) -> Result<FetchSnapshotRequest, ErrorCode> {
+        // The request must name exactly one partition. `only` returns a list's sole element.
         let topic = only(&wire.topics).ok_or(ErrorCode::InvalidRequest)?;
         let partition = only(&topic.partitions).ok_or(ErrorCode::InvalidRequest)?;
         if !is_metadata(&topic.name) || partition.partition != 0 {
@@ -112,13 +113,18 @@ impl FetchSnapshotResponse {
 
     /// Converts from the wire message. Fails with the response's top-level error.
     pub fn from_wire(wire: &wire::FetchSnapshotResponse) -> Result<FetchSnapshotResponse, ErrorCode> {
+        // `top_level` fails if the code is an error. A response for anything but the metadata partition fails with
+        // `MALFORMED`, which is `CORRUPT_MESSAGE`.
         top_level(wire.error_code)?;
         let topic = only(&wire.topics).filter(|topic| is_metadata(&topic.name));
         let partition = topic.and_then(|topic| only(&topic.partitions)).filter(|partition| partition.index == 0);
         let partition = partition.ok_or(MALFORMED)?;
+
         let endpoints = wire.node_endpoints.iter().map(|node| (node.node_id, node.host.clone(), node.port));
         let leader_id = partition.current_leader.leader_id;
+        // A response with an error has -1 in both parts of the id, which becomes `None` below.
         let id = SnapshotId::new(partition.snapshot_id.end_offset, partition.snapshot_id.epoch);
+        // The other form of `Records` refers to a file, and occurs only in outgoing responses.
         let bytes = match &partition.unaligned_records {
             Some(Records::Bytes(bytes)) => SnapshotBytes::Received(bytes.clone()),
             _ => SnapshotBytes::Nothing,
@@ -139,6 +145,7 @@ impl FetchSnapshotResponse {
     }
 
     /// Converts to the wire message for `version`, with the bytes that the driver has read for `SnapshotBytes::Read`.
+    /// The driver is the code that does the state machine's I/O.
     pub fn to_wire(&self, version: i16, records: Option<Records>) -> wire::FetchSnapshotResponse {
         let id = self.id.unwrap_or(SnapshotId::new(NO_OFFSET, NO_EPOCH));
         let partition = fetch_snapshot_response::Partition {

@@ -21,6 +21,7 @@ use crate::voters::MAX_VOTERS;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogSummary {
     pub(crate) node_id: NodeId,
+    /// The checksum of the log's first batch, once that is committed. Logs with different origins are unrelated.
     pub(crate) origin: Option<u64>,
     pub(crate) end: EpochEnd,
     pub(crate) committed: EpochEnd,
@@ -59,12 +60,14 @@ impl LogSummary {
             bytes.put_i64(position.end_offset);
         }
         bytes.put_u64(self.epoch_checksum.unwrap_or(0));
+        // A voter set has at most `MAX_VOTERS` members, so the count fits.
         bytes.put_u16(self.voters.len() as u16);
         for &id in &self.voters {
             bytes.put_i32(id);
         }
 
         let to_ms = |duration: Duration| u32::try_from(duration.as_millis()).unwrap_or(u32::MAX);
+        // A zero duration stands for no slow fsync, and `decode` then ignores the node id.
         let (slow_node, slow_fsync) = self.slow_fsync.unwrap_or_default();
         let election_write_ms = to_ms(self.election_write);
         let slow_fsync_ms = to_ms(slow_fsync);
@@ -79,6 +82,7 @@ impl LogSummary {
     /// Decodes the value of the tagged field. Returns `None` if it is malformed.
     pub fn decode(field: &Bytes) -> Option<LogSummary> {
         let bytes = &mut &field[..];
+        // The outer `Option` is `None` if the bytes end early, and the inner one if the checksum is unknown.
         let checksum = |bytes: &mut &[u8]| bytes.try_get_u64().ok().map(|value| (value != 0).then_some(value));
         let position = |bytes: &mut &[u8]| {
             let epoch = bytes.try_get_i32().ok()?;

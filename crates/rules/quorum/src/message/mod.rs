@@ -56,6 +56,7 @@ pub enum Request {
 }
 
 impl Request {
+    /// The cluster id that the sender names; `None` if it names none, or the API has no such field.
     pub(crate) fn cluster_id(&self) -> &Option<Str> {
         match self {
             Request::Vote(request) => &request.cluster_id,
@@ -70,6 +71,8 @@ impl Request {
         }
     }
 
+    /// The type under which an outgoing request is tracked while it is in flight; `None` for one that a replica never
+    /// sends.
     pub(crate) fn kind(&self) -> Option<RequestKind> {
         match self {
             Request::Vote(vote) if vote.pre_vote => Some(RequestKind::PreVote),
@@ -135,6 +138,7 @@ pub struct LeaderHint {
 }
 
 impl LeaderHint {
+    /// The leader's id for the wire: -1 if it is unknown.
     pub(crate) fn id_or_none(&self) -> NodeId {
         self.leader_id.unwrap_or(NO_NODE)
     }
@@ -144,6 +148,7 @@ impl LeaderHint {
         self.leader_id.zip(self.address.as_ref())
     }
 
+    /// Builds a hint from the fields of a response, in which a negative id means that no leader is known.
     pub(crate) fn read(epoch: LeaderEpoch, leader_id: NodeId, address: Option<Address>) -> LeaderHint {
         let leader_id = if leader_id < 0 { None } else { Some(leader_id) };
         LeaderHint { epoch, leader_id, address: if leader_id.is_some() { address } else { None } }

@@ -42,11 +42,15 @@ pub struct VoteResponse {
 impl VoteRequest {
     /// Converts from the wire message. Fails with the top-level error for a malformed request.
     pub fn from_wire(wire: &wire::VoteRequest) -> Result<VoteRequest, ErrorCode> {
+        // The request must name exactly partition 0 of `__cluster_metadata`. `only` returns a list's sole element.
         let topic = only(&wire.topics).filter(|topic| is_metadata(&topic.topic_name));
         let partition =
             topic.and_then(|topic| only(&topic.partitions)).filter(|partition| partition.partition_index == 0);
         let partition = partition.ok_or(ErrorCode::InvalidRequest)?;
+
+        // Version 0 does not name the recipient, so `voter_id` is -1 there.
         let voter = ReplicaKey::new(wire.voter_id, partition.voter_directory_id);
+        // Despite its name, Kafka's `last_offset` is the log end offset.
         Ok(VoteRequest {
             cluster_id: wire.cluster_id.clone(),
             voter: if wire.voter_id < 0 { None } else { Some(voter) },
@@ -86,11 +90,14 @@ impl VoteRequest {
 impl VoteResponse {
     /// Converts from the wire message. Fails with the response's top-level error.
     pub fn from_wire(wire: &wire::VoteResponse) -> Result<VoteResponse, ErrorCode> {
+        // `top_level` fails if the code is an error. A response for anything but the metadata partition fails with
+        // `MALFORMED`, which is `CORRUPT_MESSAGE`.
         top_level(wire.error_code)?;
         let topic = only(&wire.topics).filter(|topic| is_metadata(&topic.topic_name));
         let partition =
             topic.and_then(|topic| only(&topic.partitions)).filter(|partition| partition.partition_index == 0);
         let partition = partition.ok_or(MALFORMED)?;
+
         let endpoints = wire.node_endpoints.iter().map(|node| (node.node_id, node.host.clone(), node.port));
         let address: Option<Address> = leader_address(partition.leader_id, endpoints);
         Ok(VoteResponse {

@@ -207,9 +207,13 @@ impl UpdateVoterResponse {
     /// Converts from the wire message. An error without a leader epoch is treated as a top-level error.
     pub fn from_wire(wire: &wire::UpdateRaftVoterResponse) -> Result<UpdateVoterResponse, ErrorCode> {
         let leader = &wire.current_leader;
+        // This API has a single error code. With an epoch, the caller needs the leader hint even after an error, and
+        // without one `top_level` returns the error.
         if leader.leader_epoch < 0 {
             top_level(wire.error_code)?;
         }
+
+        // An empty host means that the sender does not know the leader's address.
         let port = u16::try_from(leader.port).ok().filter(|_| !leader.host.is_empty());
         let address = port.map(|port| Address { host: leader.host.clone(), port });
         Ok(UpdateVoterResponse {
@@ -220,6 +224,7 @@ impl UpdateVoterResponse {
 
     /// Converts to the wire message.
     pub fn to_wire(&self) -> wire::UpdateRaftVoterResponse {
+        // The leader is named only together with its address.
         let (leader_id, host, port) = match self.leader.endpoint() {
             Some((id, address)) => (id, address.host.clone(), i32::from(address.port)),
             None => (NO_NODE, Str::EMPTY, 0),

@@ -25,16 +25,20 @@ pub(crate) struct Candidate {
 }
 
 impl Quorum {
+    /// Starts a new pre-vote round after the election timeout, and otherwise requests the missing votes.
     pub(crate) fn poll_candidate(&mut self, now: Now, out: &mut Vec<Output>) {
         let Role::Candidate(candidate) = &self.role else { return };
+        // No new round starts during a shutdown, or while a downloaded snapshot is replacing the log.
         if candidate.election_deadline <= now.monotonic && !self.shutting_down && self.installing.is_none() {
             self.become_prospective(now, out);
             return;
         }
-        self.request_votes(now, false, out);
+        let pre_vote = false;
+        self.request_votes(now, pre_vote, out);
     }
 
     /// Handles a Vote request.
+    /// An `Err` is a top-level error, which does not reveal this replica's epoch and leader.
     pub(crate) fn on_vote(
         &mut self,
         now: Now,
@@ -49,11 +53,14 @@ impl Quorum {
         // A candidate has no records of its new epoch. A prospective replica may have records of its current one.
         let has_invalid_epoch =
             if request.pre_vote { request.last_epoch > request.epoch } else { request.last_epoch >= request.epoch };
+        // This node may have been reformatted as a quorum of its own. Its epoch must not reach the sender, where it
+        // would depose the leader.
         let is_foreign = self.is_from_foreign_quorum(&request.voter, request.epoch);
         if request.end_offset < 0 || request.last_epoch < 0 || has_invalid_epoch || is_foreign {
             return Err(ErrorCode::InvalidRequest);
         }
 
+        // The last argument says whether the vote is granted.
         let respond = |quorum: &Quorum, error, granted| {
             Ok(Response::Vote(VoteResponse { error, leader: quorum.leader_hint(listener), granted }))
         };
@@ -64,6 +71,7 @@ impl Quorum {
         if request.candidate.id < 0 || request.candidate.id == self.options.local.id {
             return Err(ErrorCode::InvalidRequest);
         }
+        // Any higher epoch is adopted, even if the vote is then rejected. Its leader is not known yet.
         if request.epoch > self.election.epoch {
             self.become_unattached(now, request.epoch, None, out);
         }
@@ -72,16 +80,22 @@ impl Quorum {
             return respond(self, ErrorCode::InvalidVoterKey, false);
         }
 
+        // `supports` applies the restrictions of `eligibility.rs` for lost and committed records. The comparison is
+        // Raft's rule that the candidate's log must be at least as recent.
         let own_end = (self.log.last_epoch(), self.log.end_offset());
         let up_to_date = self.supports(request) && (request.last_epoch, request.end_offset) >= own_end;
         let granted = self.role.grants(&self.election, &request.candidate, up_to_date, request.pre_vote);
+        // A pre-vote binds nothing, and a repeated vote is already persisted.
         if granted && !request.pre_vote && self.election.voted.is_none() {
             self.vote_for(now, request.candidate, out);
+            // A vote for an empty log makes this the cluster's first election, so this replica cannot have lost any
+            // record.
             if request.end_offset == 0 {
                 self.eligibility.leave_new(Completeness::Complete);
             }
         }
 
+        // If this replica is requesting pre-votes too, it may stop its round to avoid a split vote.
         if granted && request.pre_vote {
             self.yield_to_better_candidate(now, request);
         }
@@ -102,6 +116,7 @@ impl Quorum {
                 }
             }
             Role::Prospective(prospective) => prospective.election_deadline = deadline,
+            // These roles grant no binding votes.
             Role::Candidate(_) | Role::Leader(_) | Role::Follower(_) | Role::Resigned(_) => {}
         }
     }

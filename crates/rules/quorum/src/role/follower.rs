@@ -49,12 +49,14 @@ pub(crate) struct Download {
 }
 
 impl Quorum {
+    /// Runs the follower's timers, and sends its next request.
     pub(crate) fn poll_follower(&mut self, now: Now, out: &mut Vec<Output>) {
         let Role::Follower(follower) = &self.role else { return };
         if self.shutting_down {
             return;
         }
         let is_voter = self.is_voter();
+        // No election starts while a downloaded snapshot is replacing the log.
         if is_voter && follower.fetch_deadline <= now.monotonic && self.installing.is_none() {
             self.become_prospective(now, out);
             return;
@@ -68,10 +70,13 @@ impl Quorum {
     /// Periodically sends UpdateRaftVoter if this voter's entry is out of date, or auto-joins the voter set.
     fn poll_membership(&mut self, now: Now, is_voter: bool, out: &mut Vec<Output>) {
         let Role::Follower(follower) = &self.role else { return };
+        // The voter set is dynamic with kraft.version 1, which stores it in the log. With 0 the log cannot show what
+        // the leader knows, so each leader gets one update.
         let dynamic = self.membership.is_dynamic();
         let is_updated = follower.leader_is_updated;
         let voters = self.membership.voters();
         let local = self.options.local_voter();
+        // A replica does not join a leader that it rejects for having an unrelated log.
         let request = if is_voter {
             let needed = if dynamic { voters.needs_update(&local) } else { !is_updated };
             needed.then(|| self.update_request())
@@ -81,7 +86,8 @@ impl Quorum {
             None
         };
 
-        let done = match (request, self.leader_destination()) {
+        // If a needed request could not be sent, the deadline stays expired, so the next poll tries again.
+        let is_done = match (request, self.leader_destination()) {
             (Some(request), Some(leader)) => self.send(now, leader, |_| request, out),
             (Some(_), None) => false,
             (None, _) => true,
@@ -89,7 +95,7 @@ impl Quorum {
 
         let next = now.after_ms(self.options.update_voter_ms());
         if let Role::Follower(follower) = &mut self.role
-            && done
+            && is_done
         {
             follower.update_deadline = next;
         }
@@ -108,6 +114,8 @@ impl Quorum {
     /// Builds the auto-join request. A voter with the same node id and an old directory id is removed first.
     fn join_request(&self) -> Request {
         let cluster_id = Some(self.options.cluster_id.clone());
+        // The joining replica sends no fetch until it has the response, and the commit may need its fetch. So it
+        // requests the response after the append.
         match self.membership.voters().get(self.options.local.id) {
             Some(earlier) => Request::RemoveVoter(RemoveVoterRequest { cluster_id, voter: earlier.key }),
             None => Request::AddVoter(AddVoterRequest {
@@ -129,19 +137,25 @@ impl Quorum {
     fn fetch_from_leader(&mut self, now: Now, out: &mut Vec<Output>) {
         let Some(leader) = self.leader_destination() else { return };
         if self.heartbeat_deadline().is_some_and(|deadline| deadline <= now.monotonic) {
+            // The next fetch waits for an fsync. Meanwhile a heartbeat, a fetch at the durable offset, shows that both
+            // sides are alive.
             self.send_heartbeat(now, leader, out);
         } else if self.is_failing_over(now) {
+            // The leader was reported as lost or has resigned. A probe is a fetch that the leader does not park, so it
+            // shows at once whether the leader still leads.
             self.probe(now, vec![leader], out);
             // A voter learns of the new leader from the election.
             if !self.is_voter() {
                 self.fetch_from_bootstrap(now, out);
             }
         } else if self.connections.has_timed_out(leader.id, now.monotonic) {
+            // Forget the request, so that the next fetch can go to the leader again.
             self.connections.reset(leader.id);
             self.fetch_from_bootstrap(now, out);
         } else if self.connections.is_backing_off(leader.id, now.monotonic) {
             self.fetch_from_bootstrap(now, out);
         } else if self.may_fetch() && !self.connections.any_in_flight(now.monotonic) {
+            // `may_fetch` means that the log is durable. One request at a time ensures that no offset is fetched twice.
             let download = match &self.role {
                 Role::Follower(follower) => follower.download,
                 _ => None,
@@ -166,6 +180,8 @@ impl Quorum {
 
     /// Restarts the fetch timer after a successful response from the leader.
     pub(crate) fn reset_fetch_timer(&mut self, now: Now) {
+        // A live leader ends the short failover timers, the extension of election timers for slow writes, and the
+        // finding that the leader's log is unrelated.
         self.end_failover();
         self.write_times.end_election();
         self.history.rejected_epoch = None;
@@ -176,6 +192,7 @@ impl Quorum {
         }
     }
 
+    /// Applies a Fetch response. Returns false if it brought no progress, which starts the retry backoff.
     pub(crate) fn on_fetch_response(
         &mut self,
         now: Now,
@@ -186,11 +203,15 @@ impl Quorum {
         // Observers get no EndQuorumEpoch: this error is how they learn that the leader has resigned.
         let is_from_leader = self.election.leader_id == Some(from) && response.leader.epoch == self.election.epoch;
         if is_from_leader && response.error == ErrorCode::NotLeaderOrFollower && !self.is_voter() {
-            self.on_leader_resigned(now, from, 0);
+            // The wait staggers the elections of voters, so an observer needs none.
+            let wait_ms = 0;
+            self.on_leader_resigned(now, from, wait_ms);
         }
 
+        // The common handling adopts the response's leader and epoch, and deals with the errors that any request can
+        // get. `unexpected` raises an alarm for the operator and returns false.
         match self.handle_common_response(now, from, response.error, &response.leader, out) {
-            Handling::Done(learned) => return learned,
+            Handling::Done(made_progress) => return made_progress,
             Handling::ForRole if response.error.is_none() && matches!(self.role, Role::Follower(_)) => {}
             Handling::ForRole => return self.unexpected(from, response.error, out),
         }
@@ -199,7 +220,7 @@ impl Quorum {
             self.drop_download(out);
         }
 
-        let progress = if let Some(end) = response.diverging {
+        let made_progress = if let Some(end) = response.diverging {
             self.truncate_to_divergence(end, out)
         } else if let Some(id) = response.snapshot {
             self.begin_download(id, out)
@@ -207,21 +228,25 @@ impl Quorum {
             self.apply_records(response.records, response.high_watermark, out)
         };
 
-        if progress {
+        if made_progress {
             self.reset_fetch_timer(now);
         }
-        progress
+        made_progress
     }
 
     /// Truncates the log to the diverging epoch, but never below the high watermark.
+    /// Returns false if the leader's response is rejected.
     fn truncate_to_divergence(&mut self, end: EpochEnd, out: &mut Vec<Output>) -> bool {
         let end_offset = self.log.truncation_for(end);
         let high_watermark = self.history.committed.end_offset;
         if end.end_offset < 0 || end_offset < high_watermark {
+            // A leader that contradicts committed records has an unrelated log, so this replica rejects it for the
+            // epoch.
             self.history.rejected_epoch = Some(self.election.epoch);
             out.push(Output::Alarm(Alarm::TruncationBelowHighWatermark { end_offset, high_watermark }));
             return false;
         }
+        // The same fetch would get the same response, so it must not count as progress.
         if end_offset >= self.log.end_offset() {
             out.push(Output::Alarm(Alarm::DivergenceWithoutTruncation));
             return false;
@@ -229,12 +254,14 @@ impl Quorum {
 
         self.log.truncate(end_offset);
         self.membership.truncate(end_offset);
+        // The log may grow to the same end offset again, and that needs a new fsync.
         self.sync_requested = None;
         out.push(Output::Truncate { end_offset });
         true
     }
 
     /// Appends the fetched records and updates the high watermark.
+    /// Returns false if the records do not continue the log.
     fn apply_records(
         &mut self,
         records: FetchedRecords,
@@ -252,15 +279,21 @@ impl Quorum {
         }
 
         if let Some(high_watermark) = high_watermark {
+            // Once the log is durable up to here, a replica that may have lost records is free of its voting
+            // restrictions.
             if self.log.end_offset() >= high_watermark {
                 self.eligibility.caught_up_at = Some(high_watermark);
             }
+            // The leader's high watermark can be ahead of the records that this replica has.
             self.commit(high_watermark.min(self.log.end_offset()), out);
         }
         true
     }
 
+    /// Records the batches in the view of the log, applies their control records, and has the driver append them.
     fn append_fetched(&mut self, batches: Batches, end_offset: Offset, out: &mut Vec<Output>) {
+        // A replica that started with an empty log learns here that the cluster is not new. It may have lost records,
+        // so its votes are restricted until it has caught up.
         self.eligibility.leave_new(Completeness::CatchingUp);
         for batch in &batches.batches {
             self.log.append(batch.epoch, batch.last_offset + 1);
@@ -273,6 +306,7 @@ impl Quorum {
     }
 
     /// Starts to download the snapshot that the leader offers, if it is valid and ahead of the local log.
+    /// Returns false if it is rejected.
     fn begin_download(&mut self, id: SnapshotId, out: &mut Vec<Output>) -> bool {
         let committed = self.history.committed.end_offset;
         let is_valid = id.end_offset > 0 && id.epoch >= 0 && id.epoch <= self.election.epoch;
@@ -288,6 +322,8 @@ impl Quorum {
         true
     }
 
+    /// Stores a chunk of the snapshot, and requests the installation after the last one. Returns false if the response
+    /// brought no progress, which starts the retry backoff.
     pub(crate) fn on_fetch_snapshot_response(
         &mut self,
         now: Now,
@@ -296,33 +332,34 @@ impl Quorum {
         out: &mut Vec<Output>,
     ) -> bool {
         match self.handle_common_response(now, from, response.error, &response.leader, out) {
-            Handling::Done(learned) => return learned,
+            Handling::Done(made_progress) => return made_progress,
             Handling::ForRole => {}
         }
 
+        // Without a download the response is obsolete, which is no reason to back off.
         let Role::Follower(follower) = &mut self.role else { return true };
         let Some(download) = follower.download else { return true };
         let SnapshotBytes::Received(bytes) = response.bytes else {
             return self.abandon_download(now, from, response.error, out);
         };
 
-        let after = download.position.saturating_add(bytes.len() as i64);
+        let next_position = download.position.saturating_add(bytes.len() as i64);
         let is_valid = response.error.is_none()
             && response.id == Some(download.id)
             && response.position == download.position
-            && after <= response.size
+            && next_position <= response.size
             && !bytes.is_empty();
         if !is_valid {
             return self.abandon_download(now, from, response.error, out);
         }
 
         out.push(Output::AppendSnapshot { id: download.id, position: download.position, bytes });
-        if after == response.size {
+        if next_position == response.size {
             follower.download = None;
             self.installing = Some(download.id);
             out.push(Output::InstallSnapshot(download.id));
         } else {
-            follower.download = Some(Download { position: after, ..download });
+            follower.download = Some(Download { position: next_position, ..download });
         }
 
         self.reset_fetch_timer(now);
@@ -330,8 +367,10 @@ impl Quorum {
     }
 
     /// Aborts the download after `SNAPSHOT_NOT_FOUND` or an invalid response. The replica then sends a Fetch again.
+    /// Returns false for an invalid response.
     fn abandon_download(&mut self, now: Now, from: NodeId, error: ErrorCode, out: &mut Vec<Output>) -> bool {
         self.drop_download(out);
+        // The leader has deleted the snapshot but is alive, and the next Fetch names a newer one.
         if error == ErrorCode::SnapshotNotFound {
             self.reset_fetch_timer(now);
             return true;
@@ -347,6 +386,8 @@ impl Quorum {
         }
     }
 
+    /// Continues from a downloaded snapshot that has replaced the log. `kraft_version` and `voters` are the values in
+    /// it.
     pub(crate) fn on_snapshot_installed(
         &mut self,
         now: Now,
@@ -362,11 +403,13 @@ impl Quorum {
         self.sync_requested = None;
         self.commit(snapshot.id.end_offset, out);
         // The leader may have been lost during the installation.
+        // Restarting the fetch timer would then cancel the failover.
         if self.failover.is_none() {
             self.reset_fetch_timer(now);
         }
     }
 
+    /// Handles a downloaded snapshot that the driver found invalid. The follower fetches again after the retry backoff.
     pub(crate) fn on_snapshot_rejected(&mut self, now: Now, id: SnapshotId, out: &mut Vec<Output>) {
         if self.installing == Some(id) {
             self.installing = None;
@@ -377,6 +420,7 @@ impl Quorum {
         }
     }
 
+    /// Handles an UpdateRaftVoter response. Returns false to start the retry backoff.
     pub(crate) fn on_update_response(
         &mut self,
         now: Now,
@@ -385,10 +429,11 @@ impl Quorum {
         out: &mut Vec<Output>,
     ) -> bool {
         match self.handle_common_response(now, from, response.error, &response.leader, out) {
-            Handling::Done(learned) => return learned,
+            Handling::Done(made_progress) => return made_progress,
             Handling::ForRole => {}
         }
         match response.error {
+            // A leader that does not support the update cannot use it, so it is not repeated either.
             ErrorCode::None | ErrorCode::UnsupportedVersion => {
                 self.reset_fetch_timer(now);
                 self.leader_needs_no_update()
@@ -399,6 +444,7 @@ impl Quorum {
         }
     }
 
+    /// Stops the updates to this leader with kraft.version 0. Returns true, so that no retry backoff starts.
     pub(crate) fn leader_needs_no_update(&mut self) -> bool {
         if let Role::Follower(follower) = &mut self.role {
             follower.leader_is_updated = true;
@@ -408,8 +454,10 @@ impl Quorum {
 
     /// Handles an AddRaftVoter or RemoveRaftVoter response during auto-join. The next membership check verifies the
     /// result.
+    /// Returns false to start the retry backoff.
     pub(crate) fn on_join_response(&self, from: NodeId, error: ErrorCode, out: &mut Vec<Output>) -> bool {
         match error {
+            // The errors here mean that another change is in progress, or that this one has already been made.
             ErrorCode::None | ErrorCode::RequestTimedOut | ErrorCode::DuplicateVoter | ErrorCode::VoterNotFound => true,
             ErrorCode::NotLeaderOrFollower | ErrorCode::BrokerNotAvailable => false,
             error => self.unexpected(from, error, out),
@@ -432,6 +480,8 @@ impl Quorum {
             Ok(Response::BeginQuorumEpoch(BeginQuorumEpochResponse { error, leader: quorum.leader_hint(listener) }))
         };
 
+        // This node may have been reformatted as a quorum of its own. The top-level error keeps its epoch from the
+        // sender, where it would depose the leader.
         if self.is_from_foreign_quorum(&request.voter, request.epoch) {
             out.push(Output::Alarm(Alarm::ForeignLeader { leader_id: request.leader_id, epoch: request.epoch }));
             return Err(ErrorCode::InvalidRequest);
@@ -443,12 +493,15 @@ impl Quorum {
             return Err(ErrorCode::InvalidRequest);
         }
 
+        // Version 0 of the request has no endpoints.
         let endpoints = if request.endpoints.is_empty() {
             self.membership.voters().endpoints(request.leader_id)
         } else {
             request.endpoints
         };
 
+        // The report makes this replica follow the sender. It conflicts if the epoch already has another leader, or if
+        // the sender cannot lead this quorum.
         let leader_id = Some(request.leader_id);
         let report = self.on_leader_report(now, request.leader_id, leader_id, request.epoch, endpoints, out);
         if report == LeaderReport::Conflict {

@@ -71,6 +71,7 @@ impl Role {
     }
 
     /// The timer deadlines of the role.
+    /// Only a voter starts elections, so an observer has no election or fetch deadline.
     pub(crate) fn timers(&self, is_voter: bool) -> Vec<Duration> {
         match self {
             Role::Unattached(unattached) => unattached.election_deadline.filter(|_| is_voter).into_iter().collect(),
@@ -92,11 +93,14 @@ impl Role {
         match self {
             Role::Unattached(_) | Role::Prospective(_) if pre_vote => up_to_date,
             Role::Unattached(_) | Role::Prospective(_) => match (election.voted, election.leader_id) {
+                // A repeated request gets the same vote. The canary is a deliberate bug that only tests turn on.
                 (Some(voted), _) => voted.matches(candidate) || types::canary::planted("second-vote"),
                 (None, Some(_)) => false,
                 (None, None) => up_to_date,
             },
+            // A candidate has voted for itself, and a resigned replica was the leader of this epoch.
             Role::Candidate(_) | Role::Resigned(_) => pre_vote && up_to_date,
+            // A follower has a working leader once a fetch from it has succeeded.
             Role::Follower(follower) => pre_vote && up_to_date && !follower.has_fetched,
             Role::Leader(_) => false,
         }

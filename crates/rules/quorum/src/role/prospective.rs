@@ -28,9 +28,12 @@ pub(crate) struct Prospective {
 }
 
 impl Quorum {
+    /// Ends the round after its timeout, and otherwise requests the missing pre-votes.
     pub(crate) fn poll_prospective(&mut self, now: Now, out: &mut Vec<Output>) {
         let Role::Prospective(prospective) = &self.role else { return };
         if prospective.election_deadline <= now.monotonic && !self.shutting_down {
+            // During a failover, the short period after the leader was reported as lost or has resigned, the next round
+            // starts at once instead of returning to that leader.
             if self.is_failing_over(now) {
                 self.become_prospective(now, out);
             } else {
@@ -39,7 +42,8 @@ impl Quorum {
             return;
         }
         if !prospective.yielded {
-            self.request_votes(now, true, out);
+            let pre_vote = true;
+            self.request_votes(now, pre_vote, out);
         }
     }
 
@@ -53,6 +57,7 @@ impl Quorum {
             && let Role::Prospective(prospective) = &mut self.role
         {
             prospective.yielded = true;
+            // Forget the requests in flight, so that their responses cannot win this round.
             self.connections.reset_all();
         }
     }
@@ -81,6 +86,7 @@ impl Quorum {
         }
         for voter in votes.unrecorded() {
             if let Some(to) = self.voter_destination(voter.id) {
+                // A voter with a request in flight or in its retry backoff is skipped until a later poll.
                 self.send(now, to, |quorum| quorum.vote_request(voter, pre_vote), out);
             }
         }
@@ -99,6 +105,7 @@ impl Quorum {
     }
 
     /// Handles a Vote response of the current round. Responses of earlier rounds were already dropped.
+    /// Returns false if it brought no progress, which starts the retry backoff.
     pub(crate) fn on_vote_response(
         &mut self,
         now: Now,
@@ -106,11 +113,14 @@ impl Quorum {
         response: &VoteResponse,
         out: &mut Vec<Output>,
     ) -> bool {
+        // The common handling adopts the response's leader and epoch, and deals with the errors that any request can
+        // get. `unexpected` raises an alarm for the operator and returns false.
         match self.handle_common_response(now, from, response.error, &response.leader, out) {
-            Handling::Done(learned) => return learned,
+            Handling::Done(made_progress) => return made_progress,
             Handling::ForRole if response.error.is_none() => {}
             Handling::ForRole => return self.unexpected(from, response.error, out),
         }
+        // The rejection is not recorded, because the voter may not have noticed the loss of the leader yet.
         if !response.granted && matches!(self.role, Role::Prospective(_)) && self.is_failing_over(now) {
             return self.on_failover_rejection(now, from, out);
         }
@@ -137,6 +147,7 @@ impl Quorum {
 
     /// Handles a rejected pre-vote during a failover. A rejection by the suspected leader shows that the hint was
     /// false. For any other voter, the request is retried after the retry backoff.
+    /// The hint is the report that the leader was lost. Returns true if the leader is alive, and false for the backoff.
     fn on_failover_rejection(&mut self, now: Now, from: NodeId, out: &mut Vec<Output>) -> bool {
         let leader_is_alive = self.suspects(from);
         if leader_is_alive {
@@ -147,6 +158,7 @@ impl Quorum {
     }
 
     /// Skips the pre-vote because a voter does not support it.
+    /// Returns true, so that no retry backoff delays the Vote request.
     pub(crate) fn campaign_without_pre_vote(&mut self, now: Now, out: &mut Vec<Output>) -> bool {
         if matches!(self.role, Role::Prospective(_)) {
             self.become_candidate(now, out);

@@ -30,6 +30,8 @@ pub(crate) struct Resigned {
 }
 
 impl Quorum {
+    /// Moves to the next epoch after the election timeout, and until then repeats EndQuorumEpoch to the voters that
+    /// have not acknowledged it.
     pub(crate) fn poll_resigned(&mut self, now: Now, out: &mut Vec<Output>) {
         let Role::Resigned(resigned) = &self.role else { return };
         // Stay in this role during shutdown: the other voters may need this replica's pre-vote.
@@ -37,7 +39,8 @@ impl Quorum {
             && !self.shutting_down
             && let Some(epoch) = self.election.epoch.checked_add(1)
         {
-            self.become_unattached(now, epoch, None, out);
+            let leader_id = None;
+            self.become_unattached(now, epoch, leader_id, out);
             return;
         }
 
@@ -62,6 +65,7 @@ impl Quorum {
         })
     }
 
+    /// Handles an EndQuorumEpoch response. Returns false if it brought no progress, which starts the retry backoff.
     pub(crate) fn on_end_epoch_response(
         &mut self,
         now: Now,
@@ -69,8 +73,10 @@ impl Quorum {
         response: &EndQuorumEpochResponse,
         out: &mut Vec<Output>,
     ) -> bool {
+        // The common handling adopts a newer epoch, and deals with the errors that any request can get. `unexpected`
+        // raises an alarm for the operator and returns false.
         match self.handle_common_response(now, from, response.error, &response.leader, out) {
-            Handling::Done(learned) => return learned,
+            Handling::Done(made_progress) => return made_progress,
             Handling::ForRole if response.error.is_none() => {}
             Handling::ForRole => return self.unexpected(from, response.error, out),
         }
@@ -103,17 +109,21 @@ impl Quorum {
             return Err(ErrorCode::InvalidRequest);
         }
 
+        // Version 0 of the request has no endpoints.
         let endpoints = if request.endpoints.is_empty() {
             self.membership.voters().endpoints(request.leader_id)
         } else {
             request.endpoints
         };
 
+        // This replica may not know the epoch or its leader yet, so it adopts them first. The report conflicts if the
+        // epoch has another leader, or if the sender cannot lead this quorum.
         let leader_id = Some(request.leader_id);
         let report = self.on_leader_report(now, request.leader_id, leader_id, request.epoch, endpoints, out);
         if report == LeaderReport::Conflict {
             return Err(ErrorCode::InvalidRequest);
         }
+
         if request.leader_id != self.options.local.id {
             let wait_ms = self.succession_wait_ms(request.leader_id, &request.preferred_candidates);
             self.on_leader_resigned(now, request.leader_id, wait_ms);
@@ -124,10 +134,12 @@ impl Quorum {
     /// The first successor does not wait, so that the most advanced voter is elected at the first attempt. Voters that
     /// the leader did not list come last, in the order of their ids.
     fn succession_wait_ms(&self, leader_id: NodeId, successors: &[ReplicaKey]) -> i64 {
+        // `failover_rank` is the number of voters with a lower id than this one, without the leader.
         let rank = match successors.iter().position(|key| key.matches(&self.options.local)) {
             Some(position) => position as i64,
             None => successors.len() as i64 + self.failover_rank(leader_id),
         };
+        // One step exceeds a typical fsync, which avoids split votes.
         rank.saturating_mul(RANK_STEP_MS).min(self.options.election_backoff_max_ms.max(0))
     }
 }

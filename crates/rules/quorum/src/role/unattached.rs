@@ -22,10 +22,12 @@ pub(crate) struct Unattached {
 }
 
 impl Quorum {
+    /// Runs a voter's election timer, and looks for the leader.
     pub(crate) fn poll_unattached(&mut self, now: Now, out: &mut Vec<Output>) {
         if self.is_voter() && !self.shutting_down {
             let Role::Unattached(Unattached { election_deadline }) = self.role else { return };
             match election_deadline {
+                // No election starts while a downloaded snapshot is replacing the log.
                 Some(deadline) if deadline <= now.monotonic && self.installing.is_none() => {
                     self.become_prospective(now, out);
                     return;
@@ -43,15 +45,20 @@ impl Quorum {
 
     /// Fetches from a random bootstrap server that is ready, unless a request is in flight.
     pub(crate) fn fetch_from_bootstrap(&mut self, now: Now, out: &mut Vec<Output>) {
+        // Just after the loss of a leader, all servers get a fetch at once, so that an unresponsive one causes no
+        // delay.
         if self.is_failing_over(now) {
             self.probe(now, self.bootstrap_servers(), out);
             return;
         }
+        // `may_fetch` is false while an fsync or a snapshot installation is pending. One request at a time ensures that
+        // no offset is fetched twice.
         if !self.may_fetch() || self.connections.any_in_flight(now.monotonic) {
             return;
         }
 
         let servers = self.bootstrap_servers();
+        // A server is ready if it is not in its retry backoff.
         let ready: Vec<&Destination> =
             servers.iter().filter(|server| self.connections.is_ready(server.id, now.monotonic)).collect();
         if ready.is_empty() {
@@ -78,6 +85,8 @@ impl Quorum {
     /// This replica is excluded.
     fn bootstrap_servers(&self) -> Vec<Destination> {
         let own = self.options.endpoints.of(&self.options.listener);
+        // Configured bootstrap servers have artificial negative ids, so only the address identifies this replica among
+        // them.
         let is_own = |server: &Destination| {
             let same_address = own.is_some_and(|own| own.host == server.host && own.port == server.port);
             server.id == self.options.local.id || same_address
@@ -94,6 +103,7 @@ impl Quorum {
         let mut servers: Vec<Destination> = Vec::new();
         for id in ids {
             let listener = &self.options.listener;
+            // An address in the log is more recent than the configured one.
             let found =
                 voters.destination(id, listener).or_else(|| self.options.static_voters.destination(id, listener));
             if let Some(server) = found.filter(|server| !is_own(server) && !servers.contains(server)) {
@@ -107,6 +117,7 @@ impl Quorum {
         Request::Fetch(self.fetch_with_wait(self.options.fetch_max_wait_ms))
     }
 
+    /// A fetch from the log end offset, which the leader may park for `max_wait_ms`.
     pub(crate) fn fetch_with_wait(&self, max_wait_ms: i32) -> FetchRequest {
         FetchRequest {
             cluster_id: Some(self.options.cluster_id.clone()),

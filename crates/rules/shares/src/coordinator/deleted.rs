@@ -19,8 +19,10 @@ pub struct DeletedRecords {
 
 impl DeletedRecords {
     /// Adds a deletion. The count starts again if an operator has dismissed the earlier ones.
+    /// `dismissed_ms` is `vltava.share.deleted.records.dismissed.ms`, which dismisses the deletions up to that time.
     pub fn add(earlier: Option<Self>, count: i64, now_ms: TimestampMs, dismissed_ms: TimestampMs) -> Self {
         // A leader's clock can be behind its predecessor's.
+        // The time must still increase, because only a greater value replaces the stored one.
         let last_ms = earlier.map_or(now_ms, |earlier| now_ms.max(earlier.last_ms.saturating_add(1)));
         match earlier {
             Some(earlier) if earlier.last_ms > dismissed_ms => {

@@ -91,11 +91,13 @@ impl ShareCoordinator {
         self.entries.iter().map(|(key, entry)| (key, &entry.current.state))
     }
 
+    /// Replaces or removes the entry of a key, and keeps the memory count up to date.
     fn replace(&mut self, key: &ShareKey, snapshot: Option<Snapshot>) {
         self.bytes -= self.entries.remove(key).map_or(0, |entry| entry.bytes(key));
         if let Some(current) = snapshot {
             let entry = Entry { current, snapshot_at: self.position, updates: 0 };
             self.bytes += entry.bytes(key);
+            // `detached` copies the group id, so that the key does not keep a whole request or log buffer alive.
             self.entries.insert(ShareKey { group: key.group.detached(), ..*key }, entry);
         }
     }
@@ -108,6 +110,8 @@ impl Ledger for ShareCoordinator {
     type Soft = Soft;
 
     fn decide(&self, soft: &mut Soft, now: Now, ticket: Ticket, command: Command) -> Decision {
+        // An order is an initialization or deletion by a group coordinator. Its id is that coordinator's log position,
+        // by which a late one is fenced.
         let order = if let Command::Ordered(_, _, id) = &command { Some(*id) } else { None };
         let (records, state) = match command {
             Command::State(key, operation) | Command::Ordered(key, operation, _) => {
@@ -118,11 +122,14 @@ impl Ledger for ShareCoordinator {
                 }
             }
             Command::TopicsDeleted(ids) => {
+                // This covers one record batch. The next pruning removes any further keys.
                 let tombstones = self.tombstones(soft, |key| ids.contains(&key.topic_id));
                 (tombstones, ShareState::default())
             }
         };
 
+        // `soft` is the state that is only in memory. The position of the last write decides when a checkpoint, a new
+        // snapshot of every key, is due.
         if !records.is_empty() {
             soft.writes += records.len() as u64;
             soft.last_write = self.position;
@@ -162,6 +169,8 @@ impl Ledger for ShareCoordinator {
     }
 
     fn refuse(_: Answer, code: ErrorCode) -> Answer {
+        // The client knows nothing of the coordinator's log, so the errors of that log become errors of the
+        // coordinator.
         Answer::State(Err(match code {
             ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError | ErrorCode::NotCoordinator => {
                 ErrorCode::NotCoordinator

@@ -15,6 +15,8 @@ use super::{Answer, ShareCoordinator, ShareKey, ShareStateRecord, Soft};
 const STATE_BYTES_PER_RECORD: usize = 32;
 
 impl ShareCoordinator {
+    /// When `maintain` is due: zero for at once, and `None` while the log is empty. `soft` is the coordinator's
+    /// in-memory state.
     pub(super) fn next_maintenance(&self, soft: &Soft) -> Option<Duration> {
         if soft.is_checkpointing || self.has_long_tail(soft) {
             return Some(Duration::ZERO);
@@ -26,9 +28,11 @@ impl ShareCoordinator {
     /// Whether so many records follow the last checkpoint that the next one is due before its time.
     fn has_long_tail(&self, soft: &Soft) -> bool {
         let limit = soft.options.records_per_checkpoint.max((self.bytes / STATE_BYTES_PER_RECORD) as i64);
+        // Both values are offsets of the log, so the difference counts records.
         soft.last_write - soft.checkpoint >= limit
     }
 
+    /// Does one step of maintenance: pruning if that is due, and otherwise the next record batch of a checkpoint.
     pub(super) fn maintain(&self, soft: &mut Soft, now: Now) -> Decision {
         if now.monotonic >= soft.next_prune {
             return self.prune(soft, now);
@@ -43,19 +47,24 @@ impl ShareCoordinator {
         Decision { records, answers: Vec::new() }
     }
 
+    /// Writes tombstones for deleted topics, or, once none are left, has the log's redundant start deleted.
     fn prune(&self, soft: &mut Soft, now: Now) -> Decision {
         // A topic can be deleted while no coordinator is loaded.
         let records = self.tombstones(soft, |key| !soft.exists(key));
         if !records.is_empty() {
+            // `next_prune` stays due, so the next call continues.
             return Decision { records, answers: Vec::new() };
         }
 
         // What is redundant now is deleted only in the next round.
         soft.next_prune = now.after_ms(soft.options.prune_interval_ms);
         let prune_before = std::mem::replace(&mut soft.prunable, self.oldest_snapshot());
+        // The ticket `DRIVER` addresses the code that owns the log, which deletes the records after earlier ones are
+        // committed.
         Decision::answer(DRIVER, Answer::Prune(prune_before))
     }
 
+    /// The offset from which the log is needed. Without any key, that is only the last record batch.
     fn oldest_snapshot(&self) -> Offset {
         self.entries.values().map(|entry| entry.snapshot_at).min().unwrap_or(self.position)
     }
@@ -71,6 +80,7 @@ impl ShareCoordinator {
         {
             batch.push(next);
         }
+        // The records are applied after this call, so the next call finds only the remaining keys outdated.
         soft.is_checkpointing = outdated.peek().is_some();
 
         // A replay from the checkpoint is complete only with the last batch of snapshots.
@@ -86,6 +96,7 @@ impl ShareCoordinator {
     /// As many tombstones as one record batch holds.
     pub(super) fn tombstones(&self, soft: &Soft, is_gone: impl Fn(&ShareKey) -> bool) -> Vec<ShareStateRecord> {
         let mut admits = batch_limit(soft);
+        // A tombstone has no state batches.
         let keys = self.entries.keys().filter(|key| is_gone(key)).take_while(|key| admits(record_bytes(key, 0)));
         keys.map(|key| ShareStateRecord { key: key.clone(), value: Value::Tombstone }).collect()
     }

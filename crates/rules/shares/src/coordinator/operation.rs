@@ -30,6 +30,8 @@ pub enum Operation {
 
 impl ShareCoordinator {
     /// Returns the record to write and the response.
+    /// `order` is the log position of the group coordinator that sent the operation, if it is known. Only `Read` and
+    /// `Summary` respond with a state, and the others with the default.
     pub(super) fn operate(
         &self,
         soft: &Soft,
@@ -38,6 +40,7 @@ impl ShareCoordinator {
         operation: Operation,
         order: Option<OrderId>,
     ) -> Result<(Option<Value>, ShareState), ErrorCode> {
+        // The key of a record stores the length of the group id as an int16.
         if key.partition < 0 || key.group.is_empty() || key.group.len() > i16::MAX as usize {
             return Err(ErrorCode::InvalidRequest);
         }
@@ -46,6 +49,8 @@ impl ShareCoordinator {
         }
 
         let entry = self.entries.get(key);
+        // The fence is the order that last initialized the state. An earlier order is late, and must not reset or
+        // delete that state.
         if let Some(entry) = entry
             && let Some(fence) = entry.current.fence
             && let Some(id) = order
@@ -99,6 +104,7 @@ fn is_repeated(entry: &Entry, state_epoch: i32, order: Option<OrderId>) -> bool 
     entry.current.state.state_epoch == state_epoch && entry.current.fence.is_some_and(|fence| Some(fence.id) == order)
 }
 
+/// The snapshot that creates or resets the state; `None` if the request is a repetition that changes nothing.
 fn initialize(
     key: &ShareKey,
     entry: Option<&Entry>,
@@ -121,11 +127,16 @@ fn initialize(
             return Ok(None);
         }
     } else if soft.bytes.total().get() >= for_newcomers(soft.options.max_bytes) {
+        // A new key is rejected near the node's memory limit, whose last eighth is reserved for existing keys. The note
+        // lets the node report the limit to the operator.
         soft.rejections.note(&state_machine::limits::OFFSET_MEMORY);
         return Err(ErrorCode::PolicyViolation);
     }
 
     let partition_epoch = soft.partitions.leader_epoch(key.topic_id, key.partition);
+    // `complete_count` is unknown until a leader has chosen the start offset. `log_epoch` lets a leader detect a later
+    // truncation below the start offset, which cannot happen at offset 0. The count of records that were deleted
+    // unfinished outlasts a reset.
     let state = ShareState {
         state_epoch: stored.map_or(state_epoch, |stored| stored.state_epoch.max(state_epoch)),
         leader_epoch: stored.map_or(NO_EPOCH, |stored| stored.leader_epoch),
@@ -140,11 +151,13 @@ fn initialize(
 
 /// The entry, if it is initialized and no newer leader has read it.
 fn led_at(entry: Option<&Entry>, leader_epoch: LeaderEpoch) -> Result<&Entry, ErrorCode> {
+    // An operation on a state that was never initialized is invalid.
     let entry = entry.ok_or(ErrorCode::InvalidRequest)?;
     let is_fenced = leader_epoch != NO_EPOCH && leader_epoch < entry.current.state.leader_epoch;
     if is_fenced { Err(ErrorCode::FencedLeaderEpoch) } else { Ok(entry) }
 }
 
+/// Checks that a change is for this state, has valid offsets, and leaves the state small enough for one record.
 fn check_write(key: &ShareKey, stored: &ShareState, change: &ShareState, soft: &Soft) -> Result<(), ErrorCode> {
     // A leader with a higher epoch, or one that has not read this state, has that of a deleted group of the same name.
     let is_unread = stored.leader_epoch == NO_EPOCH && change.leader_epoch != NO_EPOCH;
@@ -161,6 +174,7 @@ fn check_write(key: &ShareKey, stored: &ShareState, change: &ShareState, soft: &
     if record_bytes(key, stored.batches.len() + 2 * change.batches.len()) <= max_bytes {
         return Ok(());
     }
+    // The quick upper bound is too high, so merge the batches for the real count.
     let size = record_bytes(key, stored.updated(change).batches.len());
     if size > max_bytes {
         soft.rejections.note_for(&state_machine::limits::SHARE_RECORDS, &key.group, size);
@@ -178,14 +192,18 @@ fn write(entry: &Entry, soft: &Soft, now: Now, change: &ShareState) -> Value {
 
     // Kafka's replay takes the start offset of an update as it is, so the record has the resulting one.
     let header = stored.header_after(change);
+    // Merging with nothing sorts the change's batches, and cuts them off at the start offset.
     let batches = merge(&[], &change.batches, header.start_offset);
+    // An update carries the count of deleted records only if that has changed.
     let deleted = if header.deleted == stored.deleted { None } else { header.deleted };
     Value::Update { snapshot_epoch: entry.current.epoch, change: ShareState { batches, deleted, ..header } }
 }
 
+/// The next snapshot of an entry, which keeps its fence.
 fn snapshot(entry: Option<&Entry>, state: ShareState, now: Now) -> Value {
     let epoch = entry.map_or(0, |entry| entry.current.epoch.wrapping_add(1));
     let fence = entry.and_then(|entry| entry.current.fence);
     let snapshot = Snapshot { epoch, created_ms: now.wall_ms, written_ms: now.wall_ms, state, fence };
+    // Only the last snapshots of a checkpoint name an offset from which a replay is complete.
     Value::Snapshot { snapshot, replay_from: NO_OFFSET }
 }

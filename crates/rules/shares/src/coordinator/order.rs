@@ -27,6 +27,7 @@ impl OrderId {
 }
 
 /// The order that last initialized a state.
+/// An order is a group coordinator's request to initialize or delete a state.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Fence {
     pub(super) id: OrderId,
@@ -34,6 +35,7 @@ pub(super) struct Fence {
 }
 
 impl Fence {
+    /// Whether the order `id` is older than this one, while the fence lasts. A clock that was set back also ends it.
     pub(super) fn rejects(self, id: OrderId, now_ms: TimestampMs) -> bool {
         id < self.id && now_ms.abs_diff(self.at_ms) < FENCE_TIMEOUT_MS
     }

@@ -50,6 +50,7 @@ pub(super) struct Snapshot {
     pub(super) created_ms: TimestampMs,
     pub(super) written_ms: TimestampMs,
     pub(super) state: ShareState,
+    /// The group coordinator's request that last initialized the state. Older requests are rejected.
     pub(super) fence: Option<Fence>,
 }
 
@@ -67,6 +68,7 @@ impl ShareStateRecord {
     /// Encodes the key and the value.
     pub fn to_bytes(&self) -> Result<(Bytes, Option<Bytes>), CodecError> {
         let ShareKey { group: group_id, topic_id, partition } = self.key.clone();
+        // A tombstone has the key of a snapshot.
         let key = if self.is_update() {
             encode_key(&ShareUpdateKey { group_id, topic_id, partition })?
         } else {
@@ -86,6 +88,8 @@ impl ShareStateRecord {
                     state_batches: encode_batches!(state.batches, share_snapshot_value),
                     ..Default::default()
                 };
+                // These are Vltava's tagged fields, which Kafka skips. `log_epoch` detects a truncation of the topic's
+                // log, and `deleted` counts the records that were deleted before they were finished.
                 value.set_share_replay_from(Some(*replay_from).filter(|offset| *offset != NO_OFFSET));
                 value.set_fence(fence.map(|Fence { id: OrderId(epoch, offset), at_ms }| ShareFenceField {
                     epoch,
@@ -129,6 +133,7 @@ impl ShareStateRecord {
                 let key = ShareKey { group: key.group_id, topic_id: key.topic_id, partition: key.partition };
                 Ok(ShareStateRecord { key, value: decode_update(bytes)? })
             }
+            // An update without a value is invalid too.
             _ => Err("unknown record type".into()),
         }
     }
@@ -159,6 +164,7 @@ fn decode_snapshot(bytes: Bytes) -> Result<Value, CodecError> {
 
 fn decode_update(bytes: Bytes) -> Result<Value, CodecError> {
     let value: ShareUpdateValue = decode_value(bytes)?;
+    // An update has no state epoch, because only an initialization changes that.
     let change = ShareState {
         log_epoch: value.share_log_epoch().and_then(LogEpoch::from_field),
         deleted: value.share_deleted_records().map(DeletedRecords::from_field),

@@ -41,6 +41,7 @@ pub struct CoordinatorOptions {
     pub max_bytes: usize,
 }
 
+/// The record limit is Kafka's default `max.message.bytes`, and codec 0 means no compression.
 impl Default for CoordinatorOptions {
     fn default() -> Self {
         CoordinatorOptions {
@@ -96,6 +97,8 @@ impl ShareCoordinator {
         total: &Total,
         now: Now,
     ) -> Soft {
+        // The loaded log counts as checkpointed, and the first pruning deletes nothing: it only notes what the next one
+        // may delete.
         Soft {
             rejections: Rejections::default(),
             partitions,

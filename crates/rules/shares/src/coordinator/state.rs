@@ -78,6 +78,8 @@ impl ShareState {
 
     /// The same without batches.
     pub(super) fn header_after(&self, change: &ShareState) -> ShareState {
+        // A change with a lower start offset is older than the state. A start offset of -1 leaves the offset as it is,
+        // and does not make a change late.
         let is_late = (0..self.start_offset).contains(&change.start_offset);
         let log_epoch = if is_late {
             self.log_epoch
@@ -88,6 +90,7 @@ impl ShareState {
             self.log_epoch.max(change.log_epoch)
         };
 
+        // Only an initialization changes the state epoch.
         ShareState {
             state_epoch: self.state_epoch,
             leader_epoch: self.leader_epoch.max(change.leader_epoch),
@@ -115,6 +118,7 @@ pub fn merge(old: &[StateBatch], new: &[StateBatch], start_offset: Offset) -> Ve
         while let Some(batch) = upcoming.next_if(|batch| batch.first_offset <= position) {
             begun.push((batch.delivery_count, batch.state, batch.last_offset));
         }
+        // A batch that has ended is removed only when it reaches the top, because it has no effect before then.
         while begun.peek().is_some_and(|&(_, _, last_offset)| last_offset < position) {
             begun.pop();
         }
@@ -139,6 +143,7 @@ pub fn merge(old: &[StateBatch], new: &[StateBatch], start_offset: Offset) -> Ve
             merged.push(StateBatch { first_offset: position, last_offset, state, delivery_count });
         }
 
+        // The batches end at the largest possible offset.
         let Some(next) = last_offset.checked_add(1) else { return merged };
         position = next;
     }

@@ -67,9 +67,11 @@ pub struct Acknowledgements<'a>(Vec<(Offset, Offset, &'a [i8])>);
 impl<'a> Acknowledgements<'a> {
     /// Validates batches of a first offset, a last offset and types. `may_renew` is the request's `IsRenewAck`.
     pub fn new(batches: Vec<(Offset, Offset, &'a [i8])>, may_renew: bool) -> Result<Self, AcknowledgeError> {
+        // A type's id is its number in `AcknowledgeType`, where `Renew` comes last.
         let highest = if may_renew { AcknowledgeType::Renew } else { AcknowledgeType::Reject } as i8;
         let mut end = 0;
         for &(first, last, types) in &batches {
+            // The offset after the last one must be representable.
             if first < end || last < first || last == Offset::MAX {
                 return Err(AcknowledgeError::Order);
             }
@@ -103,15 +105,19 @@ impl SharePartition {
     ///
     /// Offsets before the start offset are ignored, unless their lock may have timed out. The member must learn that
     /// its acknowledgement came too late, because the record can have a dead letter.
+    /// `owner` identifies the member. A write stores changes with the share coordinator, and a dead letter is a failed
+    /// record's copy in the dead-letter topic.
     pub fn acknowledge(
         &mut self,
         now: Now,
         owner: Owner,
         acknowledgements: &Acknowledgements<'_>,
     ) -> Result<u64, AcknowledgeError> {
+        // Locks that have timed out must not be acknowledged, even if their timer has not run yet.
         self.expire(now);
         let start = self.start_offset();
         let options = self.options;
+        // `timed_out_end` is the offset after the last one whose lock has timed out.
         if let Some((first, ..)) = acknowledgements.runs().next()
             && first < start.min(self.timed_out_end)
         {
@@ -124,6 +130,7 @@ impl SharePartition {
             if kind == AcknowledgeType::Renew && !options.allows_renewal {
                 return Err(AcknowledgeError::RenewalDisabled);
             }
+            // No record is in flight, so the member holds no lock.
             if start == self.ranges.end() {
                 return Err(AcknowledgeError::NotAcquired(first.max(start)));
             }
@@ -140,16 +147,21 @@ impl SharePartition {
                 Some(match kind {
                     AcknowledgeType::Gap => State::Archived,
                     AcknowledgeType::Accept => State::Acknowledged,
+                    // The record becomes available, possibly after a back-off, unless it has reached the delivery
+                    // limit.
                     AcknowledgeType::Release => options.released(now, range.count),
+                    // The record is archived, after its dead letter if the group has a dead-letter topic.
                     AcknowledgeType::Reject => options.failed(Cause::Rejected),
                     AcknowledgeType::Renew => State::Acquired { owner, until: now.after_ms(options.lock_ms) },
                 })
             });
         }
+        // This moves the start offset past the finished records.
         self.ranges.compact();
 
         // A renewal changes only a lock, which is not stored, so it waits for no write.
         let only_renews = acknowledgements.runs().all(|(.., kind)| kind == AcknowledgeType::Renew);
+        // `stored` is the number of the last complete write.
         Ok(if only_renews { self.stored } else { self.last_write() })
     }
 }

@@ -82,12 +82,14 @@ pub(super) struct Delay {
 
 impl Delay {
     /// Whether the batch is not due yet. If so, `until` is set to the time at which it is.
+    /// A batch is due `delay_ms` after its largest timestamp.
     fn holds_back(&mut self, now: Now, delay_ms: i64, batch: &LogBatch, readable_end: Offset) -> bool {
         let left_ms = batch.timestamp.saturating_add(delay_ms).saturating_sub(now.wall_ms);
         if delay_ms <= 0 || left_ms <= 0 {
             return false;
         }
 
+        // Records that are readable now were produced by now, so none of them needs to wait longer than one full delay.
         if batch.first >= self.capped_end {
             self.capped_end = readable_end;
             self.latest_due = now.after_ms(delay_ms);
@@ -114,6 +116,7 @@ struct Fetch {
 
 impl Fetch {
     /// Returns true if the offsets continue the previous range.
+    /// Adds the offsets to the result, and counts them against the request's limit.
     fn add(&mut self, first: Offset, end: Offset, delivery_count: i16) -> bool {
         self.records_left -= end - first;
         if let Some(last) = self.acquired.last_mut()
@@ -131,6 +134,7 @@ impl Fetch {
 
 impl SharePartition {
     /// The offset from which to read the log; `None` while no record can be acquired, whatever the log has.
+    /// Released records come first. New ones need room in the window, the limit on records in flight.
     pub fn next_offset(&self, is_memory_low: bool) -> Option<Offset> {
         if let Some(redelivery) = self.ranges.iter().find(|range| self.is_deliverable(range)) {
             return Some(redelivery.first);
@@ -141,19 +145,25 @@ impl SharePartition {
 
     /// The first offset after the window, if that is full and has no record to deliver again.
     pub fn blocked_at(&self) -> Option<Offset> {
-        let is_blocked = self.free_locks(false) <= 0 && !self.ranges.iter().any(|range| self.is_deliverable(range));
+        let is_memory_low = false;
+        let is_blocked =
+            self.free_locks(is_memory_low) <= 0 && !self.ranges.iter().any(|range| self.is_deliverable(range));
         is_blocked.then(|| self.ranges.end())
     }
 
     /// A released record is delivered again only when the write with its release is complete.
+    /// `stored` is the number of the last write that the share coordinator has completed.
     fn is_deliverable(&self, range: &Range) -> bool {
         range.state == State::Available && range.write <= self.stored
     }
 
     /// How many new records fit into the window. Kafka's window includes final records. With a retry back-off they
     /// count once per range, or one failing record would stop the partition for all its back-offs.
+    /// A record is final once it is acknowledged or archived.
     fn free_locks(&self, is_memory_low: bool) -> i64 {
         // While dead letters are stalled, the window begins after the leading ranges that need no further delivery.
+        // A dead letter is a failed record's copy in the dead-letter topic. The record is `Archiving` until that is
+        // written.
         let is_behind = |range: &&Range| range.state.is_final() || matches!(range.state, State::Archiving(_));
         let allowed_behind = if self.are_letters_stalled && !is_memory_low { MAX_STALLED_RANGES } else { 0 };
         let behind = self.ranges.iter().take(allowed_behind).take_while(is_behind).count();
@@ -170,6 +180,7 @@ impl SharePartition {
 
     /// Locks records of these batches for a member, and archives the offsets that have nothing to deliver.
     pub fn acquire(&mut self, now: Now, request: &Acquire, log: &LogRead) -> Vec<Acquired> {
+        // A record limit of `i32::MAX` is none, because `MaxRecords` is an int32.
         let record_limit = if request.is_memory_low { LOW_MEMORY_LOCKS } else { i32::MAX.into() };
         let mut fetch = Fetch {
             acquired: Vec::new(),
@@ -183,6 +194,8 @@ impl SharePartition {
         let mut free_locks = self.free_locks(request.is_memory_low);
 
         for batch in &log.batches {
+            // The ranges of in-flight records have no holes, so the fetch ends after a batch that it has taken only in
+            // part.
             if position > self.ranges.end() {
                 break;
             }
@@ -204,6 +217,7 @@ impl SharePartition {
                 continue;
             }
             let allowed = fetch.records_left.min(free_locks);
+            // A fetch that is isolated to failing records takes no new ones.
             let is_full = allowed <= 0 || fetch.isolated.is_some();
             if is_full || self.delay.holds_back(now, self.options.delay_ms, batch, log.readable_end) {
                 break;
@@ -211,14 +225,17 @@ impl SharePartition {
 
             let end = batch.end.min(first.saturating_add(allowed + fetch.overshoot));
             free_locks -= end - first;
-            let continues_range = fetch.add(first, end, 1);
+            // This is the first delivery of these records.
+            let delivery_count = 1;
+            let continues_range = fetch.add(first, end, delivery_count);
             if continues_range {
                 self.ranges.grow_last(end);
             } else {
-                self.ranges.extend_to(end, fetch.lock, 1);
+                self.ranges.extend_to(end, fetch.lock, delivery_count);
             }
         }
 
+        // This moves the start offset past the archived offsets, and joins equal ranges.
         self.ranges.compact();
         fetch.acquired
     }
@@ -248,6 +265,7 @@ impl SharePartition {
 
             let first = range.first.max(position);
             position = range.end.min(batch.end).min(first.saturating_add(allowed));
+            // Acquiring raises the stored delivery count, but `range` is a copy from before that.
             self.ranges.change(first, position, |_| Some(fetch.lock));
             fetch.add(first, position, range.count + 1);
         }
@@ -255,6 +273,7 @@ impl SharePartition {
 
     /// From half the delivery limit on, each delivery has half as many records, and the last one has a single record.
     /// A record that crashes its consumer then takes no other record to the limit.
+    /// Returns the most records that a fetch of this range may take; `None` if the range is not failing yet.
     fn isolation_limit(&self, range: &Range) -> Option<i64> {
         let limit = i64::from(self.options.delivery_limit);
         let count = i64::from(range.count);
@@ -263,8 +282,10 @@ impl SharePartition {
             return Some(1);
         }
 
+        // The first redelivery is never halved, unless it is the last delivery.
         let first_halved_count = ((limit + 1) / 2).max(2);
         let halvings = count - first_halved_count + 1;
+        // `original_len` is the length of the range at its first delivery. The cap keeps the shift within an `i64`.
         (halvings > 0).then(|| (range.original_len >> halvings.min(62)).max(1))
     }
 }

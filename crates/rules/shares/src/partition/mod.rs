@@ -93,6 +93,7 @@ impl Options {
         if count >= self.delivery_limit {
             return self.failed(Cause::DeliveryLimit);
         }
+        // The back-off starts at `backoff_ms` and doubles with each delivery, up to `max_backoff_ms`.
         let first = Duration::from_millis(self.backoff_ms.max(0) as u64);
         let max = Duration::from_millis(self.max_backoff_ms.max(0) as u64).max(first);
         // The group's keys prescribe the delay of each redelivery, so there is no jitter.
@@ -100,6 +101,8 @@ impl Options {
         if backoff > 0 { State::BackingOff { until: now.after_ms(backoff) } } else { State::Available }
     }
 
+    /// The state of a record that is not delivered again. With a dead-letter topic it first waits for its dead letter,
+    /// the copy in that topic.
     fn failed(&self, cause: Cause) -> State {
         if self.has_dead_letters { State::Archiving(cause) } else { State::Archived }
     }
@@ -188,6 +191,7 @@ impl SharePartition {
         for batch in batches.iter().filter(is_valid) {
             let count = batch.delivery_count.max(0);
             let state = match batch.state {
+                // Locks do not outlive a leader, so a stored acquisition counts as released.
                 DeliveryState::Available | DeliveryState::Acquired => State::Available,
                 DeliveryState::Acknowledged => State::Acknowledged,
                 // The cause is not stored.
@@ -195,6 +199,8 @@ impl SharePartition {
                 DeliveryState::Archiving => State::Archiving(Cause::Rejected),
                 DeliveryState::Archived => State::Archived,
             };
+            // `extend_to` adds the offsets below its first argument that have no range yet. Those in a gap have no
+            // stored delivery, so their count is 0.
             ranges.extend_to(batch.first_offset, State::Available, 0);
             ranges.extend_to(batch.last_offset + 1, state, count);
         }
@@ -208,6 +214,8 @@ impl SharePartition {
             timed_out_end: 0,
             are_letters_stalled: false,
         };
+        // This fails the available records that have reached the delivery limit. No back-off is running yet, so the
+        // time is not used.
         partition.configure(Now::default(), options);
         partition
     }
@@ -221,10 +229,13 @@ impl SharePartition {
     /// Applies changed settings, also to the records that wait for a delivery. Pending dead letters remain.
     pub fn configure(&mut self, now: Now, options: Options) {
         self.options = options;
+        // The next fetch computes the delivery delay again, from the new setting.
         self.delay = Delay::default();
 
         // A running back-off can become shorter, but never longer. A record that has reached the new delivery limit is
         // not delivered again.
+        // The second value is the state that a release would give under the new settings. `None` leaves a range as it
+        // is.
         self.ranges.change_all(|range| match (range.state, options.released(now, range.count)) {
             (State::BackingOff { until }, State::BackingOff { until: new }) if until <= new => None,
             (State::BackingOff { .. }, new) => Some(new),
@@ -256,6 +267,8 @@ impl SharePartition {
         self.ranges.change_all(|range| match range.state {
             State::Acquired { until, .. } if until <= now.monotonic => {
                 self.lock_timeouts += range.len() as u64;
+                // An acknowledgement below this offset may have come too late, even after the start offset has passed
+                // it.
                 self.timed_out_end = self.timed_out_end.max(range.end);
                 Some(self.options.released(now, range.count))
             }
@@ -290,6 +303,7 @@ impl SharePartition {
     fn skip(&mut self, first: Offset, end: Offset) -> i64 {
         let mut skipped = 0;
         if first < end {
+            // Offsets that were never delivered get a range first, with a delivery count of 0.
             self.ranges.extend_to(end, State::Available, 0);
             self.ranges.change(first, end, |range| {
                 if !matches!(range.state, State::Available | State::BackingOff { .. }) {
@@ -304,6 +318,7 @@ impl SharePartition {
 
     /// While dead letters cannot be written, the window moves on without them. Otherwise it waits for them, so that
     /// failing members cannot outrun the writer.
+    /// The window is the limit on records in flight, `share.partition.max.record.locks`.
     pub fn set_letters_stalled(&mut self, are_stalled: bool) {
         self.are_letters_stalled = are_stalled;
     }
@@ -311,6 +326,7 @@ impl SharePartition {
     /// The dead letters that are due, by offset.
     pub fn dead_letters(&self) -> impl Iterator<Item = DeadLetter> {
         let due = self.ranges.iter().filter_map(|range| match range.state {
+            // `range.write` is the write that stores the state `Archiving`.
             State::Archiving(cause) if range.write <= self.stored => Some((*range, cause)),
             _ => None,
         });
@@ -327,6 +343,7 @@ impl SharePartition {
             self.ranges
                 .change(first, end, |range| matches!(range.state, State::Archiving(_)).then_some(State::Archived));
         }
+        // This moves the start offset past the finished records.
         self.ranges.compact();
     }
 
@@ -337,6 +354,7 @@ impl SharePartition {
 
     /// The number of the write after which all changes so far are stored.
     pub fn last_write(&self) -> u64 {
+        // `begun` is the number of the last write that was started. A change since then goes into the one after it.
         self.ranges.begun + u64::from(self.ranges.is_changed)
     }
 
@@ -353,6 +371,7 @@ impl SharePartition {
 
         self.ranges.begun = self.stored + 1;
         self.ranges.is_changed = false;
+        // Only the ranges that have changed since the last complete write are sent.
         Some(StateWrite {
             start_offset: self.start_offset(),
             complete_count: self.ranges.count(State::is_final).try_into().unwrap_or(i32::MAX),
@@ -375,6 +394,7 @@ impl SharePartition {
     pub fn usage(&self) -> Usage {
         let ranges = self.ranges.iter().len();
         let acquired = self.ranges.count(|state| matches!(state, State::Acquired { .. }));
+        // In the worst case each acquired record becomes a range of its own.
         Usage {
             in_flight: self.ranges.end() - self.ranges.start(),
             ranges,

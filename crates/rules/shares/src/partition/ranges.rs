@@ -32,6 +32,7 @@ impl State {
         }
     }
 
+    /// Whether the record is acknowledged or archived, so that the start offset can pass it.
     pub(super) fn is_final(self) -> bool {
         self.kind().is_final()
     }
@@ -68,12 +69,15 @@ impl Range {
             && (self.state.is_final() || (self.original_len == next.original_len && self.write == next.write))
     }
 
+    /// The range in the form that the share coordinator stores.
     pub(super) fn batch(&self) -> StateBatch {
         let state = self.state.kind();
         StateBatch { first_offset: self.first, last_offset: self.end - 1, state, delivery_count: self.count }
     }
 }
 
+/// The ranges from the start offset on, in order and without gaps. A write stores their changes with the share
+/// coordinator, and writes are numbered from 1.
 #[derive(Debug)]
 pub(super) struct Ranges {
     list: Vec<Range>,
@@ -114,6 +118,7 @@ impl Ranges {
     }
 
     /// Adds a range for the offsets before `end` that have none.
+    /// `count` is their delivery count. The range waits for no write.
     pub(super) fn extend_to(&mut self, end: Offset, state: State, count: i16) {
         if end > self.end {
             self.list.push(Range { first: self.end, end, state, count, original_len: end - self.end, write: 0 });
@@ -141,14 +146,17 @@ impl Ranges {
     }
 
     /// Moves the offsets to the states that `next` returns. [`Ranges::compact`] must follow.
+    /// `None` leaves a range as it is.
     pub(super) fn change(&mut self, first: Offset, end: Offset, mut next: impl FnMut(&Range) -> Option<State>) {
         let indexes = self.split(first)..self.split(end);
         for range in &mut self.list[indexes] {
             let Some(state) = next(range) else { continue };
             match state.kind() {
+                // Only details in memory differ, such as a lock's deadline or a back-off.
                 kind if kind == range.state.kind() => {}
                 // Locks are only in memory, so acquiring needs no write.
                 DeliveryState::Acquired => range.count += 1,
+                // The next write stores the change.
                 _ => {
                     range.write = self.begun + 1;
                     self.is_changed = true;
@@ -168,6 +176,7 @@ impl Ranges {
         let done = self.iter().take_while(|range| range.state.is_final()).count();
         self.list.drain(..done);
 
+        // `dedup_by` passes the later element first, and removes it if the closure returns true.
         self.list.dedup_by(|next, range| {
             if !range.can_join(next) {
                 return false;
@@ -183,6 +192,7 @@ impl Ranges {
         );
         debug_assert!(self.list.last().is_none_or(|last| last.end == self.end), "the last range ends elsewhere");
 
+        // Release the memory of a burst, but only with a wide margin, so that the list is not reallocated all the time.
         if self.list.capacity() > KEPT_RANGES + 4 * self.list.len() {
             self.list.shrink_to(KEPT_RANGES + self.list.len());
         }

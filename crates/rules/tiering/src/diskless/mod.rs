@@ -106,6 +106,8 @@ struct Progress {
     sections: VecDeque<Released>,
 }
 
+/// An uploaded section, which is consecutive batches of this partition in a WAL object. A follower can download it by
+/// its reference instead of fetching the records from the leader.
 #[derive(Clone, Copy, Debug)]
 struct Released {
     first: Offset,
@@ -115,9 +117,12 @@ struct Released {
 
 impl Progress {
     /// Starts a run. `stored_end` is what an earlier leader knew to be in the bucket.
+    /// `log_bytes` is the size of the local log.
     fn new(epoch: LeaderEpoch, mode: DirectMode, stored_end: Option<Offset>, log: LogOffsets, log_bytes: u64) -> Self {
         let released = log.high_watermark;
         let uploads_whole_log = mode == DirectMode::Never || log_bytes <= MAX_REUPLOAD_BYTES;
+        // With a known end, the uploads continue there. Otherwise they start at the high watermark, and the older
+        // records are left to tiering, the copying of closed segments.
         let known_end = stored_end.or(uploads_whole_log.then_some(log.local_start));
         let cursor = known_end.map_or(released, |end| end.min(released));
         Progress {
@@ -132,6 +137,7 @@ impl Progress {
     }
 
     /// `None` while the disk has records that only tiering will store.
+    /// Otherwise it is the offset below which all records are in the bucket.
     fn stored_end(&self, log: LogOffsets) -> Option<Offset> {
         (self.awaits_tiering <= log.local_start).then_some(self.uploaded)
     }
@@ -145,6 +151,7 @@ impl Progress {
 
 impl DisklessState {
     /// The topic has become diskless, or the replica was opened. `leader_epoch` is given if this broker leads.
+    /// `max_backlog` is how long a record may wait for its upload before mode `never` rejects appends.
     pub fn new(
         mode: DirectMode,
         max_backlog: Duration,
@@ -153,6 +160,7 @@ impl DisklessState {
         log_bytes: u64,
     ) -> DisklessState {
         let role = match leader_epoch {
+            // Nothing is known about the bucket's content yet.
             // The followers were already offered the whole log.
             Some(epoch) => {
                 Role::Leader(Progress { released: log.end, ..Progress::new(epoch, mode, None, log, log_bytes) })
@@ -186,14 +194,17 @@ impl DisklessState {
     }
 
     /// Applies a new value of `vltava.diskless.direct`.
+    /// It says when records are replicated directly, without waiting for their upload.
     pub fn set_mode(&mut self, mode: DirectMode, log: LogOffsets, log_bytes: u64) {
         self.mode = mode;
+        // Mode `never` allows no records that wait for tiering, so the whole log is uploaded again.
         if let Role::Leader(progress) = &mut self.role
             && mode == DirectMode::Never
             && progress.stored_end(log).is_none()
         {
             // In a new run, the uploads that are in flight above the gap release nothing.
             let fresh = Progress::new(*progress.run, mode, None, log, log_bytes);
+            // What the followers were already offered cannot be taken back.
             *progress = Progress { released: progress.released, ..fresh };
         }
     }
@@ -204,6 +215,8 @@ impl DisklessState {
         match &mut self.role {
             Role::Follower { stored_end } => *stored_end = None,
             Role::Leader(progress) => {
+                // The new run knows of nothing in the bucket, but what the followers were already offered cannot be
+                // taken back.
                 let fresh = Progress::new(*progress.run, self.mode, None, log, log_bytes);
                 *progress = Progress { released: progress.released, ..fresh };
             }
@@ -237,6 +250,8 @@ impl DisklessState {
     /// Remembers what the leader has reported, for the case that this follower succeeds it. -1 means unknown.
     pub fn note_leaders_stored_end(&mut self, end: Offset, log: LogOffsets) {
         if let Role::Follower { stored_end } = &mut self.role {
+            // Records above the high watermark may be truncated, and those in the bucket would then differ from the
+            // log.
             *stored_end = (end >= 0).then(|| end.min(log.high_watermark));
         }
     }
@@ -248,6 +263,7 @@ impl DisklessState {
 
     /// Remote segments hold the records below this offset.
     pub fn note_tiered_end(&mut self, end: Offset) {
+        // Tiering has passed the records that waited for it, so none is left.
         if let Role::Leader(progress) = &mut self.role
             && progress.awaits_tiering <= end
         {
@@ -272,6 +288,7 @@ impl DisklessState {
     }
 
     /// May a producer append? Mode `never` rejects records that could not be committed in time.
+    /// `awaits_successor` means that this broker cannot write to the store, and one that can is about to take over.
     pub fn admits_append(&self, awaits_successor: bool, now: impl FnOnce() -> Duration) -> bool {
         if self.mode != DirectMode::Never {
             return true;
@@ -283,6 +300,7 @@ impl DisklessState {
     }
 
     /// The log has grown, or the uploads can continue. Returns `None` on a follower.
+    /// `auto_uses_bucket` says whether mode `auto` replicates through the bucket at present.
     pub fn appended(
         &mut self,
         log: LogOffsets,
@@ -291,9 +309,11 @@ impl DisklessState {
     ) -> Option<Appended> {
         let Role::Leader(progress) = &mut self.role else { return None };
 
+        // Direct replication offers the records to the followers without waiting for their upload.
         let is_direct = match self.mode {
             DirectMode::Always => true,
             DirectMode::Auto => !self.is_backed_up || !auto_uses_bucket,
+            // Mode `never`. The canary is a deliberate bug that only tests turn on, so this is false otherwise.
             _ => canary::planted("commits-before-upload"),
         };
         if is_direct {
@@ -324,6 +344,7 @@ impl DisklessState {
     }
 
     /// The uploader has taken the partition off its queue.
+    /// Returns `None` on a follower, and while the uploads wait for the metadata backup.
     pub fn take_upload(&mut self) -> Option<NextUpload> {
         self.is_queued = false;
         if !self.is_backed_up {
@@ -334,6 +355,7 @@ impl DisklessState {
     }
 
     /// Skips the records below `tiered_end`, which need no upload. Returns the next offset to upload.
+    /// That is `None` if the run has ended.
     pub fn skip_upload(&mut self, run: &Run, tiered_end: Offset, log: LogOffsets) -> Option<Offset> {
         self.in_run(run, |progress| {
             // Only an upload releases records.
@@ -348,6 +370,7 @@ impl DisklessState {
     }
 
     /// Makes a run that has uploaded nothing start at an earlier segment.
+    /// The uploader needs this for the segment of an open transaction, which tiering cannot pass.
     pub fn rewind_upload(&mut self, run: &Run, base: Offset) {
         self.in_run(run, |progress| {
             progress.awaits_tiering = base;
@@ -381,6 +404,7 @@ impl DisklessState {
                 progress.waiting_since = read_at;
             }
 
+            // With direct replication the followers were offered these records already, so they need no reference.
             if progress.released >= section.next {
                 return;
             }
@@ -400,6 +424,7 @@ impl DisklessState {
     /// Returns the referral for a follower at this offset, and whether it gets the records themselves. `download` is
     /// the bytes that it can still download, if it downloads at all. While uploads fail, it also gets the records that
     /// wait for them.
+    /// A referral has the references to the sections that the follower downloads instead. Returns `None` on a follower.
     pub fn refer(
         &self,
         offset: Offset,
@@ -409,12 +434,14 @@ impl DisklessState {
     ) -> Option<(Referral, bool)> {
         let progress = self.progress()?;
         let mut sections = progress.sections.iter().skip_while(|section| section.next <= offset).peekable();
+        // A download is possible only if a remembered section contains the offset.
         let download = download.filter(|_| sections.peek().is_some_and(|section| section.first <= offset));
         let sends_records = download.is_none() && (offset < progress.released || uploads_fail);
 
         let mut references = Vec::new();
         if let Some(bytes_left) = download {
             let mut end = offset;
+            // The sections must be consecutive. The last one may exceed the follower's allowance.
             while let Some(section) = sections.next_if(|section| section.first <= end && *bytes_left > 0) {
                 *bytes_left = bytes_left.saturating_sub(section.reference.length);
                 end = section.next;

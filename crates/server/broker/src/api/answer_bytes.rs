@@ -15,6 +15,8 @@ use super::cluster::describe_activity;
 const SETTINGS_BYTES: usize = 32 * 1024;
 
 /// Returns the estimate for a request of this API that has `named` elements.
+/// The elements are the entries of the request's lists, such as topics or partitions. `ELEMENT_BYTES` is the
+/// approximate memory of one, from decoding to the response.
 pub(super) fn answer_bytes(node: &Node, api: Api, request: &dyn Any, named: usize) -> usize {
     use Api::*;
     let groups = || node.broker().groups.usage();
@@ -22,22 +24,27 @@ pub(super) fn answer_bytes(node: &Node, api: Api, request: &dyn Any, named: usiz
         Metadata => listed_partitions(&node.cluster.image(), request.downcast_ref()) * ELEMENT_BYTES,
         DescribeLogDirs | ElectLeaders => node.cluster.image().partition_count() * ELEMENT_BYTES,
         DescribeConfigs | CreateTopics => named * SETTINGS_BYTES,
+        // Only the named offsets are returned, each with at most the maximum metadata.
         OffsetFetch if request.downcast_ref().is_some_and(names_its_partitions) => {
-            let each = node.settings.get_int("offset.metadata.max.bytes") as usize;
-            2 * groups().offset_bytes().min(named * each)
+            let max_metadata_bytes = node.settings.get_int("offset.metadata.max.bytes") as usize;
+            2 * groups().offset_bytes().min(named * max_metadata_bytes)
         }
         OffsetFetch | ListGroups => 2 * groups().offset_bytes(),
         DescribeGroups | ConsumerGroupDescribe | StreamsGroupDescribe | ShareGroupDescribe => {
             2 * groups().member_bytes()
         }
         // A group stores only the number of each partition.
+        // So its description is many times larger than the group, but each named element lists every partition at most
+        // once.
         DescribeShareGroupOffsets => (16 * groups().member_bytes())
             .min(named.saturating_mul(node.cluster.image().partition_count() * ELEMENT_BYTES)),
+        // `remembered` is the memory of the transactions of all coordinators.
         DescribeTransactions | ListTransactions => 2 * node.broker().markers.remembered().get(),
         DescribeActivity => {
             request.downcast_ref().map_or(0, |request| describe_activity::response_bytes(node, request))
         }
         DescribeProducers => node.memory.logs.producer_bytes(),
+        // `entry_bytes` is the memory of all configs, quotas, ACLs, SCRAM credentials and delegation tokens.
         DescribeAcls
         | DeleteAcls
         | DescribeClientQuotas
@@ -48,9 +55,10 @@ pub(super) fn answer_bytes(node: &Node, api: Api, request: &dyn Any, named: usiz
     }
 }
 
+/// The number of partitions that the Metadata response lists, given the cluster's metadata in `image`.
 fn listed_partitions(image: &ClusterImage, request: Option<&MetadataRequest>) -> usize {
-    let partitions = |asked: &metadata_request::Topic| {
-        let topic = image.topic_by_id(asked.topic_id).or_else(|| image.topic(asked.name.as_deref()?));
+    let partitions = |requested: &metadata_request::Topic| {
+        let topic = image.topic_by_id(requested.topic_id).or_else(|| image.topic(requested.name.as_deref()?));
         topic.map_or(0, |topic| topic.partitions.len())
     };
     match request.and_then(|request| request.topics.as_deref()) {
@@ -60,8 +68,10 @@ fn listed_partitions(image: &ClusterImage, request: Option<&MetadataRequest>) ->
     }
 }
 
+/// Whether the request lists its partitions. A null list of topics requests all offsets of a group.
 fn names_its_partitions(request: &OffsetFetchRequest) -> bool {
     match &request.groups[..] {
+        // Before version 8 the request has a single group, whose topics are at the top level.
         [] => request.topics.is_some(),
         groups => groups.iter().all(|group| group.topics.is_some()),
     }

@@ -68,13 +68,17 @@ const LAGGING: Rejection = (ErrorCode::RequestTimedOut, "the replica has not cau
 const OTHER_CLUSTER: Rejection = (ErrorCode::InconsistentClusterId, "the request has a different cluster id");
 
 impl Quorum {
+    /// Handles AddRaftVoter. The leader first sends ApiVersions to the replica, to check that it is reachable and
+    /// supports the kraft.version, and continues in `on_api_versions`. `ticket` identifies the request in its response.
     pub(crate) fn on_add_voter(&mut self, now: Now, ticket: Ticket, request: AddVoterRequest, out: &mut Vec<Output>) {
+        // A change that has timed out must not block this one.
         self.expire_change(now, out);
         let to = match self.check_add_request(&request) {
             Ok(to) => to,
             Err((error, message)) => return out.push(respond_add(ticket, error, Some(message))),
         };
 
+        // `send` returns false if the replica has a request in flight or is in its retry backoff.
         if !self.send(now, to, |_| Request::ApiVersions, out) {
             let (error, message) = UNREACHABLE;
             return out.push(respond_add(ticket, error, Some(message)));
@@ -85,17 +89,20 @@ impl Quorum {
     }
 
     /// Validates an addition before the leader sends ApiVersions to the new voter.
+    /// Returns the address for that request.
     fn check_add_request(&self, request: &AddVoterRequest) -> Result<Destination, Rejection> {
         self.check_sender(&request.cluster_id)?;
         check_voter_key(&request.voter)?;
         let endpoint = request.endpoints.of(&self.options.listener).ok_or(NO_LISTENER)?;
         self.check_change()?;
+        // The node id alone decides: a voter with an old directory id must be removed first.
         if self.membership.voters().get(request.voter.id).is_some() {
             return Err(DUPLICATE);
         }
         Ok(Destination::at(request.voter.id, endpoint))
     }
 
+    /// Handles RemoveRaftVoter. The response is sent when the new voter set is committed.
     pub(crate) fn on_remove_voter(
         &mut self,
         now: Now,
@@ -138,6 +145,7 @@ impl Quorum {
             return Err((ErrorCode::VoterNotFound, message));
         };
 
+        // The caller has checked the role, so this cannot fail.
         let Role::Leader(leader) = &self.role else {
             let (error, message) = EPOCH_NOT_COMMITTED;
             return Err((error, message.to_owned()));
@@ -146,6 +154,7 @@ impl Quorum {
             leader.voters.get(id).is_some_and(|progress| progress.fetched_within(self.options.fetch_timeout_ms, now))
         };
         let inactive: Vec<NodeId> = remaining.ids().filter(|id| *id != leader.local.id && !has_fetched(id)).collect();
+        // More than half of the remaining voters are active.
         if inactive.len() * 2 < remaining.len() {
             return Ok(remaining);
         }
@@ -157,6 +166,8 @@ impl Quorum {
         Err((ErrorCode::InvalidRequest, message))
     }
 
+    /// Handles UpdateRaftVoter. The leader first checks the voter's new endpoint with ApiVersions, and continues in
+    /// `on_api_versions`.
     pub(crate) fn on_update_voter(
         &mut self,
         now: Now,
@@ -175,6 +186,7 @@ impl Quorum {
             Err(error) => Some(error),
         };
 
+        // This response has no message. It names the current leader on the listener that received the request.
         if let Some(error) = rejection {
             let response = UpdateVoterResponse { error, leader: self.leader_hint(&listener) };
             return out.push(Output::Respond { ticket, response: Ok(Response::UpdateVoter(response)) });
@@ -185,6 +197,7 @@ impl Quorum {
     }
 
     /// Validates an update before the leader sends ApiVersions to the voter's new endpoint.
+    /// Returns the address for that request.
     fn check_update(&self, request: &UpdateVoterRequest) -> Result<Destination, ErrorCode> {
         if !self.is_this_cluster(&request.cluster_id) {
             return Err(ErrorCode::InconsistentClusterId);
@@ -196,15 +209,18 @@ impl Quorum {
         if !request.kraft_version.is_valid() {
             return Err(ErrorCode::InvalidRequest);
         }
+        // Unlike `check_change`, this allows kraft.version 0, where the updates prepare the upgrade.
         self.check_no_change().map_err(|(error, _)| error)?;
         let endpoint = request.endpoints.of(&self.options.listener).ok_or(ErrorCode::InvalidRequest)?;
         Ok(Destination::at(request.voter.id, endpoint))
     }
 
+    /// Checks that the request is for this cluster, and that this replica is an active leader.
     fn check_sender(&self, cluster_id: &Option<Str>) -> Result<(), Rejection> {
         if !self.is_this_cluster(cluster_id) {
             return Err(OTHER_CLUSTER);
         }
+        // These requests carry no epoch, so the current one is passed and only the role and the shutdown are checked.
         match self.leader_request_error(self.election.epoch) {
             Some(error) => Err((error, "this node is not the leader of the metadata quorum")),
             None => Ok(()),
@@ -232,6 +248,7 @@ impl Quorum {
         }
     }
 
+    /// Records the pending change, which blocks other changes until it completes or times out.
     fn begin_change(&mut self, now: Now, ticket: Ticket, kind: ChangeKind) {
         let deadline = now.after_ms(self.options.request_timeout_ms);
         if let Role::Leader(leader) = &mut self.role {
@@ -252,6 +269,8 @@ impl Quorum {
     }
 
     /// Handles the ApiVersions result of the replica that is being added or updated.
+    /// `Ok` has the kraft.version levels that it supports, if it lists any. Returns false if the request failed, which
+    /// starts the retry backoff.
     pub(crate) fn on_api_versions(
         &mut self,
         now: Now,
@@ -259,6 +278,7 @@ impl Quorum {
         result: Result<Option<VersionRange>, ErrorCode>,
         out: &mut Vec<Output>,
     ) -> bool {
+        // The result is obsolete unless a change of this replica is still waiting for it.
         let Role::Leader(leader) = &self.role else { return true };
         let Some(change) = &leader.change else { return true };
         if change.offset.is_some() || change.kind.voter().is_none_or(|voter| voter.id != from) {
@@ -282,6 +302,7 @@ impl Quorum {
                     Err(rejection) => self.reject_change(rejection, out),
                 }
             }
+            // The node at the new endpoint must report the same levels as the update.
             ChangeKind::Update { voter, endpoints, kraft_version, .. } if range == Some(kraft_version) => {
                 self.apply_update(now, Voter { key: voter, endpoints, kraft_version }, out);
             }
@@ -291,6 +312,8 @@ impl Quorum {
         true
     }
 
+    /// Returns the voter set with the replica added, if that supports the kraft.version and has caught up as an
+    /// observer.
     fn check_addition(
         &self,
         now: Now,
@@ -322,19 +345,22 @@ impl Quorum {
 
         let key = voter.key;
         if current_level == 0 {
+            // `reported_voters` is `None` if the voter set lacks this leader, or once the upgrade has been appended.
             let Some(reported) = &leader.reported_voters else {
                 return self.reject_change(UNCOMMITTED, out);
             };
+            // Static voters have no directory ids, so the entry is found by its node id alone.
             let Some(updated) = reported.replaced(voter) else {
                 return self.reject_change(UNKNOWN, out);
             };
             leader.reported_voters = Some(updated);
+            // The request shows that the voter is alive, so it counts for check-quorum like a fetch.
             leader.count_for_quorum(&key, now, check_quorum_ms);
             return self.finish_change(ErrorCode::None, None, out);
         }
 
-        let committed = leader.high_watermark.unwrap_or(0);
-        if self.membership.voters_offset().is_none_or(|offset| offset >= committed) {
+        let high_watermark = leader.high_watermark.unwrap_or(0);
+        if self.membership.voters_offset().is_none_or(|offset| offset >= high_watermark) {
             return self.reject_change(UNCOMMITTED, out);
         }
 
@@ -362,6 +388,7 @@ impl Quorum {
         self.finish_change(error, Some(message), out);
     }
 
+    /// Ends the pending change, and responds unless that was done after the append.
     fn finish_change(&mut self, error: ErrorCode, message: Option<&'static str>, out: &mut Vec<Output>) {
         let Role::Leader(leader) = &mut self.role else { return };
         if let Some(change) = leader.change.take() {
@@ -369,6 +396,7 @@ impl Quorum {
         }
     }
 
+    /// Responds to the request of a change, unless `acknowledge_change` has done so.
     pub(crate) fn respond_to_change(
         &self,
         change: PendingChange,
@@ -414,6 +442,7 @@ impl Quorum {
             self.finish_change(ErrorCode::None, None, out);
         }
 
+        // This does not depend on the pending change, which may have timed out before its record was committed.
         let voters_committed = self.membership.voters_offset().is_none_or(|offset| offset < high_watermark);
         let removed = voters_committed && !self.is_voter();
         if removed && let Role::Leader(leader) = &mut self.role {
@@ -428,6 +457,7 @@ impl Quorum {
         validate_only: bool,
         out: &mut Vec<Output>,
     ) -> Result<Response, ErrorCode> {
+        // The request has no epoch, so only the role and the shutdown are checked.
         if let Some(error) = self.leader_request_error(self.election.epoch) {
             return Err(error);
         }
@@ -441,12 +471,13 @@ impl Quorum {
         if level != 1 || current_level != 0 {
             return Err(ErrorCode::InvalidUpdateVersion);
         }
-        let ready = leader.reported_voters.as_ref().filter(|voters| {
+        // Every static voter must have reported its directory id and its support for the level.
+        let complete_voters = leader.reported_voters.as_ref().filter(|voters| {
             voters.supports(level)
                 && voters.iter().all(|voter| voter.key.directory_id.is_some())
                 && voters.ids().eq(self.membership.voters().ids())
         });
-        let Some(voters) = ready.cloned() else { return Err(ErrorCode::InvalidUpdateVersion) };
+        let Some(voters) = complete_voters.cloned() else { return Err(ErrorCode::InvalidUpdateVersion) };
 
         if !validate_only {
             leader.reported_voters = None;

@@ -15,6 +15,7 @@ impl Quorum {
             return DescribeQuorumResponse::error(ErrorCode::NotLeaderOrFollower);
         };
 
+        // Observers that have stopped fetching are not listed.
         leader.expire_observers(now);
         let own = ReplicaStatus {
             key: leader.local,
@@ -30,6 +31,7 @@ impl Quorum {
             last_caught_up_ms: progress.last_caught_up_ms(now),
         };
 
+        // The leader does not fetch, so its own progress entry has no offsets or times.
         let voter = |progress: &Progress| {
             if progress.key.matches(&leader.local) {
                 ReplicaStatus { key: progress.key, ..own.clone() }
@@ -39,6 +41,8 @@ impl Quorum {
         };
 
         let mut observers: Vec<ReplicaStatus> = leader.observers.values().map(status).collect();
+        // A leader that was removed from the voter set leads until the removal is committed, and is an observer
+        // meanwhile.
         if !leader.is_local_voter() {
             observers.push(own.clone());
         }

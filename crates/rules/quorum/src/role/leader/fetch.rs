@@ -28,6 +28,8 @@ pub(crate) struct WaitingFetch {
 }
 
 impl Quorum {
+    /// Handles a Fetch that arrived on `listener`: counts its acknowledgement, and responds or parks it. `ticket`
+    /// identifies the request in its response.
     pub(crate) fn on_fetch(
         &mut self,
         now: Now,
@@ -43,10 +45,12 @@ impl Quorum {
 
         let deadline = now.after_ms(i64::from(request.max_wait_ms));
         let fetch = WaitingFetch { ticket, listener, request, deadline };
+        // This fails unless this replica is the leader of the request's epoch and is not shutting down.
         if let Some(error) = self.leader_request_error(fetch.request.epoch) {
             self.fail_fetch(fetch, error, out);
             return;
         }
+        // Another node uses this leader's node id. It gets no records, and its offset must not count.
         if fetch.request.replica.id == self.options.local.id {
             self.fail_fetch(fetch, ErrorCode::UnknownServerError, out);
             return;
@@ -78,6 +82,7 @@ impl Quorum {
             return Some(ErrorCode::InconsistentClusterId);
         }
         let negative = request.max_wait_ms < 0 || request.fetch_offset < 0 || request.last_fetched_epoch < 0;
+        // A replica cannot have a record of an epoch that it has not reached.
         if negative || request.last_fetched_epoch > request.epoch { Some(ErrorCode::InvalidRequest) } else { None }
     }
 
@@ -86,11 +91,14 @@ impl Quorum {
         let check_quorum_ms = self.options.check_quorum_ms();
         let leader_end = self.log.end_offset();
         let Role::Leader(leader) = &mut self.role else { return };
+        // A fetcher with a negative id is not a replica, so it has no progress to track.
         if request.replica.id < 0 {
             return;
         }
         leader.progress_of(&request.replica, now).fetched(now, request.fetch_offset, leader_end);
+        // The leader resigns unless a majority fetches within the check-quorum timeout.
         leader.count_for_quorum(&request.replica, now, check_quorum_ms);
+        // A fetch shows that the election is over, so the slow writes measured during it no longer extend timers.
         self.write_times.end_election();
         self.update_high_watermark(out);
     }
@@ -98,10 +106,12 @@ impl Quorum {
     /// Builds the response to a fetch from the current state.
     fn fetch_response(&self, listener: &str, request: &FetchRequest) -> FetchResponse {
         let log_start_offset = self.log.start_offset();
+        // The hint names the leader, its epoch and its address on this listener.
         let mut response = FetchResponse::empty(ErrorCode::None, self.leader_hint(listener), log_start_offset);
         response.high_watermark = self.leader_high_watermark();
         match self.log.position_of(request.fetch_offset, request.last_fetched_epoch) {
             Position::Diverging(end) => response.diverging = Some(end),
+            // The replica's log is empty, or the log no longer has the records that continue it.
             Position::Snapshot(id) => response.snapshot = Some(id),
             Position::Valid if request.fetch_offset < self.log.end_offset() => {
                 response.records =
@@ -112,6 +122,7 @@ impl Quorum {
         response
     }
 
+    /// The high watermark of this leader's epoch; `None` until a record of that epoch is committed.
     fn leader_high_watermark(&self) -> Option<Offset> {
         match &self.role {
             Role::Leader(leader) => leader.high_watermark,
@@ -122,6 +133,7 @@ impl Quorum {
     /// Completes the parked fetches for which `is_due` returns true.
     pub(crate) fn complete_parked_fetches(&mut self, is_due: impl Fn(&WaitingFetch) -> bool, out: &mut Vec<Output>) {
         let Role::Leader(leader) = &mut self.role else { return };
+        // Usually none is due, and this check avoids rebuilding the list.
         if !leader.waiting.iter().any(&is_due) {
             return;
         }
@@ -134,6 +146,7 @@ impl Quorum {
         }
     }
 
+    /// Responds with a partition-level error and the known leader, so that the replica can redirect its fetch.
     pub(crate) fn fail_fetch(&self, fetch: WaitingFetch, error: ErrorCode, out: &mut Vec<Output>) {
         let response = FetchResponse::empty(error, self.leader_hint(&fetch.listener), self.log.start_offset());
         out.push(Output::Respond { ticket: fetch.ticket, response: Ok(Response::Fetch(response)) });
@@ -153,10 +166,12 @@ impl Quorum {
             return Err(ErrorCode::InvalidRequest);
         }
 
+        // The bootstrap checkpoint, which formatting writes, is never replicated.
         let size = self.log.snapshot_size(request.id).filter(|_| request.id != SnapshotId::BOOTSTRAP);
         let has_local_id = request.replica.id == self.options.local.id;
         let error = match (self.leader_request_error(request.epoch), size) {
             (Some(error), _) => error,
+            // Another node uses this leader's node id.
             (None, _) if has_local_id => ErrorCode::UnknownServerError,
             (None, None) => ErrorCode::SnapshotNotFound,
             (None, Some(size)) if request.position < 0 || request.position >= size => ErrorCode::PositionOutOfRange,
@@ -168,6 +183,7 @@ impl Quorum {
             response.id = Some(request.id);
             response.size = size.unwrap_or(0);
             response.position = request.position;
+            // The driver, which does the I/O, reads the bytes from the file.
             response.bytes = SnapshotBytes::Read { max_bytes: request.max_bytes };
             let check_quorum_ms = self.options.check_quorum_ms();
             if let Role::Leader(leader) = &mut self.role {

@@ -45,6 +45,7 @@ pub(crate) struct Leader {
     /// The voters that have fetched since the check-quorum timer was last reset.
     fetched: BTreeSet<NodeId>,
     pub(crate) check_quorum_deadline: Duration,
+    /// When BeginQuorumEpoch is next sent to the voters that do not fetch.
     begin_deadline: Duration,
     waiting: Vec<WaitingFetch>,
     change: Option<PendingChange>,
@@ -55,6 +56,7 @@ pub(crate) struct Leader {
 }
 
 impl Leader {
+    /// Creates the state for an epoch whose first record will have `epoch_start_offset`.
     pub(crate) fn new(
         now: Now,
         options: &QuorumOptions,
@@ -63,6 +65,7 @@ impl Leader {
         epoch_start_offset: Offset,
     ) -> Leader {
         let voters = membership.voters();
+        // With static voters (kraft.version 0), the leader starts the collection for the upgrade with its own details.
         let reported = if membership.is_dynamic() { None } else { voters.replaced(options.local_voter()) };
         Leader {
             local: options.local,
@@ -89,6 +92,7 @@ impl Leader {
         if self.voters.len() > 1 {
             timers.push(self.check_quorum_deadline);
         }
+        // This differs from the check above if the leader was removed and a single voter remains.
         if self.voters.keys().any(|id| *id != self.local.id) {
             timers.push(self.begin_deadline);
         }
@@ -99,6 +103,7 @@ impl Leader {
         self.voters.len() > 1 && self.check_quorum_deadline <= now.monotonic
     }
 
+    /// False after the leader has appended its own removal from the voter set.
     fn is_local_voter(&self) -> bool {
         self.voters.get(&self.local.id).is_some_and(|progress| progress.key.matches(&self.local))
     }
@@ -125,6 +130,7 @@ impl Leader {
 
     /// Records a Fetch or FetchSnapshot of `replica`, and resets the check-quorum timer once a majority has fetched.
     fn count_for_quorum(&mut self, replica: &ReplicaKey, now: Now, check_quorum_ms: i64) {
+        // A replica with a voter's node id but another directory id is an observer, and does not count.
         let is_other = replica.id != self.local.id;
         if is_other && self.voters.get(&replica.id).is_some_and(|progress| progress.key.matches(replica)) {
             self.fetched.insert(replica.id);
@@ -141,17 +147,19 @@ impl Leader {
 
     /// Applies a new voter set: added voters keep their progress, and removed voters become observers.
     fn update_voters(&mut self, voters: &VoterSet) {
-        let mut before = std::mem::take(&mut self.voters);
+        let mut previous_voters = std::mem::take(&mut self.voters);
         for voter in voters.iter() {
             let id = voter.key.id;
-            let same = before.get(&id).is_some_and(|progress| progress.key.matches(&voter.key));
-            let known = if same { before.remove(&id) } else { self.observers.remove(&voter.key) };
+            let is_same_replica = previous_voters.get(&id).is_some_and(|progress| progress.key.matches(&voter.key));
+            let known = if is_same_replica { previous_voters.remove(&id) } else { self.observers.remove(&voter.key) };
             let mut progress = known.unwrap_or_else(|| Progress::new(voter.key));
+            // A static voter's key gains its directory id with the upgrade to kraft.version 1.
             progress.key = voter.key;
             self.voters.insert(id, progress);
         }
 
-        let removed = before.into_values().filter(|progress| progress.key.id != self.local.id);
+        // A removed leader does not fetch, so it is not tracked as an observer.
+        let removed = previous_voters.into_values().filter(|progress| progress.key.id != self.local.id);
         self.observers.extend(removed.map(|progress| (progress.key, progress)));
         let voters = &self.voters;
         self.fetched.retain(|id| voters.contains_key(id));
@@ -183,12 +191,15 @@ impl Leader {
 }
 
 impl Quorum {
+    /// Resigns if that is due, and otherwise runs the timers of the voter change, the parked fetches and
+    /// BeginQuorumEpoch.
     pub(crate) fn poll_leader(&mut self, now: Now, out: &mut Vec<Output>) {
         let Role::Leader(leader) = &self.role else { return };
-        let lost = leader.has_lost_quorum(now);
-        if lost || leader.resigning || self.shutting_down {
+        let has_lost_quorum = leader.has_lost_quorum(now);
+        if has_lost_quorum || leader.resigning || self.shutting_down {
             let successors = leader.successors();
-            if lost {
+            // An alarm is an abnormal condition that is reported to the operator.
+            if has_lost_quorum {
                 out.push(Output::Alarm(Alarm::QuorumLost(self.election.epoch)));
             }
             self.become_resigned(now, successors, out);
@@ -207,12 +218,14 @@ impl Quorum {
             return;
         }
 
+        // With a period of zero the new deadline would already have expired.
         leader.begin_deadline = now.after_ms(period_ms.max(1));
         let others = leader.voters.values().filter(|progress| progress.key.id != leader.local.id);
         let inactive: Vec<ReplicaKey> =
             others.filter(|progress| !progress.fetched_within(period_ms, now)).map(|progress| progress.key).collect();
         for voter in inactive {
             if let Some(to) = self.voter_destination(voter.id) {
+                // A voter that is not ready for a request is skipped until the next period.
                 self.send(now, to, |quorum| quorum.begin_epoch_request(voter), out);
             }
         }
@@ -228,6 +241,7 @@ impl Quorum {
         })
     }
 
+    /// Handles a BeginQuorumEpoch response. Returns false if it brought no progress, which starts the retry backoff.
     pub(crate) fn on_begin_epoch_response(
         &mut self,
         now: Now,
@@ -235,8 +249,9 @@ impl Quorum {
         response: &BeginQuorumEpochResponse,
         out: &mut Vec<Output>,
     ) -> bool {
+        // The common handling adopts a newer epoch, and deals with the errors that any request can get.
         match self.handle_common_response(now, from, response.error, &response.leader, out) {
-            Handling::Done(learned) => learned,
+            Handling::Done(made_progress) => made_progress,
             Handling::ForRole if response.error.is_none() => true,
             Handling::ForRole => self.unexpected(from, response.error, out),
         }
@@ -273,6 +288,7 @@ impl Quorum {
             && voters_changed
         {
             leader.update_voters(self.membership.voters());
+            // The majority has changed, so the offsets that are already known may commit more.
             self.update_high_watermark(out);
         }
 
@@ -281,6 +297,7 @@ impl Quorum {
     }
 
     /// Handles `Input::Appended`: the driver has appended data records.
+    /// The driver is the code that does this state machine's I/O.
     pub(crate) fn on_appended(&mut self, epoch: LeaderEpoch, end_offset: Offset, out: &mut Vec<Output>) {
         assert!(
             matches!(self.role, Role::Leader(_)) && epoch == self.election.epoch,
@@ -307,14 +324,18 @@ impl Quorum {
             return;
         }
         leader.high_watermark = Some(offset);
+        // A sole voter that has committed on its own can have no other leader. `has_committed_alone` uses this to
+        // recognize the leader of a foreign quorum.
         if self.membership.voters().is_only(&self.options.local) {
             self.sole_voter_epoch = Some(self.election.epoch);
         }
         self.commit(offset, out);
         self.change_may_be_committed(offset, out);
+        // All parked fetches complete, so that the followers learn the new high watermark at once.
         self.complete_parked_fetches(|_| true, out);
     }
 
+    /// Makes the leader resign at the next poll, unless the request is for another epoch.
     pub(crate) fn on_resign(&mut self, epoch: LeaderEpoch) {
         if let Role::Leader(leader) = &mut self.role
             && leader.epoch == epoch

@@ -26,6 +26,7 @@ impl Progress {
 
     /// Records a fetch from `fetch_offset`. `leader_end` is the leader's current log end offset.
     pub(crate) fn fetched(&mut self, now: Now, fetch_offset: Offset, leader_end: Offset) {
+        // Under load a replica rarely reaches the current end, so the end at its previous fetch counts too.
         if fetch_offset >= leader_end {
             self.last_caught_up = Some(now.monotonic);
         } else if self.leader_end_at_last_fetch > 0 && fetch_offset >= self.leader_end_at_last_fetch {

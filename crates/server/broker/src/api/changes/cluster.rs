@@ -13,15 +13,21 @@ impl Administrative for UpdateFeaturesRequest {
     fn describe(&self, context: &Context, pending: &mut PendingChanges) {
         let image = context.node.cluster.image();
         for update in self.feature_updates.iter().filter(|_| !self.validate_only) {
+            // The first argument is the key under which `settle` finds the change. `None` means that the request has
+            // more changes than the history records.
             let Some(change) = pending.change(&update.feature, action::ALTER, kind::CLUSTER, "features") else {
                 return;
             };
+            // `set_requested` records the values even if they are equal, because this node's metadata may be out of
+            // date.
             let before = image.feature_level(&update.feature).to_string();
             change.set_requested(&update.feature, Some(before), Some(update.max_version_level.to_string()));
         }
     }
 
     fn settle(response: &Self::Response, pending: &mut PendingChanges) {
+        // Settling records a change in the history with its outcome. A top-level error applies to every feature, and so
+        // does a success without results.
         for result in response.results.iter().filter(|_| response.error_code == 0) {
             pending.settle(&result.feature, result.error_code);
         }
@@ -31,6 +37,7 @@ impl Administrative for UpdateFeaturesRequest {
 
 impl Administrative for UnregisterBrokerRequest {
     fn describe(&self, _: &Context, pending: &mut PendingChanges) {
+        // A request with a single change needs no key. The resource kind `BROKER` stands for any node.
         pending.change("", action::UNREGISTER, kind::BROKER, &self.broker_id.to_string());
     }
 

@@ -13,6 +13,7 @@ use wire::{AlterConfigsRequest, IncrementalAlterConfigsRequest};
 
 use super::Administrative;
 
+/// Adds a key's values before and after to an entry of the history, without revealing secrets. `None` means not set.
 pub(super) fn set_config(change: &mut Change, key: &str, before: Option<&str>, after: Option<&str>) {
     if config::is_sensitive(key) {
         change.set_secret(key, before.is_some(), after.is_some());
@@ -23,21 +24,26 @@ pub(super) fn set_config(change: &mut Change, key: &str, before: Option<&str>, a
 }
 
 /// The result of appending or subtracting depends on the value before, which may be out of date. The operand does not.
+/// So the operand is recorded too, under a key such as `cleanup.policy (append)`.
 fn set_operand(change: &mut Change, key: &str, operation: ConfigOperation, operand: Option<&str>) {
     let verb = match operation {
         ConfigOperation::Append => "append",
         ConfigOperation::Subtract => "subtract",
         ConfigOperation::Set | ConfigOperation::Delete => return,
     };
+    // A scratch change hides the operand's secrets by the rules of its real key.
     let mut shown = Change::default();
     set_config(&mut shown, key, None, operand);
     change.after.extend(shown.after.into_values().map(|value| (format!("{key} ({verb})"), value)));
 }
 
+/// The key under which a resource's change waits for its error code in the response.
 fn key_of(resource_type: i8, name: &str) -> String {
     format!("{resource_type} {name}")
 }
 
+/// The pending history entry for a resource. Returns `None` for an unknown resource type, or if the request has more
+/// changes than the history records.
 fn change_of<'p>(pending: &'p mut PendingChanges, resource_type: i8, name: &str) -> Option<&'p mut Change> {
     let key = key_of(resource_type, name);
     match ConfigResourceType(resource_type) {
@@ -56,22 +62,27 @@ fn change_of<'p>(pending: &'p mut PendingChanges, resource_type: i8, name: &str)
 }
 
 impl Administrative for IncrementalAlterConfigsRequest {
+    // This request can set `vltava.history.enable`, so it is described even while the history is off.
     const MAY_ENABLE: bool = true;
 
     fn describe(&self, context: &Context, pending: &mut PendingChanges) {
         let image = context.node.cluster.image();
+        // The log levels are read only if the request changes one.
         let mut levels = None;
 
-        for asked in self.resources.iter().filter(|_| !self.validate_only) {
-            let Some(change) = change_of(pending, asked.resource_type, &asked.resource_name) else { continue };
-            let resource =
-                ConfigResource { kind: ConfigResourceType(asked.resource_type), name: asked.resource_name.clone() };
+        for requested in self.resources.iter().filter(|_| !self.validate_only) {
+            let Some(change) = change_of(pending, requested.resource_type, &requested.resource_name) else { continue };
+            let resource = ConfigResource {
+                kind: ConfigResourceType(requested.resource_type),
+                name: requested.resource_name.clone(),
+            };
 
-            for config in &asked.configs {
+            for config in &requested.configs {
                 let Some(operation) = ConfigOperation::from_code(config.config_operation) else { continue };
                 let before = image.config(&resource, &config.name).map(Str::as_str);
                 let after = operation.applied(before.unwrap_or_default(), config.value.as_deref().unwrap_or_default());
 
+                // Log levels are kept in this node's memory, and not in the metadata.
                 if resource.kind == ConfigResourceType::BROKER_LOGGER {
                     let levels = levels.get_or_insert_with(|| context.node.loggers.levels());
                     change.set(
@@ -81,6 +92,7 @@ impl Administrative for IncrementalAlterConfigsRequest {
                     );
                 } else {
                     // Without a value of its own, a list starts from one that it inherits.
+                    // That value is not known here, so only the operand is recorded then.
                     if before.is_some() || matches!(operation, ConfigOperation::Set | ConfigOperation::Delete) {
                         set_config(change, &config.name, before, after.as_deref());
                     }
@@ -103,21 +115,24 @@ impl Administrative for AlterConfigsRequest {
 
     fn describe(&self, context: &Context, pending: &mut PendingChanges) {
         let image = context.node.cluster.image();
-        for asked in self.resources.iter().filter(|_| !self.validate_only) {
-            let Some(change) = change_of(pending, asked.resource_type, &asked.resource_name) else { continue };
-            let resource =
-                ConfigResource { kind: ConfigResourceType(asked.resource_type), name: asked.resource_name.clone() };
+        for requested in self.resources.iter().filter(|_| !self.validate_only) {
+            let Some(change) = change_of(pending, requested.resource_type, &requested.resource_name) else { continue };
+            let resource = ConfigResource {
+                kind: ConfigResourceType(requested.resource_type),
+                name: requested.resource_name.clone(),
+            };
 
-            let mut wanted: BTreeMap<&str, Option<&str>> = BTreeMap::new();
+            // Each existing key is removed, which `None` stands for, unless the request sets it below.
+            let mut new_values: BTreeMap<&str, Option<&str>> = BTreeMap::new();
             for key in image.configs_of(&resource).into_iter().flat_map(|configs| configs.keys()) {
-                wanted.insert(key, None);
+                new_values.insert(key, None);
             }
-            wanted.remove(metadata::controller::PROTECTION);
+            new_values.remove(metadata::controller::PROTECTION);
             change.replaces_all = true;
-            for config in &asked.configs {
-                wanted.insert(&config.name, config.value.as_deref());
+            for config in &requested.configs {
+                new_values.insert(&config.name, config.value.as_deref());
             }
-            for (key, after) in wanted {
+            for (key, after) in new_values {
                 set_config(change, key, image.config(&resource, key).map(Str::as_str), after);
             }
         }

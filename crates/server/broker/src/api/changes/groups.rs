@@ -13,9 +13,12 @@ use super::Administrative;
 const MAX_OFFSETS: usize = 10_000;
 
 /// Adds a group's offsets to its deletion, and returns their number.
+/// The deletion is an entry of the history, and gets at most `limit` offsets. Returns `None` if the group's coordinator
+/// is not loaded on this node.
 fn add_offsets(context: &Context, id: &str, change: &mut Change, limit: usize) -> Option<usize> {
-    let partitions = context.node.cluster.image().topic(CONSUMER_OFFSETS)?.partitions.len();
-    context.node.broker().groups.look_at(id, partitions, |ledger, soft| {
+    let partition_count = context.node.cluster.image().topic(CONSUMER_OFFSETS)?.partitions.len();
+    // `ledger` is the coordinator's durable state, and `soft` what it keeps only in memory.
+    context.node.broker().groups.look_at(id, partition_count, |ledger, soft| {
         for (topic, partition, committed) in ledger.committed_offsets(soft, id).take(limit) {
             change.set(&format!("{topic}:{partition}"), Some(committed.offset.to_string()), None);
         }
@@ -27,7 +30,10 @@ impl Administrative for DeleteGroupsRequest {
     fn describe(&self, context: &Context, pending: &mut PendingChanges) {
         let mut offsets_left = MAX_OFFSETS;
         for id in &self.groups_names {
+            // The first argument is the key under which `settle` finds the change. `None` means that the request has
+            // more changes than the history records.
             let Some(change) = pending.change(id, action::DELETE, kind::GROUP, id) else { return };
+            // A group that is named twice has its offsets already. A request that will be denied deletes none.
             if change.before.is_empty() && context.would_allow(Operation::Delete, Resource::group(id)) {
                 offsets_left -= add_offsets(context, id, change, offsets_left).unwrap_or(0);
             }
@@ -51,6 +57,7 @@ impl Administrative for OffsetDeleteRequest {
             for partition in &topic.partitions {
                 let before = committed_offset(context, &self.group_id, &topic.name, partition.partition_index);
                 let before = before.map(|offset| offset.to_string());
+                // The offset has no value afterwards. `set_requested` records the key even if no offset was known.
                 change.set_requested(&partition_key(partition.partition_index), before, None);
             }
         }
@@ -62,6 +69,7 @@ impl Administrative for OffsetDeleteRequest {
         }
         for topic in &response.topics {
             let mut codes = topic.partitions.iter().map(|partition| (partition.partition_index, partition.error_code));
+            // This records one entry for each error code, with the partitions that got it.
             pending.settle_partitions(&topic.name, &mut codes);
         }
     }

@@ -29,6 +29,8 @@ pub(super) trait Administrative: wire::Request {
 }
 
 /// Runs a handler, and records what it has changed or denied.
+/// `outcome` has no response if the handler sends none. The changes are then recorded as unconfirmed when `pending` is
+/// dropped.
 pub(super) async fn record<R, O, F>(
     context: Context,
     request: R,
@@ -39,6 +41,7 @@ where
     O: Into<Outcome<R::Response>>,
     F: Future<Output = O>,
 {
+    // `begin_changes` returns `None` if another node records the request, or if the cluster sent it itself.
     let mut pending = (R::MAY_ENABLE || context.keeps_history()).then(|| context.begin_changes()).flatten();
     if let Some(pending) = &mut pending {
         request.describe(&context, pending);
@@ -51,7 +54,7 @@ where
     outcome
 }
 
-/// `1,2,3`.
+/// Formats the numbers as `1,2,3`.
 fn list(numbers: &[i32]) -> String {
     numbers.iter().map(i32::to_string).collect::<Vec<_>>().join(",")
 }

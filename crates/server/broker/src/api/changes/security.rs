@@ -14,6 +14,7 @@ const ANY: &str = "any";
 
 /// "ALLOW WRITE on Topic orders from host *". The codes are those of the permission, the operation, the resource's type
 /// and the pattern's type.
+/// The text describes an ACL or a filter in the history. A filter's code for "any" maps to no value.
 fn acl_text([permission, operation, resource_type, pattern]: [i8; 4], name: &str, host: &str) -> String {
     let permission = match Permission::from_code(permission) {
         Some(Permission::Allow) => "ALLOW",
@@ -32,8 +33,10 @@ fn acl_text([permission, operation, resource_type, pattern]: [i8; 4], name: &str
 
 impl Administrative for CreateAclsRequest {
     fn describe(&self, _: &Context, pending: &mut PendingChanges) {
-        for (place, acl) in self.creations.iter().enumerate() {
-            let Some(change) = pending.change(&place.to_string(), action::CREATE, kind::ACL, &acl.principal) else {
+        for (index, acl) in self.creations.iter().enumerate() {
+            // The results have the order of the request, so the index is the key under which `settle` finds the change.
+            // `None` means that the request has more changes than the history records.
+            let Some(change) = pending.change(&index.to_string(), action::CREATE, kind::ACL, &acl.principal) else {
                 return;
             };
             let codes = [acl.permission_type, acl.operation, acl.resource_type, acl.resource_pattern_type];
@@ -42,8 +45,8 @@ impl Administrative for CreateAclsRequest {
     }
 
     fn settle(response: &Self::Response, pending: &mut PendingChanges) {
-        for (place, result) in response.results.iter().enumerate() {
-            pending.settle(&place.to_string(), result.error_code);
+        for (index, result) in response.results.iter().enumerate() {
+            pending.settle(&index.to_string(), result.error_code);
         }
     }
 }
@@ -51,9 +54,9 @@ impl Administrative for CreateAclsRequest {
 /// A filter is recorded only if it fails. Otherwise each ACL that it has removed is.
 impl Administrative for DeleteAclsRequest {
     fn describe(&self, _: &Context, pending: &mut PendingChanges) {
-        for (place, filter) in self.filters.iter().enumerate() {
+        for (index, filter) in self.filters.iter().enumerate() {
             let principal = filter.principal_filter.as_deref().unwrap_or(ANY);
-            let Some(change) = pending.change(&place.to_string(), action::DELETE, kind::ACL, principal) else { return };
+            let Some(change) = pending.change(&index.to_string(), action::DELETE, kind::ACL, principal) else { return };
 
             let codes =
                 [filter.permission_type, filter.operation, filter.resource_type_filter, filter.pattern_type_filter];
@@ -63,9 +66,9 @@ impl Administrative for DeleteAclsRequest {
     }
 
     fn settle(response: &Self::Response, pending: &mut PendingChanges) {
-        for (place, result) in response.filter_results.iter().enumerate() {
+        for (index, result) in response.filter_results.iter().enumerate() {
             if result.error_code != 0 {
-                pending.settle(&place.to_string(), result.error_code);
+                pending.settle(&index.to_string(), result.error_code);
             }
             for acl in &result.matching_acls {
                 let mut change = Change::new(action::DELETE, kind::ACL, &acl.principal);
@@ -74,6 +77,8 @@ impl Administrative for DeleteAclsRequest {
                 pending.record(change, acl.error_code);
             }
         }
+        // The remaining changes are the filters that succeeded. The history records nothing for this error code, so it
+        // discards them.
         pending.settle_all(ErrorCode::ResourceNotFound.code());
     }
 }
@@ -81,13 +86,15 @@ impl Administrative for DeleteAclsRequest {
 impl Administrative for AlterUserScramCredentialsRequest {
     fn describe(&self, context: &Context, pending: &mut PendingChanges) {
         let image = context.node.cluster.image();
+        // `iterations` is `None` for a deletion. The response has one result per user, so the user is the key.
         let mut add = |action: &str, user: &Str, mechanism: i8, iterations: Option<i32>| {
             let Some(change) = pending.change(user, action, kind::USER, &format!("User:{user}")) else { return };
-            let present = image.scram_credentials().get(&ScramKey { user: user.clone(), mechanism });
+            let stored = image.scram_credentials().get(&ScramKey { user: user.clone(), mechanism });
+            // Kafka's code 1 is SHA-256, and 2 is SHA-512.
             let key = if mechanism == 1 { "SCRAM-SHA-256" } else { "SCRAM-SHA-512" };
 
             let text = |iterations: i32| format!("{iterations} iterations");
-            change.set_requested(key, present.map(|credential| text(credential.0.iterations)), iterations.map(text));
+            change.set_requested(key, stored.map(|credential| text(credential.0.iterations)), iterations.map(text));
         };
 
         for upsertion in &self.upsertions {
@@ -112,15 +119,16 @@ impl Administrative for AlterClientQuotasRequest {
             let entity = entity(&mut entry.entity.iter().map(|part| (&part.entity_type, &part.entity_name)));
             let key = entity.to_string();
             // A filter by the user's name then finds its quotas too.
+            // A quota for a user alone is named like that user's principal.
             let name = match entity.0.first_key_value() {
                 Some((kind, Some(user))) if kind.as_str() == "user" && entity.0.len() == 1 => format!("User:{user}"),
                 _ => key.clone(),
             };
             let Some(change) = pending.change(&key, action::ALTER, kind::QUOTA, &name) else { return };
 
-            let present = image.client_quotas().get(&entity);
+            let stored = image.client_quotas().get(&entity);
             for operation in &entry.ops {
-                let before = present.and_then(|quotas| quotas.get(&operation.key)).map(f64::to_string);
+                let before = stored.and_then(|quotas| quotas.get(&operation.key)).map(f64::to_string);
                 change.set_requested(&operation.key, before, (!operation.remove).then(|| operation.value.to_string()));
             }
         }
@@ -134,6 +142,7 @@ impl Administrative for AlterClientQuotasRequest {
     }
 }
 
+/// The entity from its pairs of type and name. A name of `None` means the default of that type.
 fn entity(parts: &mut dyn Iterator<Item = (&Str, &Option<Str>)>) -> QuotaEntity {
     QuotaEntity(parts.map(|(kind, name)| (kind.clone(), name.clone())).collect())
 }

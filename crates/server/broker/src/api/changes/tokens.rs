@@ -12,10 +12,12 @@ const EXPIRY: &str = "expiry (ms)";
 
 impl Administrative for CreateDelegationTokenRequest {
     fn describe(&self, context: &Context, pending: &mut PendingChanges) {
+        // A request that names no owner creates a token for its caller.
         let owner = match self.owner_principal_name.as_deref().filter(|name| !name.is_empty()) {
             Some(name) => format!("{}:{name}", self.owner_principal_type.as_deref().unwrap_or_default()),
             None => context.principal().map(ToString::to_string).unwrap_or_default(),
         };
+        // `pending` collects entries for the history. A request with a single change uses the empty key.
         let Some(change) = pending.change("", action::CREATE, kind::TOKEN, &owner) else { return };
 
         let renewers =
@@ -26,6 +28,8 @@ impl Administrative for CreateDelegationTokenRequest {
     fn settle(response: &Self::Response, pending: &mut PendingChanges) {
         if response.error_code == 0 {
             // Each attempt creates a token of its own.
+            // An earlier attempt may have reached a controller, so the history gets an unconfirmed entry for it. The
+            // timeout code gives that outcome.
             if let Some(earlier) = pending.get("").cloned().filter(|_| pending.is_repeated()) {
                 pending.record(earlier, ErrorCode::RequestTimedOut.code());
             }
@@ -57,7 +61,7 @@ impl Administrative for ExpireDelegationTokenRequest {
     }
 }
 
-/// The name stays empty if this node does not know the token yet.
+/// Describes a change of the token with this HMAC. The owner stays empty if this node does not know the token yet.
 fn describe_existing(context: &Context, pending: &mut PendingChanges, action: &str, hmac: &[u8]) {
     let image = context.node.cluster.image();
     let token = context.node.tokens.find(hmac).and_then(|id| image.delegation_tokens().get(&id));
@@ -65,10 +69,12 @@ fn describe_existing(context: &Context, pending: &mut PendingChanges, action: &s
     let Some((change, token)) = pending.change("", action, kind::TOKEN, owner).zip(token) else { return };
 
     let id = token.0.token_id.to_string();
+    // `set_requested` keeps a value that does not change, so the entry shows which token it concerns.
     change.set_requested(ID, Some(id.clone()), Some(id));
     change.before.insert(EXPIRY.to_owned(), token.0.expiration_timestamp.to_string());
 }
 
+/// Records the change in the history with its outcome. The old and the new expiry are shown only after a success.
 fn settle_with_expiry(pending: &mut PendingChanges, code: i16, expiry_ms: TimestampMs) {
     if let Some(change) = pending.get("") {
         let before = change.before.remove(EXPIRY);

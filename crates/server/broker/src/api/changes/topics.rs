@@ -18,7 +18,8 @@ const REPLICATION_FACTOR: &str = "replication factor";
 const DEFAULT: &str = "default";
 const UNCLEAN_ELECTION: i8 = 1;
 
-/// A topic that a client's request has created as a side effect.
+/// Starts the history entry for a topic that a client's request creates as a side effect. Returns `None` if the history
+/// is off, or if this node does not record the request.
 pub(crate) fn begin_auto_creation(context: &Context, topic: &NewTopic) -> Option<PendingChanges> {
     let mut pending = context.keeps_history().then(|| context.begin_changes())??;
     describe_creation(pending.change(&topic.name, "auto-create", kind::TOPIC, &topic.name)?, topic);
@@ -26,6 +27,7 @@ pub(crate) fn begin_auto_creation(context: &Context, topic: &NewTopic) -> Option
 }
 
 /// Replaces the defaults with the numbers that the controller has chosen, if this node's metadata has them.
+/// It then records the creation with the outcome that `code` stands for.
 pub(crate) fn settle_creation(pending: &mut PendingChanges, name: &str, code: i16) {
     let image = pending.node().cluster.image();
     if let Some((topic, change)) = image.topic(name).filter(|_| code == 0).zip(pending.get(name)) {
@@ -41,6 +43,7 @@ pub(crate) fn settle_creation(pending: &mut PendingChanges, name: &str, code: i1
 }
 
 fn describe_creation(change: &mut Change, topic: &NewTopic) {
+    // With -1 the controller chooses the number. A manual assignment gives both numbers by its shape.
     let chosen = |count: i32| if count < 0 { DEFAULT.to_owned() } else { count.to_string() };
     let (partitions, replicas) = match topic.assignments.first() {
         Some(first) => (topic.assignments.len() as i32, first.broker_ids.len() as i32),
@@ -57,6 +60,8 @@ fn describe_creation(change: &mut Change, topic: &NewTopic) {
 impl Administrative for CreateTopicsRequest {
     fn describe(&self, _: &Context, pending: &mut PendingChanges) {
         for topic in self.topics.iter().filter(|_| !self.validate_only) {
+            // The first argument is the key under which `settle` finds the change. `None` means that the request has
+            // more changes than the history records.
             let Some(change) = pending.change(&topic.name, action::CREATE, kind::TOPIC, &topic.name) else { return };
             describe_creation(change, topic);
         }
@@ -74,6 +79,7 @@ impl Administrative for DeleteTopicsRequest {
         let image = context.node.cluster.image();
         let mut add = |key: &str, name: &str| {
             let Some(change) = pending.change(key, action::DELETE, kind::TOPIC, name) else { return };
+            // A topic that is named twice has its values already.
             let Some(topic) = image.topic(name).filter(|_| change.before.is_empty()) else { return };
 
             change.set(PARTITIONS, Some(topic.partitions.len().to_string()), None);
@@ -85,6 +91,7 @@ impl Administrative for DeleteTopicsRequest {
             }
         };
 
+        // Before version 6 the request has only names. Later versions name each topic by its name or by its id.
         for name in &self.topic_names {
             add(name, name);
         }
@@ -108,7 +115,7 @@ impl Administrative for DeleteTopicsRequest {
     }
 }
 
-/// No topic has a name with a space.
+/// The key of a topic that the request names by its id. It cannot collide with a name, which never has a space.
 fn id_key(id: types::Uuid) -> String {
     format!("id {id}")
 }
@@ -137,6 +144,8 @@ impl Administrative for DeleteRecordsRequest {
             // Kafka Streams deletes what it has read from these topics every 30 seconds, and never all records.
             let is_purge =
                 topic.name.ends_with("-repartition") && topic.partitions.iter().all(|partition| partition.offset >= 0);
+            // Such a purge is only counted, unless it is the connection's first for the topic or comes from a tool. A
+            // denied one gets an entry.
             let is_routine = is_purge && context.is_routine(kind::TOPIC, &topic.name);
             if is_routine && context.would_allow(Operation::Delete, Resource::topic(&topic.name)) {
                 context.count_routine(action::DELETE_RECORDS, kind::TOPIC, &topic.name);
@@ -147,15 +156,16 @@ impl Administrative for DeleteRecordsRequest {
             };
             let local = context.node.broker().partitions.topic(&topic.name);
 
-            for asked in &topic.partitions {
-                let partition = local.as_ref().and_then(|local| local.partition(asked.partition_index));
+            for requested in &topic.partitions {
+                let partition = local.as_ref().and_then(|local| local.partition(requested.partition_index));
                 let before = partition.as_ref().map(|partition| partition.log_start());
                 let after = match &partition {
-                    Some(partition) if asked.offset == -1 => partition.high_watermark(),
-                    _ => before.map_or(asked.offset, |before| before.max(asked.offset)),
+                    // An offset of -1 means the high watermark. The log start offset never decreases.
+                    Some(partition) if requested.offset == -1 => partition.high_watermark(),
+                    _ => before.map_or(requested.offset, |before| before.max(requested.offset)),
                 };
                 change.set_requested(
-                    &partition_key(asked.partition_index),
+                    &partition_key(requested.partition_index),
                     before.map(|offset| offset.to_string()),
                     Some(after.to_string()),
                 );
@@ -171,9 +181,11 @@ impl Administrative for DeleteRecordsRequest {
                 let key = partition_key(partition.partition_index);
                 let before = change.before.remove(&key);
                 change.after.remove(&key);
+                // Unlike `set_requested`, `set` omits a partition whose start offset has not changed.
                 change.set(&key, before, Some(partition.low_watermark.to_string()));
             }
             let mut codes = topic.partitions.iter().map(|partition| (partition.partition_index, partition.error_code));
+            // This records one entry for each error code, with the partitions that got it.
             pending.settle_partitions(&topic.name, &mut codes);
         }
     }
@@ -184,10 +196,11 @@ impl Administrative for AlterPartitionReassignmentsRequest {
         let image = context.node.cluster.image();
         for topic in &self.topics {
             let Some(change) = pending.change(&topic.name, action::REASSIGN, kind::TOPIC, &topic.name) else { return };
-            for asked in &topic.partitions {
-                let before = image.partition(&topic.name, asked.partition_index).map(|state| list(&state.replicas));
-                let after = asked.replicas.as_deref().map_or_else(|| "cancelled".to_owned(), list);
-                change.set_requested(&partition_key(asked.partition_index), before, Some(after));
+            for requested in &topic.partitions {
+                let before = image.partition(&topic.name, requested.partition_index).map(|state| list(&state.replicas));
+                // A null list of replicas cancels the reassignment.
+                let after = requested.replicas.as_deref().map_or_else(|| "cancelled".to_owned(), list);
+                change.set_requested(&partition_key(requested.partition_index), before, Some(after));
             }
         }
     }
@@ -215,8 +228,9 @@ impl Administrative for AlterReplicaLogDirsRequest {
 
                 for &number in &topic.partitions {
                     let partition = local.as_ref().and_then(|local| local.partition(number));
-                    let present = partition.and_then(|partition| node.directories.at(partition.directory()));
-                    let before = present.map(|directory| directory.path().display().to_string());
+                    let current_directory = partition.and_then(|partition| node.directories.at(partition.directory()));
+                    let before = current_directory.map(|directory| directory.path().display().to_string());
+                    // The client chooses the path, so only its start is kept.
                     let after = broker_state::activity::shortened(&directory.path).to_owned();
                     change.set_requested(&partition_key(number), before, Some(after));
                 }
@@ -242,6 +256,7 @@ impl Administrative for ElectLeadersRequest {
     }
 
     fn settle(response: &Self::Response, pending: &mut PendingChanges) {
+        // This finds the change that `describe` has added, which keeps its own action.
         let Some(change) = pending.change("", action::ELECT, kind::CLUSTER, "leaders") else { return };
         let mut code = response.error_code;
 
@@ -250,6 +265,8 @@ impl Administrative for ElectLeadersRequest {
             let elected: Vec<i32> = elected.map(|result| result.partition_id).collect();
             change.set(&topic.topic, None, (!elected.is_empty()).then(|| list(&elected)));
         }
+        // Without any elected leader, the outcome is the first real error. If no election was needed, that code keeps
+        // the request out of the history.
         if code == 0 && change.after.is_empty() {
             let not_needed = types::ErrorCode::ElectionNotNeeded.code();
             let results = response.replica_election_results.iter().flat_map(|topic| &topic.partition_result);

@@ -16,6 +16,7 @@ impl Administrative for InitProducerIdRequest {
         // A producer that names its id aborts its own transaction.
         let Some(id) = self.transactional_id.as_deref().filter(|_| self.producer_id == -1) else { return };
         let Some(producer_id) = open_producer_id(context, id) else { return };
+        // `pending` collects entries for the history. A request with a single change uses the empty key.
         if let Some(change) = pending.change("", "abort", kind::TRANSACTION, id) {
             change.set("producer", Some(producer_id.to_string()), None);
         }
@@ -26,9 +27,11 @@ impl Administrative for InitProducerIdRequest {
     }
 }
 
+/// The producer id of the open transaction of a transactional id. Returns `None` if there is none, or if its
+/// coordinator is not loaded on this node.
 fn open_producer_id(context: &Context, id: &str) -> Option<i64> {
-    let partitions = context.node.cluster.image().topic(TRANSACTION_STATE)?.partitions.len();
-    context.node.broker().transactions.look_at(id, partitions, |ledger, _| {
+    let partition_count = context.node.cluster.image().topic(TRANSACTION_STATE)?.partitions.len();
+    context.node.broker().transactions.look_at(id, partition_count, |ledger, _| {
         ledger
             .transaction(id)
             .filter(|transaction| transaction.state == TransactionState::Ongoing)

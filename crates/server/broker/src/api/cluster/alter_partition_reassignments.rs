@@ -19,7 +19,9 @@ pub(crate) async fn handle(
     if !context.allows(Operation::Alter, Resource::CLUSTER) {
         return rejected(&request.topics, ErrorCode::ClusterAuthorizationFailed);
     }
-    let asked = request.topics.clone();
+
+    // The command consumes the topics, but an error response has to list them.
+    let requested_topics = request.topics.clone();
     let allow_replication_factor_change = request.allow_replication_factor_change;
     let topics = request.topics.into_iter().map(|topic| TopicReassignment {
         name: topic.name,
@@ -30,6 +32,7 @@ pub(crate) async fn handle(
             .collect(),
     });
     let command = AlterPartitionReassignments { topics: topics.collect(), allow_replication_factor_change };
+
     match context.ask_controller(Command::AlterPartitionReassignments(command)).await {
         Ok(Answer::AlterPartitionReassignments(topics)) => {
             let responses = topics.into_iter().map(|topic| Response {
@@ -38,11 +41,11 @@ pub(crate) async fn handle(
                     .partitions
                     .into_iter()
                     .map(|partition| {
-                        let refusal = partition.result.err();
+                        let rejection = partition.result.err();
                         Partition {
                             partition_index: partition.partition,
-                            error_code: refusal.as_ref().map_or(0, |refusal| refusal.code.code()),
-                            error_message: refusal.map(|refusal| refusal.message),
+                            error_code: rejection.as_ref().map_or(0, |rejection| rejection.code.code()),
+                            error_message: rejection.map(|rejection| rejection.message),
                             ..Partition::default()
                         }
                     })
@@ -55,8 +58,9 @@ pub(crate) async fn handle(
                 ..AlterPartitionReassignmentsResponse::default()
             }
         }
-        Ok(_) => rejected(&asked, ErrorCode::UnknownServerError),
-        Err(code) => rejected(&asked, code),
+        // The controller returned the result of another command, which only a bug can cause.
+        Ok(_) => rejected(&requested_topics, ErrorCode::UnknownServerError),
+        Err(code) => rejected(&requested_topics, code),
     }
 }
 

@@ -38,12 +38,16 @@ pub(crate) async fn handle(context: Context, request: AlterReplicaLogDirsRequest
     AlterReplicaLogDirsResponse { results, ..AlterReplicaLogDirsResponse::default() }
 }
 
+/// Starts moving one replica, and returns whether the move could start. `target` is the directory's index in
+/// `log.dirs`, or `None` if the path is not there.
 fn move_replica(context: &Context, target: Option<usize>, topic: &str, number: i32) -> ErrorCode {
     let Some(target) = target else { return ErrorCode::LogDirNotFound };
     let partition = context.node.broker().partitions.topic(topic).and_then(|topic| topic.partition(number));
     let directories = &context.node.directories;
+    // A cordoned directory takes no new replicas, but one that is already there may stay.
     let is_cordoned = directories.at(target).is_some_and(|directory| directories.is_cordoned(directory.id()));
     match partition {
+        // `why_missing` tells an unknown partition from an offline replica, and from one that is on other brokers.
         None => match context.node.why_missing(topic, number) {
             // Kafka's reassignment tool retries only this code while it waits for a new replica.
             ErrorCode::NotLeaderOrFollower => ErrorCode::ReplicaNotAvailable,

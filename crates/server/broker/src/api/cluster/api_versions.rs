@@ -17,6 +17,7 @@ use wire::{Api, ApiVersionsRequest, ApiVersionsResponse};
 use crate::api::{supported_rows, telemetry};
 
 pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> ApiVersionsResponse {
+    // Vltava nodes send the failure detector's probes and their fitness reports in tagged fields of this request.
     if request.has_probe() {
         return super::probe::handle(&context, &request);
     }
@@ -33,6 +34,8 @@ pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> Api
         return ApiVersionsResponse { error_code: code.code(), ..ApiVersionsResponse::default() };
     }
 
+    // The software's name and version are counted in the metrics. A service may also name the user for whom it opened
+    // the connection, which appears in the history of changes.
     if version >= 3 {
         let clients = &context.node.metrics.software;
         context.session.introduce(clients, &request.client_software_name, &request.client_software_version);
@@ -43,6 +46,8 @@ pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> Api
 
     let finalized = context.node.cluster.finalized_features().into_iter();
     let supported = context.node.cluster.supported_features();
+    // The telemetry APIs are listed only while a client metrics subscription exists. The epoch of the finalized
+    // features is the metadata offset that this node has applied.
     let mut response = ApiVersionsResponse {
         api_keys: supported_rows(context.session.is_for_controllers())
             .iter()
@@ -72,6 +77,7 @@ pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> Api
         ..ApiVersionsResponse::default()
     };
 
+    // Another Vltava node learns from this flag that it may send requests that Apache Kafka does not support.
     response.set_is_vltava(version >= 3 && request.client_software_name == SOFTWARE_NAME);
     response
 }
@@ -80,6 +86,8 @@ fn range(api: Api, versions: std::ops::RangeInclusive<i16>) -> Range {
     Range { api_key: api.code(), min_version: *versions.start(), max_version: *versions.end(), ..Range::default() }
 }
 
+/// Checks that the client has reached the cluster and the node that it names. It must name both or neither, and a node
+/// id of -1 names none.
 fn check_destination(context: &Context, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
     match (&request.cluster_id, request.node_id) {
         (None, -1) => Ok(()),
