@@ -44,6 +44,7 @@ pub struct StoredMember {
 
 impl StoredGroup {
     pub(crate) fn from_value(value: &GroupMetadataValue) -> StoredGroup {
+        // The record has no null for these: an empty protocol type and a negative timestamp mean that there is none.
         StoredGroup {
             generation: value.generation,
             protocol_type: (!value.protocol_type.is_empty()).then(|| value.protocol_type.clone()),

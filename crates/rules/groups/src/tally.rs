@@ -34,6 +34,8 @@ impl Tally {
                 }
                 GroupRecord::OffsetCommit { value: None, .. } if is_expiry => &mut self.offsets_expired,
                 GroupRecord::OffsetCommit { value: None, .. } => &mut self.offsets_deleted,
+                // A group's metadata record is written once for each new epoch. A value of `None` would be its
+                // tombstone.
                 GroupRecord::Consumer(ConsumerRecord { entry: ConsumerEntry::Group(Some(_)), .. }) => {
                     &mut self.consumer_rebalances
                 }

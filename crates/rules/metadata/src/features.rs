@@ -162,8 +162,10 @@ pub struct Feature {
     pub maximum: i16,
     /// The default levels of a new cluster, each with the metadata version from which it applies. Before the first, the
     /// default is 0.
+    /// Each pair is a metadata version's level and the feature's level.
     defaults: &'static [(i16, i16)],
     /// The metadata versions that the feature requires, each with the level from which that applies.
+    /// Each pair is the feature's level and a metadata version's level.
     needs: &'static [(i16, i16)],
 }
 

@@ -14,6 +14,7 @@ pub const OLD_PASSWORDS: &str = "vltava.scram.old.passwords";
 pub const REVOCATION_LISTS: &str = "vltava.ssl.crl";
 
 /// The entry for the registration of a node that has this feature.
+/// Its range includes level 0, the level of a feature that is not finalized.
 pub fn range(name: &'static str) -> FeatureRange {
     FeatureRange { name: Str::from_static(name), minimum: 0, maximum: 1 }
 }
@@ -29,7 +30,7 @@ pub fn nodes_without(image: &ClusterImage, voters: &[NodeId], name: &str) -> Vec
 
     let controllers = if voters.is_empty() { image.controllers().keys().copied().collect() } else { voters.to_vec() };
     if controllers.is_empty() {
-        // Controllers register only from metadata.version 3.7 on.
+        // Controllers register only from metadata.version 3.7 on. Before that, none is known to have the feature.
         nodes.push("the controllers".to_owned());
     }
     for id in controllers {

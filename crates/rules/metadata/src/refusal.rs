@@ -47,6 +47,7 @@ pub(crate) fn abridged(text: &str, most: usize) -> Cow<'_, str> {
     if text.len() <= most {
         return Cow::Borrowed(text);
     }
+    // Both cuts move to a character boundary, toward the shorter result.
     let is_boundary = |at: &usize| text.is_char_boundary(*at);
     let head = (0..=most / 2).rfind(is_boundary).unwrap_or(0);
     let tail = (text.len() - most / 2..text.len()).find(is_boundary).unwrap_or(text.len());

@@ -38,6 +38,7 @@ impl Batches {
 
     /// Returns true if the batches follow `end_offset` without a gap, and their epochs never decrease and lie between
     /// `last_epoch` and `epoch`.
+    /// `end_offset` and `last_epoch` describe the end of the local log, and `epoch` is the current leader epoch.
     pub(crate) fn continue_log(&self, end_offset: Offset, last_epoch: LeaderEpoch, epoch: LeaderEpoch) -> bool {
         let mut next_offset = end_offset;
         let mut previous_epoch = last_epoch;

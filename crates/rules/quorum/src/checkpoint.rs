@@ -85,6 +85,7 @@ impl CheckpointName {
             (Stage::Complete, name.strip_suffix(SUFFIX)?)
         };
 
+        // The stem has 20 digits for the offset, a dash, and 10 digits for the epoch.
         let end_offset = stem.get(..20)?;
         let rest = stem.get(20..)?.strip_prefix('-')?;
         let epoch = rest.get(..10)?;
@@ -98,6 +99,7 @@ impl CheckpointName {
     }
 }
 
+/// Parses a number that has only digits. `parse` alone would also accept a sign.
 fn digits<N: std::str::FromStr>(text: &str) -> Option<N> {
     if text.bytes().all(|byte| byte.is_ascii_digit()) { text.parse().ok() } else { None }
 }

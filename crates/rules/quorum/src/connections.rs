@@ -52,6 +52,7 @@ impl Connections {
     }
 
     /// Returns true if a request may be sent to the peer.
+    /// That includes a peer whose request has timed out, or whose backoff has ended.
     pub(crate) fn is_ready(&self, id: NodeId, now: Duration) -> bool {
         match self.states.get(&id) {
             None => true,

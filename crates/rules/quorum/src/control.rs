@@ -73,6 +73,7 @@ impl ControlRecord {
     /// The record's key.
     pub fn key(&self) -> Bytes {
         let [high, low] = self.kind().to_be_bytes();
+        // The first two bytes are the key's version, 0.
         Bytes::copy_from_slice(&[0, 0, high, low])
     }
 
@@ -104,12 +105,14 @@ impl ControlRecord {
             return Err(InvalidControlRecord::Key);
         }
 
+        // The numbers are the record types of `kind`.
         let record = match i16::from_be_bytes([key[2], key[3]]) {
             2 => ControlRecord::LeaderChange(LeaderChange::from_message(&decode::<wire::LeaderChangeMessage>(value)?)),
             3 => {
                 let header = decode::<wire::SnapshotHeaderRecord>(value)?;
                 ControlRecord::SnapshotHeader { last_contained_log_timestamp: header.last_contained_log_timestamp }
             }
+            // The footer has no content, so its value is only validated.
             4 => decode::<wire::SnapshotFooterRecord>(value).map(|_| ControlRecord::SnapshotFooter)?,
             5 => ControlRecord::KRaftVersion(decode::<wire::KRaftVersionRecord>(value)?.k_raft_version),
             6 => ControlRecord::Voters(VoterSet::from_record(&decode::<wire::VotersRecord>(value)?)?),

@@ -9,6 +9,7 @@
 //! 4. A voter that cannot write its log does not become a candidate.
 //!
 //! Rule 2 does not apply to a candidate that sends no `LogSummary`, such as Apache Kafka.
+//! A `LogSummary` accompanies Vltava's quorum messages, with the sender's log end, committed position and voters.
 
 use std::collections::BTreeMap;
 
@@ -72,19 +73,26 @@ pub(crate) struct Eligibility {
 }
 
 impl Eligibility {
+    /// Derives the completeness at startup, from the log and from the state that was stored with it (`identity`).
     pub(crate) fn new(options: &QuorumOptions, log: &RecoveredLog) -> Eligibility {
+        // A stored committed position beyond the log's end shows that the log was longer once.
         let has_lost_records =
             options.has_lost_log || log.committed.iter().any(|committed| committed.end_offset > log.end_offset);
         let completeness = match log.identity {
+            // A broker never votes, so these rules do not restrict it.
             _ if !options.can_become_voter => Completeness::Complete,
             _ if has_lost_records => Completeness::CatchingUp,
-            // Only a log with a committed batch has an origin, so this one has lost its records.
+            // Only a log with a committed batch has an origin, the checksum of its first batch. So this empty one has
+            // lost its records.
             Some(stored) if stored.origin.is_some() && log.end_offset == 0 => Completeness::CatchingUp,
+            // A canary is a deliberate bug that only tests turn on.
             Some(stored) if !types::canary::planted("catching-up-forgotten") => stored.completeness,
+            // Nothing was stored, as in a new directory or one that Apache Kafka has written.
             _ if log.end_offset == 0 => Completeness::New,
             _ => Completeness::Complete,
         };
 
+        // `committed_by` is a placeholder. It is reported only after a peer has raised `committed`.
         Eligibility {
             completeness,
             is_writable: true,
@@ -103,6 +111,7 @@ impl Eligibility {
         }
     }
 
+    /// Stores a peer's log end for rule 2. The number of peers is limited, which bounds the memory.
     fn record_log_end(&mut self, node_id: NodeId, end: EpochEnd) {
         let has_space = self.ends.len() < MAX_OBSERVERS || self.ends.contains_key(&node_id);
         if self.completeness != Completeness::Complete && has_space {
@@ -130,6 +139,7 @@ impl Quorum {
 
         // Without the candidate's summary there are no voters to wait for, which turns rule 2 off.
         let voters = self.eligibility.sender_voters.as_deref().unwrap_or_default();
+        // The candidate must also have everything that this replica itself knows to be committed.
         end.end_offset >= self.history.committed.end_offset && self.rejection_reason(end, voters).is_none()
     }
 
@@ -162,9 +172,11 @@ impl Quorum {
         if unreported.is_empty() { None } else { Some(Abstention::AwaitingVoters(unreported)) }
     }
 
-    /// Records the log end and committed position of a peer. The caller has checked that the logs are related.
+    /// Records the log end and committed position of a peer. The caller has checked that the logs are related, which
+    /// means that both continue the same committed records.
     pub(crate) fn record_summary(&mut self, peer: &LogSummary) {
         let eligibility = &mut self.eligibility;
+        // The cluster has committed records and this log is empty, so rule 3 does not apply.
         if peer.committed.end_offset > 0 && self.log.end_offset() == 0 && self.options.can_become_voter {
             eligibility.completeness = Completeness::CatchingUp;
         }
@@ -175,6 +187,7 @@ impl Quorum {
         }
     }
 
+    /// Marks the log as complete once it is flushed to disk up to the high watermark that a leader has reported.
     pub(crate) fn complete_if_caught_up(&mut self) {
         if let Some(caught_up_at) = self.eligibility.caught_up_at
             && caught_up_at <= self.log.synced_end_offset()
@@ -187,6 +200,7 @@ impl Quorum {
     /// Handles `Input::Writable`.
     pub(crate) fn on_writable(&mut self, is_writable: bool) {
         self.eligibility.is_writable = is_writable;
+        // Rule 4 also makes a leader resign, unless it is the only voter. The call does nothing in another role.
         if self.abstention() == Some(Abstention::Unwritable) {
             self.on_resign(self.election.epoch);
         }

@@ -19,6 +19,8 @@
 //!
 //! After one fetch timeout plus one election timeout the configured timeouts apply again. This period is long enough
 //! for an Apache Kafka voter, which rejects pre-votes until its own fetch timeout expires.
+//!
+//! A voter's *rank* is its position by id among the remaining voters. It staggers their pre-votes.
 
 use std::time::Duration;
 
@@ -57,25 +59,33 @@ pub(crate) struct Failover {
 
 impl Quorum {
     /// Handles `Input::LeaderLost`.
+    /// That is a hint, which may be late or false, that the leader has refused a connection.
     pub(crate) fn on_leader_lost(&mut self, now: Now, epoch: LeaderEpoch, leader_id: NodeId) {
         let is_current = epoch == self.election.epoch && self.election.leader_id == Some(leader_id);
         let is_repeated = self.failover.is_some_and(|failover| failover.epoch == epoch);
         if !is_current || is_repeated || leader_id == self.options.local.id {
             return;
         }
+
         let wait_ms = self.failover_rank(leader_id) * RANK_STEP_MS;
-        self.begin_failover(now, leader_id, false, wait_ms);
+        let resigned = false;
+        self.begin_failover(now, leader_id, resigned, wait_ms);
+        // This deadline applies if the probing fetch gets no response. If it fails, `confirm_leader_loss` brings the
+        // pre-vote forward.
         self.campaign_by(now.after_ms(PROBE_TIMEOUT_MS + wait_ms));
     }
 
     /// The leader of the current epoch has resigned. A voter starts its pre-vote after `wait_ms`.
     pub(crate) fn on_leader_resigned(&mut self, now: Now, leader_id: NodeId, wait_ms: i64) {
+        // A repeated resignation must not extend the short timers. One that follows a mere hint replaces it.
         if !self.failover.is_some_and(|failover| failover.epoch == self.election.epoch && failover.resigned) {
-            self.begin_failover(now, leader_id, true, wait_ms);
+            let resigned = true;
+            self.begin_failover(now, leader_id, resigned, wait_ms);
         }
         self.campaign_by(now.after_ms(wait_ms));
     }
 
+    /// Starts the period of short timers. `wait_ms` is the delay of this voter's pre-vote once the loss is confirmed.
     fn begin_failover(&mut self, now: Now, leader_id: NodeId, resigned: bool, wait_ms: i64) {
         self.failover = Some(Failover {
             epoch: self.election.epoch,
@@ -86,6 +96,7 @@ impl Quorum {
             rounds: 0,
         });
         if let Role::Follower(follower) = &mut self.role {
+            // A follower grants pre-votes only while it has not fetched from its leader.
             follower.has_fetched = false;
             // A response that the leader sent before it was lost must not count as a sign of life.
             self.connections.reset_all();
@@ -94,6 +105,7 @@ impl Quorum {
 
     /// Brings the start of the next pre-vote round forward to `instant`.
     fn campaign_by(&mut self, instant: Duration) {
+        // In each of these roles, the expiry of this deadline starts a pre-vote. An unattached observer has none.
         let deadline = match &mut self.role {
             Role::Follower(follower) => Some(&mut follower.fetch_deadline),
             Role::Unattached(unattached) => unattached.election_deadline.as_mut(),
@@ -153,8 +165,10 @@ impl Quorum {
     }
 
     /// The timeout of an election round during a failover.
+    /// `None` if no failover is active, so that the configured timeout applies.
     pub(crate) fn failover_round_ms(&mut self, now: Now) -> Option<i64> {
         let failover = self.active_failover(now)?;
+        // `rounds` includes the current round, so the first one gets no extra time.
         let growth_ms = (failover.rounds - 1).max(0).saturating_mul(ROUND_TIMEOUT_STEP_MS);
         let stagger_ms = self.failover_rank(failover.leader_id) * RANK_STEP_MS;
         let jitter_ms = self.random.below(ROUND_JITTER_MS) as i64;

@@ -35,6 +35,7 @@ pub(crate) enum LeaderReport {
 
 impl Quorum {
     /// The leader and epoch to return for a request that arrived on `listener`.
+    /// The leader is named only if it has an address on that listener.
     pub(crate) fn leader_hint(&self, listener: &str) -> LeaderHint {
         let endpoint = self.leader_endpoints.of(listener);
         let address = endpoint.map(|endpoint| Address { host: endpoint.host.clone(), port: endpoint.port });
@@ -61,29 +62,34 @@ impl Quorum {
         hint: &LeaderHint,
         out: &mut Vec<Output>,
     ) -> Handling {
+        // The peer is in an older epoch, so its response is of no use until it has caught up.
         if hint.epoch < self.election.epoch || error == ErrorCode::UnknownLeaderEpoch {
             return Handling::Done(false);
         }
 
         let same_epoch = hint.epoch == self.election.epoch;
-        let stale = matches!(error, ErrorCode::FencedLeaderEpoch | ErrorCode::NotLeaderOrFollower);
+        let is_not_leader_error = matches!(error, ErrorCode::FencedLeaderEpoch | ErrorCode::NotLeaderOrFollower);
         let endpoints = self.hinted_endpoints(hint);
         let report = self.on_leader_report(now, from, hint.leader_id, hint.epoch, endpoints, out);
         match (report, error) {
             (LeaderReport::Conflict, _) => Handling::Done(false),
-            // An observer finds its leader and the first records in one response.
+            // An observer finds its leader and the first records in one response, so the follower role still handles
+            // it.
             (LeaderReport::Learned, ErrorCode::None) if same_epoch && self.role.name() == RoleName::Follower => {
                 Handling::ForRole
             }
             (LeaderReport::Learned, _) => Handling::Done(true),
-            (LeaderReport::Known, _) if stale => Handling::Done(false),
+            (LeaderReport::Known, _) if is_not_leader_error => Handling::Done(false),
+            // The peer is unreachable, or is not the voter that the request was addressed to.
             (LeaderReport::Known, ErrorCode::BrokerNotAvailable | ErrorCode::InvalidVoterKey) => Handling::Done(false),
+            // `unexpected` raises an alarm for the operator and returns false.
             (LeaderReport::Known, ErrorCode::InvalidRequest) => Handling::Done(self.unexpected(from, error, out)),
             (LeaderReport::Known, _) => Handling::ForRole,
         }
     }
 
     /// Handles a report that `leader_id` leads `epoch`. `None` means that the leader is unknown.
+    /// `from` is the reporting peer, and `endpoints` are the leader's, as far as they are known.
     pub(crate) fn on_leader_report(
         &mut self,
         now: Now,
@@ -103,6 +109,7 @@ impl Quorum {
             if same_epoch {
                 return LeaderReport::Known;
             }
+            // A newer epoch has begun without a known leader. An unattached replica follows no leader.
             self.become_unattached(now, epoch, None, out);
             return LeaderReport::Learned;
         };
@@ -117,12 +124,14 @@ impl Quorum {
             return LeaderReport::Conflict;
         }
 
+        // Either the peer names this replica for an epoch that it has not won, or the epoch has two leaders.
         if is_local || (same_epoch && known.is_some_and(|known| known != named)) {
             out.push(Output::Alarm(Alarm::InconsistentLeader { from, named, epoch, known }));
             return LeaderReport::Conflict;
         }
 
         let reachable = endpoints.of(&self.options.listener).is_some();
+        // A report of the known leader still counts if it has more of its listeners.
         let adds_endpoints = reachable && endpoints.len() > self.leader_endpoints.len();
         if same_epoch && known.is_some() && !adds_endpoints {
             return LeaderReport::Known;

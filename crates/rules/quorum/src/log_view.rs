@@ -78,6 +78,7 @@ pub(crate) enum Position {
     Snapshot(SnapshotId),
 }
 
+/// The offsets, the epoch table and the snapshots of the local log. `snapshots` maps each id to the file's size.
 #[derive(Clone, Debug)]
 pub(crate) struct LogView {
     start_offset: Offset,
@@ -88,6 +89,7 @@ pub(crate) struct LogView {
 }
 
 impl LogView {
+    /// The bootstrap checkpoint, which formatting writes, does not count as a snapshot, because it is never served.
     pub(crate) fn new(recovered: &RecoveredLog) -> LogView {
         assert!(
             0 <= recovered.start_offset && recovered.start_offset <= recovered.end_offset,
@@ -155,6 +157,7 @@ impl LogView {
 
     /// The end of the largest epoch not above `epoch`.
     pub(crate) fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> EpochEnd {
+        // The index of the first later epoch, whose start is the wanted end.
         let above = self.epochs.partition_point(|entry| entry.epoch <= epoch);
         let Some(next) = self.epochs.get(above) else {
             return EpochEnd { epoch: self.last_epoch(), end_offset: self.end_offset };
@@ -166,6 +169,7 @@ impl LogView {
             // The log has no such epoch, but the snapshot before it may end with one.
             None => match self.earliest_snapshot() {
                 Some(id) if id.end_offset == end_offset => EpochEnd { epoch: id.epoch, end_offset },
+                // Nothing is known about earlier epochs, so the requested one ends where the log's first epoch starts.
                 _ => EpochEnd { epoch, end_offset },
             },
         }
@@ -177,6 +181,7 @@ impl LogView {
             // An empty replica catches up faster from a snapshot than from the whole log.
             return self.latest_snapshot().map_or(Position::Valid, Position::Snapshot);
         }
+        // The log cannot show where the replica's log ends or diverges if that is before the log's start.
         if let (Some(earliest), Some(latest)) = (self.earliest_snapshot(), self.latest_snapshot()) {
             let before_start = offset < self.start_offset;
             let differs_at_start = self.start_offset > 0 && offset == self.start_offset && epoch != earliest.epoch;
@@ -186,6 +191,7 @@ impl LogView {
             }
         }
 
+        // The logs are equal up to `offset` if this log has the same epoch, and it reaches at least that far.
         let end = self.end_offset_for_epoch(epoch);
         if end.epoch != epoch || end.end_offset < offset { Position::Diverging(end) } else { Position::Valid }
     }
@@ -193,6 +199,8 @@ impl LogView {
     /// The offset to truncate to when the leader reports the diverging epoch `end`.
     pub(crate) fn truncation_for(&self, end: EpochEnd) -> Offset {
         let own = self.end_offset_for_epoch(end.epoch);
+        // If both logs have the epoch, they agree up to the lower of its two ends. Otherwise the log is truncated to
+        // the end of its own earlier epoch, and the next fetch compares again. Epoch 0 has no earlier one.
         let offset =
             if own.epoch == end.epoch || end.epoch == 0 { own.end_offset.min(end.end_offset) } else { own.end_offset };
         offset.min(self.end_offset)
@@ -231,6 +239,8 @@ impl LogView {
         self.start_offset = start_offset.clamp(self.start_offset, self.end_offset);
         let start_offset = self.start_offset;
         self.snapshots.retain(|id, _| id.end_offset >= start_offset);
+
+        // Keeps the epoch that contains the new start offset, and moves its start there.
         let first_kept = self.epochs.partition_point(|entry| entry.start_offset <= start_offset).saturating_sub(1);
         self.epochs.drain(..first_kept);
         if let Some(first) = self.epochs.first_mut() {

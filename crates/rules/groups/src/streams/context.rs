@@ -1,4 +1,7 @@
 //! Drafts of streams groups within a decision, their memory limit, and the in-memory state of a group with members.
+//!
+//! A decision is the handling of one command or timer, and its output is records and responses. `durable` is the state
+//! that the log describes. `soft` is the state that exists only in memory, such as timers and `LiveStreamsGroup`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,12 +22,14 @@ use crate::{EventKind, GroupRecord, RebalanceReason};
 /// The in-memory state of a group with members.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LiveStreamsGroup {
-    /// The plan for the current topics. It is dropped when one of them changes.
+    /// The task counts and internal topics that follow from the topology and the current topics. It is dropped when one
+    /// of these topics changes.
     pub(super) planned: Option<Arc<Planned>>,
     /// The member that requested the shutdown of the application.
     pub(super) shutdown_by: Option<Str>,
     /// The end of the initial rebalance delay.
     pub(super) delayed_until: Duration,
+    /// Whether the group has changed recently, which shortens its heartbeat interval.
     pub(super) recent_change: RecentChange,
     /// By member, the epoch that came in one response with its current tasks. A member that sends this epoch cannot
     /// have missed them.
@@ -45,12 +50,15 @@ impl Draft {
         Draft { id, group, records: Vec::new(), rebalance: None }
     }
 
+    /// Adds the record of this entry to the draft, and applies it to the draft's copy of the group.
     pub(super) fn write(&mut self, entry: Entry) {
         let record = StreamsRecord { group: self.id.clone(), entry };
         self.group.apply(&record);
         self.records.push(GroupRecord::Streams(record));
     }
 
+    /// Starts a rebalance with a group epoch above the target's, so that a new target assignment is due. `basis` is
+    /// what the epoch depends on besides the members: the topics, the topology and the number of standbys.
     pub(super) fn bump_epoch(&mut self, basis: Basis, reason: RebalanceReason, member_id: &Str) {
         self.write(basis.to_entry(self.group.epoch.max(self.group.target_epoch).saturating_add(1)));
         self.rebalance = Some((reason, member_id.clone()));
@@ -61,6 +69,7 @@ impl DecisionContext<'_> {
     /// A streams group, with the changes of this decision.
     pub(crate) fn streams_group(&self, group_id: &str) -> Option<&StreamsGroup> {
         match self.streams_drafts.get(group_id) {
+            // `None` means that this decision has deleted the group.
             Some(changed) => changed.as_ref(),
             None => self.durable.streams.get(group_id),
         }
@@ -72,6 +81,7 @@ impl DecisionContext<'_> {
 
     /// A draft of an existing group.
     pub(super) fn streams_draft(&self, group_id: &str) -> Result<Draft, Refusal> {
+        // Only the stored id is needed from here. The caller's id is borrowed, and cloning the stored one is cheap.
         let stored = self.durable.streams.get_key_value(group_id);
         match stored.zip(self.streams_group(group_id)) {
             Some(((id, _), group)) => Ok(Draft::new(id.clone(), group.clone())),
@@ -83,6 +93,8 @@ impl DecisionContext<'_> {
     }
 
     /// Adds a draft's records to the decision.
+    /// Fails without a change if they exceed the batch size or the memory limit of members. With `is_join` that limit
+    /// is lower, which leaves a reserve for the existing members.
     pub(super) fn commit_streams(&mut self, mut draft: Draft, is_join: bool) -> Result<(), Refusal> {
         if draft.records.is_empty() {
             return Ok(());
@@ -91,11 +103,13 @@ impl DecisionContext<'_> {
         let growth = draft.group.bytes().saturating_sub(self.streams_group(&draft.id).map_or(0, StreamsGroup::bytes));
         self.check_limits(&draft.id, &draft.records, growth, is_join)?;
 
+        // Reports the rebalance as an event that names the client which caused it.
         if let Some((reason, member_id)) = &draft.rebalance {
             let event = EventKind::StreamsRebalance { epoch: draft.group.epoch, reason: *reason };
             self.soft.events.push(&draft.id, Some(member_id), event);
-            let before = self.streams_group(&draft.id).and_then(|group| group.members.get(member_id));
-            let member = draft.group.members.get(member_id).or(before).map(|member| &member.metadata);
+            // A member that has just been removed is only in the group as it was before the draft.
+            let previous_member = self.streams_group(&draft.id).and_then(|group| group.members.get(member_id));
+            let member = draft.group.members.get(member_id).or(previous_member).map(|member| &member.metadata);
             let client = member.map(|member| {
                 crate::MemberClient::new(&member.client_id, &member.client_host, Some(member.rebalance_timeout_ms))
             });
@@ -111,6 +125,7 @@ impl DecisionContext<'_> {
     pub(crate) fn resume_streams(&mut self, group_id: &Str, group: &StreamsGroup) {
         for (id, member) in &group.members {
             self.restart_streams_session(group_id, id);
+            // The member was revoking tasks under the previous coordinator, and gets a full rebalance timeout again.
             if member.assignment.progress == Progress::UnrevokedTasks {
                 let timer = Timer::StreamsRevocation { group: group_id.clone(), member: id.clone() };
                 self.soft.timers.schedule(timer, self.now.after_ms(member.metadata.rebalance_timeout_ms.into()));
@@ -118,6 +133,7 @@ impl DecisionContext<'_> {
         }
     }
 
+    /// Gives the member a full session timeout from now. The timer replaces its earlier one.
     pub(super) fn restart_streams_session(&mut self, group_id: &Str, member_id: &Str) {
         let timeout_ms = self.soft.options.of_streams_group(group_id).session_timeout_ms;
         let timer = Timer::StreamsSession { group: group_id.clone(), member: member_id.clone() };

@@ -44,6 +44,7 @@ pub struct StreamsMemberDescription {
 
 impl DecisionContext<'_> {
     pub(crate) fn describe_streams(&mut self, ticket: Ticket, group_id: &str) {
+        // The draft is never committed. It serves as a lookup that has the errors for a missing group or another type.
         let described = match self.streams_draft(group_id) {
             Ok(draft) => Ok(self.streams_description(&draft.group)),
             Err(refusal) => Err((refusal.code, refusal.message.map(Str::from))),
@@ -53,6 +54,8 @@ impl DecisionContext<'_> {
 
     fn streams_description(&self, group: &StreamsGroup) -> StreamsGroupDescription {
         let mut subtopologies = group.topology.subtopologies.clone();
+        // The plan derives the partition counts of the internal topics from the cluster's current topics. It fails if,
+        // for example, a source topic is missing, and the counts then stay as the member sent them.
         if let Ok(plan) = group.topology.plan(&self.soft.topics).result {
             let internal = subtopologies.iter_mut();
             for topic in internal.flat_map(|subtopology| {
@@ -61,6 +64,7 @@ impl DecisionContext<'_> {
                 topic.partitions = plan.partitions.get(&topic.name).copied().unwrap_or(topic.partitions);
             }
         }
+
         let members = group.members.iter().map(|(id, member)| StreamsMemberDescription {
             member_id: id.clone(),
             epoch: member.assignment.epoch,
@@ -68,6 +72,7 @@ impl DecisionContext<'_> {
             tasks: member.assignment.tasks.clone(),
             target: group.targets.get(id).map(|target| TaskSets::clone(target)).unwrap_or_default(),
         });
+
         StreamsGroupDescription {
             state: group.state(),
             epoch: group.epoch,

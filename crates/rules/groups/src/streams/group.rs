@@ -57,6 +57,7 @@ impl StreamsGroupState {
 /// What a group epoch depends on besides the members. A change starts a new epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Basis {
+    /// A hash of the current metadata of the topology's topics, which shows when one of them changes.
     pub(super) metadata_hash: i64,
     /// The topology's epoch, if it can run on the current topics.
     pub(super) validated_epoch: Option<i32>,
@@ -73,6 +74,7 @@ impl Basis {
         }
     }
 
+    /// The group's metadata record for this group epoch.
     pub(super) fn to_entry(self, epoch: i32) -> Entry {
         let key = Str::from_static(STANDBY_REPLICAS);
         let value = self.standby_replicas.to_string().into();
@@ -148,12 +150,16 @@ impl StreamsGroup {
     }
 
     /// The partitions that its active tasks read. A topic can have fewer partitions than its subtopology has tasks.
+    /// Each is a topic name and a partition number.
     pub(crate) fn active_inputs(&self) -> Vec<(&Str, i32)> {
+        // The task numbers of each subtopology. Task n reads partition n of each input topic of its subtopology.
         let mut tasks: BTreeMap<&Str, Vec<i32>> = BTreeMap::new();
         for (subtopology, number) in self.members.values().flat_map(|member| &member.assignment.tasks.active) {
             tasks.entry(subtopology).or_default().push(*number);
         }
+
         let mut inputs = Vec::new();
+        // `readers` are the ids of the subtopologies that read the topic.
         for (topic, readers) in &self.topology.readers {
             inputs
                 .extend(readers.iter().filter_map(|reader| tasks.get(reader)).flatten().map(|number| (topic, *number)));
@@ -163,13 +169,18 @@ impl StreamsGroup {
 
     /// Identifies the endpoint information. Clients only compare it for equality. It is a hash and not a counter, so
     /// that it needs no record and a new coordinator does not reuse a value for other information.
+    /// The endpoint information tells clients which partitions are at which host and port, for interactive queries.
     pub(super) fn endpoint_epoch(&self) -> i32 {
         match self.endpoint_hash {
+            // No member has an endpoint.
             0 => 0,
+            // The partitions also depend on the topics, so their hash is mixed in. The shift leaves 31 bits, so the
+            // epoch is never negative.
             hash => ((hash ^ self.basis.metadata_hash as u64) >> 33) as i32,
         }
     }
 
+    /// Applies one record of this group. An entry with the value `None` is a tombstone.
     pub(crate) fn apply(&mut self, record: &StreamsRecord) {
         match &record.entry {
             Entry::Group(Some(value)) => (self.epoch, self.basis) = (value.epoch, Basis::from_value(value)),
@@ -182,11 +193,13 @@ impl StreamsGroup {
                     value.as_ref().map_or((0, 0), |value| (value.assignment_epoch, value.assignment_timestamp));
             }
             Entry::Target(id, value) => self.set_target(id, value.as_ref().map(TaskSets::from_target)),
+            // `detached` copies the texts, so that the member does not keep a request or a log buffer alive.
             Entry::Member(id, Some(value)) => self.update(id, |member| member.metadata = member::detached(value)),
             Entry::Member(id, None) => drop(self.take_member(id)),
             Entry::Assignment(id, Some(value)) => {
                 self.update(id, |member| member.assignment = Assignment::from_value(value))
             }
+            // `update` would create a missing member, which a tombstone must not do.
             Entry::Assignment(id, None) if self.members.contains_key(id) => {
                 self.update(id, |member| member.assignment = Assignment::default());
             }
@@ -194,6 +207,7 @@ impl StreamsGroup {
         }
     }
 
+    /// Removes a member, and its part of the memory total and of the endpoint hash.
     fn take_member(&mut self, id: &Str) -> Option<Arc<Member>> {
         let member = self.members.remove(id)?;
         self.member_bytes -= member.bytes(id);
@@ -201,6 +215,8 @@ impl StreamsGroup {
         Some(member)
     }
 
+    /// Changes a member, and keeps the memory total and the endpoint hash current. A missing member is created, because
+    /// its assignment record may come before its metadata record.
     fn update(&mut self, id: &Str, change: impl FnOnce(&mut Member)) {
         let mut member = self.take_member(id).unwrap_or_default();
         change(Arc::make_mut(&mut member));
@@ -209,6 +225,7 @@ impl StreamsGroup {
         self.members.insert(id.detached(), member);
     }
 
+    /// Replaces a member's tasks in the target assignment. `None` removes its entry.
     fn set_target(&mut self, id: &Str, target: Option<TaskSets>) {
         self.member_bytes -= self.targets.remove(id).map_or(0, |old| id.len() + old.bytes());
         if let Some(target) = target {

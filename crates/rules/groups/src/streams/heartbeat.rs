@@ -2,6 +2,9 @@
 //!
 //! A member that joins with the id of an existing member continues it, with its epoch and tasks. A process that keeps
 //! its member ids therefore gets its tasks back right after a crash.
+//!
+//! A draft is a copy of the group with the records of this heartbeat applied. `self.soft` is the coordinator's
+//! in-memory state. The target is the assignment toward which all members move.
 
 use std::sync::Arc;
 
@@ -28,11 +31,13 @@ use crate::{Answer, GroupRecord, RebalanceReason};
 const INITIAL_EPOCH: i32 = 1;
 
 impl DecisionContext<'_> {
+    /// Handles a heartbeat or a leave, and responds to the request that `ticket` identifies.
     pub(crate) fn streams_heartbeat(&mut self, ticket: Ticket, request: &StreamsHeartbeat) {
         let max_bytes = self.soft.options.max_uncompressed_bytes();
         let topology_bytes = request.topology.as_ref().map_or(0, super::topology::value_bytes);
         if topology_bytes > max_bytes {
-            // The validation has a more specific error.
+            // This only notes the exceeded limit for the operator. Its error code is discarded, because `validate`
+            // rejects the request below with a more specific one.
             crate::batch_size::reject_uncompressed(
                 &self.soft.options,
                 &self.soft.rejections,
@@ -48,34 +53,43 @@ impl DecisionContext<'_> {
         self.answer(ticket, Answer::StreamsHeartbeat(Box::new(result.unwrap_or_else(Into::into))));
     }
 
+    /// Handles a join or an ordinary heartbeat: updates the member and the target, and moves the member one step toward
+    /// its target.
     fn streams_beat(&mut self, request: &StreamsHeartbeat) -> Result<StreamsHeartbeatAnswer, Refusal> {
         let joins = request.member_epoch == JOINS;
         let mut draft = self.open_streams(&request.group_id, joins)?;
         let options = *self.soft.options.of_streams_group(&draft.id);
+        // The id is stored, so it is copied out of the request's buffer.
         let member_id = request.member_id.detached();
 
+        // The predecessor is an absent static member with the same instance id, whose tasks this join takes over.
         let predecessor = static_member::check_instance(&draft.group, request)?;
         if let Some(old) = &predecessor {
             draft.replace_member(old, &member_id);
         }
-        let replaced = accept_topology(&mut draft, request)?;
+        let removed_members = accept_topology(&mut draft, request)?;
 
+        // The plan has the task counts and internal topics that follow from the topology and the cluster's topics. It
+        // is cached in the group's in-memory state.
         let mut live = self.live_streams_group(&draft, &options);
         if !draft.records.is_empty() {
-            // The topology may have changed.
+            // The records so far may have changed the topology, so the cached plan may be outdated.
             live.planned = None;
         }
         let planned =
             live.planned.get_or_insert_with(|| Arc::new(draft.group.topology.plan(&self.soft.topics))).clone();
+        // Other plan errors, such as a missing topic, do not fail the heartbeat. The response reports them as a status.
         if let Err(PlanError::InvalidTopology(message)) = &planned.result {
             return Err(Refusal::new(ErrorCode::StreamsInvalidTopology, message));
         }
 
         let before = update_member(&mut draft, &member_id, request, &planned, &options, &self.soft.rejections)?;
+        // During the initial rebalance delay, the group waits for more members before it computes a target.
         let is_delayed = self.now.monotonic < live.delayed_until;
         if !is_delayed {
             draft.update_target(&planned, &options, self.now.wall_ms);
         }
+        // `owned` are the tasks that the member reports. `None` as the result means that its assignment stays as it is.
         let next = reconcile::next(&draft.group, &member_id, request.owned.as_ref())?;
         if let Some(next) = next {
             draft.write(Entry::Assignment(member_id.clone(), Some(next.to_value())));
@@ -83,6 +97,7 @@ impl DecisionContext<'_> {
 
         let group_id = draft.id.clone();
         let group = draft.group.clone();
+        // A group that has just changed gets short heartbeat intervals for a while.
         if !draft.records.is_empty() {
             live.recent_change.note(self.now);
         }
@@ -90,15 +105,17 @@ impl DecisionContext<'_> {
             live.shutdown_by.get_or_insert_with(|| member_id.clone());
         }
 
+        // The commit can fail at a size or memory limit, so the timers and the in-memory state change only after it.
         self.commit_streams(draft, joins)?;
-        // An empty classic group of this id is converted.
+        // If the join has converted an empty classic group of this id, this drops that group's state and timers.
         self.drop_soft_state(&group_id);
-        for gone in replaced.iter().chain(&predecessor) {
+        for gone in removed_members.iter().chain(&predecessor) {
             self.cancel_streams_timers(&group_id, gone);
         }
         let member = group.members.get(&member_id).cloned().unwrap_or_default();
         self.restart_streams_timers(&group_id, &member_id, &before.assignment, &member);
 
+        // `holding` is set if this client may get a shorter heartbeat interval than the configured one.
         let outcome = Outcome {
             request,
             group: &group,
@@ -111,9 +128,11 @@ impl DecisionContext<'_> {
         };
         let response = outcome.response(&before.assignment, &options, self.now);
 
-        for gone in replaced.iter().chain(&predecessor) {
+        for gone in removed_members.iter().chain(&predecessor) {
             live.delivered_with.remove(gone);
         }
+        // A member that later sends a new epoch must have received the tasks that came with it. An unchanged epoch
+        // proves nothing, so the entry is then removed.
         if response.tasks.is_some() && response.member_epoch != request.member_epoch {
             live.delivered_with.insert(member_id, response.member_epoch);
         } else if response.tasks.is_some() {
@@ -125,23 +144,30 @@ impl DecisionContext<'_> {
 
     /// A draft of the group. A join creates it, or converts an empty classic group and keeps its offsets.
     fn open_streams(&self, group_id: &Str, joins: bool) -> Result<Draft, Refusal> {
+        // A large group is deleted in several steps. The client retries after this error, and by then the group is
+        // gone.
         if self.soft.is_being_deleted(group_id) {
             return Err(ErrorCode::CoordinatorLoadInProgress.into());
         }
+
         let is_other_type = self.consumer_group(group_id).is_some() || self.share_group(group_id).is_some();
+        // This returns the existing streams group, or else GROUP_ID_NOT_FOUND.
         if !joins || self.streams_group(group_id).is_some() || is_other_type {
             return self.streams_draft(group_id);
         }
+
         let mut draft = Draft::new(group_id.detached(), StreamsGroup::default());
         if self.soft.groups.get(group_id).is_some_and(|classic| classic.state() != GroupState::Empty) {
             let message = format!("Group {group_id} is a classic group with members. Stop them before you convert it.");
             return Err(Refusal::new(ErrorCode::GroupIdNotFound, message));
         } else if self.has_group(group_id) {
+            // The empty classic group's record is deleted. Its offsets have their own records, and stay.
             draft.records.push(GroupRecord::group_tombstone(&draft.id));
         } else if !self.has_capacity_for_group() {
             return Err(ErrorCode::PolicyViolation.into());
         }
-        draft.write(Entry::target_epoch(INITIAL_EPOCH, 0));
+        let never_computed_ms = 0;
+        draft.write(Entry::target_epoch(INITIAL_EPOCH, never_computed_ms));
         Ok(draft)
     }
 
@@ -154,12 +180,16 @@ impl DecisionContext<'_> {
         self.soft.streams.get(&draft.id).cloned().unwrap_or_default()
     }
 
+    /// Restarts the member's session, and keeps the revocation timer running while the member must revoke tasks.
+    /// `before` is its assignment before this heartbeat.
     fn restart_streams_timers(&mut self, group_id: &Str, member_id: &Str, before: &Assignment, member: &Member) {
         self.restart_streams_session(group_id, member_id);
         let timer = Timer::StreamsRevocation { group: group_id.clone(), member: member_id.clone() };
         if member.assignment.progress != Progress::UnrevokedTasks {
             self.soft.timers.cancel(timer);
         } else if before.revoking != member.assignment.revoking {
+            // Only another set of tasks restarts the timer, so that heartbeats alone cannot extend the rebalance
+            // timeout.
             self.soft.timers.schedule(timer, self.now.after_ms(member.metadata.rebalance_timeout_ms.into()));
         }
     }
@@ -172,15 +202,19 @@ fn accept_topology(draft: &mut Draft, request: &StreamsHeartbeat) -> Result<Vec<
     let group = &draft.group;
     let is_stale = !group.is_empty() && value.epoch < group.topology.epoch;
     let topology = Topology::from_value(value);
+    // A member with an older topology joins without storing it, and gets the status STALE_TOPOLOGY. A new group, which
+    // has epoch 0, stores even a topology that equals its default.
     if is_stale || (group.epoch > 0 && topology == *group.topology) {
         return Ok(Vec::new());
     }
 
+    // Only the settings of internal topics differ, so the members can keep their tasks.
     if topology.has_same_tasks(&group.topology) {
         draft.write(Entry::Topology(Some(value.clone())));
         return Ok(Vec::new());
     }
 
+    // The join is a restart if its member id is known and all members belong to its process.
     let is_restart = group.members.contains_key(&request.member_id)
         && group.members.values().all(|member| Some(&member.metadata.process_id) == request.process_id.as_ref());
     if !group.is_empty() && !is_restart {
@@ -212,6 +246,7 @@ fn update_member(
         Some(member) => check_epoch(&member.assignment, request)?,
         None if request.member_epoch != JOINS => return Err(unknown_member(request)),
         None if draft.group.len() >= options.max_group_size => {
+            // Notes the exceeded limit for the operator. The 0 means that the size which the group needs is unknown.
             rejections.note_for(&limits::STREAMS_MEMBERS, &draft.id, 0);
             let message = format!("The streams group has reached its maximum of {} members.", options.max_group_size);
             return Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message));
@@ -222,17 +257,20 @@ fn update_member(
     let is_new = known.is_none();
     let before = known.unwrap_or_default();
     let metadata = request.metadata(&before.metadata);
-    let has_moved = metadata.process_id != before.metadata.process_id;
+    // Members of one process share their local state, so the assignor must know about another process id.
+    let has_new_process = metadata.process_id != before.metadata.process_id;
     if is_new || metadata != before.metadata {
         draft.write(Entry::Member(member_id.clone(), Some(metadata)));
     }
 
+    // The basis is what a group epoch depends on besides the members. `ready` is `None` while a topic is missing or has
+    // the wrong partition count.
     let basis = Basis {
         metadata_hash: planned.metadata_hash,
         validated_epoch: planned.ready().map(|_| draft.group.topology.epoch),
         standby_replicas: options.standby_replicas,
     };
-    if is_new || has_moved {
+    if is_new || has_new_process {
         draft.bump_epoch(basis, RebalanceReason::Joined, member_id);
     } else if basis.standby_replicas != draft.group.basis.standby_replicas {
         draft.bump_epoch(basis, RebalanceReason::StandbysChanged, member_id);
@@ -249,9 +287,11 @@ pub(super) fn unknown_member(request: &StreamsHeartbeat) -> Refusal {
 }
 
 /// The previous epoch is accepted from a member that owns only assigned tasks: it probably missed the last response.
+/// Any other epoch than the current one or that of a join fences the member.
 fn check_epoch(assignment: &Assignment, request: &StreamsHeartbeat) -> Result<(), Refusal> {
     let received = request.member_epoch;
     let tasks = &assignment.tasks;
+    // A standby that is active in the assignment counts as assigned, because the missed response may have promoted it.
     let owns_no_more = request.owned.as_ref().is_some_and(|owned| {
         owned.active.is_subset(&tasks.active)
             && owned.standby.iter().all(|task| tasks.standby.contains(task) || tasks.active.contains(task))

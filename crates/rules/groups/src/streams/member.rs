@@ -48,6 +48,7 @@ macro_rules! write_tasks {
     };
 }
 
+/// One task for each partition. The id is copied, so that the tasks do not keep the record's buffer alive.
 fn tasks_of<'a>(subtopology: &Str, partitions: &'a [i32]) -> impl Iterator<Item = Task> + use<'a> {
     let subtopology = subtopology.detached();
     partitions.iter().map(move |&partition| (subtopology.clone(), partition))
@@ -57,6 +58,7 @@ impl TaskSets {
     /// Groups tasks as the protocol lists them: each subtopology id with its partitions.
     pub fn by_subtopology(tasks: &BTreeSet<Task>) -> Vec<(Str, Vec<i32>)> {
         let mut lists: Vec<(Str, Vec<i32>)> = Vec::new();
+        // The set is sorted, so the tasks of one subtopology are adjacent.
         for (id, partition) in tasks {
             match lists.last_mut() {
                 Some((last, partitions)) if last == id => partitions.push(*partition),
@@ -79,6 +81,7 @@ impl TaskSets {
         (self.active.len() + self.standby.len()) * TASK_BYTES
     }
 
+    /// Reads a member's part of the target assignment, which is the assignment toward which all members move.
     pub(super) fn from_target(value: &TargetValue) -> TaskSets {
         TaskSets { active: read_tasks!(value.active_tasks), standby: read_tasks!(value.standby_tasks) }
     }
@@ -124,10 +127,12 @@ impl Assignment {
         self.progress == Progress::Stable && self.epoch == target_epoch
     }
 
+    /// Whether the member may run this task, which includes one that it is still revoking.
     pub(super) fn has_active(&self, task: &Task) -> bool {
         self.tasks.active.contains(task) || self.revoking.active.contains(task)
     }
 
+    /// The same for a standby task.
     pub(super) fn has_standby(&self, task: &Task) -> bool {
         self.tasks.standby.contains(task) || self.revoking.standby.contains(task)
     }
@@ -137,10 +142,11 @@ impl Assignment {
             value.active_tasks.iter().map(|task| (&task.subtopology_id, &task.partitions, &task.assignment_epochs));
         let revoking = value.active_tasks_pending_revocation.iter();
         let revoking = revoking.map(|tasks| (&tasks.subtopology_id, &tasks.partitions, &tasks.assignment_epochs));
-        // Kafka 4.1 wrote no assignment epochs.
+        // Kafka 4.1 wrote no assignment epochs. A task without one counts as assigned in the member's current epoch.
         let assigned_at = assigned.chain(revoking).flat_map(|(id, partitions, epochs)| {
             tasks_of(id, partitions).zip(epochs.iter().flatten().copied().chain(std::iter::repeat(value.member_epoch)))
         });
+
         let known = [Progress::Stable, Progress::UnrevokedTasks, Progress::UnreleasedTasks];
         Assignment {
             epoch: value.member_epoch,
@@ -169,6 +175,8 @@ impl Assignment {
             ),
             ..Default::default()
         };
+
+        // Each list of active tasks also stores the epoch at which each of its partitions was assigned.
         let epochs = |id: &Str, partitions: &[i32]| {
             let epoch = |task| self.assigned_at.get(&task).copied().unwrap_or(self.epoch);
             Some(tasks_of(id, partitions).map(epoch).collect())
@@ -191,6 +199,7 @@ pub(super) struct Member {
 }
 
 impl Member {
+    /// The member's estimated memory, which counts toward the memory limit of members.
     pub(super) fn bytes(&self, id: &str) -> usize {
         let Assignment { tasks, revoking, assigned_at, .. } = &self.assignment;
         let tasks = tasks.bytes() + revoking.bytes() + assigned_at.len() * TASK_BYTES;
@@ -198,6 +207,7 @@ impl Member {
     }
 
     /// Changes whenever this member's part of the endpoint information does. It is 0 without an endpoint.
+    /// That information tells clients which tasks are at which host and port, for interactive queries.
     pub(super) fn endpoint_hash(&self) -> u64 {
         let Some(endpoint) = &self.metadata.user_endpoint else { return 0 };
         let mut hasher = DefaultHasher::new();
@@ -212,11 +222,13 @@ pub(super) fn metadata_bytes(value: &StreamsGroupMemberMetadataValue) -> usize {
     let texts = [&value.client_id, &value.client_host, &value.process_id].into_iter();
     let texts = texts.chain(&value.instance_id).chain(&value.rack_id).chain(host);
     let tags = value.client_tags.iter().map(|tag| TAG_BYTES + tag.key.len() + tag.value.len());
+    // The 4 bytes allow for the length prefix of each text.
     texts.map(|text| text.len() + 4).chain(tags).sum()
 }
 
 /// A copy that does not keep the buffer of a request or of the log alive.
 pub(super) fn detached(value: &StreamsGroupMemberMetadataValue) -> StreamsGroupMemberMetadataValue {
+    // Unknown tagged fields are slices of that buffer too, so they are dropped.
     let mut value = StreamsGroupMemberMetadataValue { unknown_tags: Default::default(), ..value.clone() };
     let texts = [&mut value.client_id, &mut value.client_host, &mut value.process_id];
     for text in texts.into_iter().chain(&mut value.instance_id).chain(&mut value.rack_id) {

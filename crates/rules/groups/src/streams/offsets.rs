@@ -23,23 +23,32 @@ pub(crate) struct TasksSince {
 
 impl TasksSince {
     /// Whether one of the tasks reads this partition.
+    /// Only then may the member commit its offset.
     pub(crate) fn admits(&self, topic: &str, partition: i32) -> bool {
+        // `readers` has the ids of the subtopologies that read a topic. A task is such an id with a partition, and
+        // `assigned_at` has the member epoch at which the member got it.
         let assigned_at = |id: &Str| self.member.assignment.assigned_at.get(&(id.clone(), partition));
         self.topology.readers.get(topic).into_iter().flatten().filter_map(assigned_at).any(|&at| at <= self.epoch)
     }
 }
 
 impl StreamsGroup {
-    /// Checks a commit. `Some` limits it to the partitions of those tasks.
+    /// Checks a commit. `Ok(None)` accepts it for all partitions. `Ok(Some)` accepts it only for the partitions of the
+    /// returned tasks, because it has an older member epoch.
     pub(crate) fn check_commit(&self, command: &CommitOffsets) -> Result<Option<TasksSince>, ErrorCode> {
+        // The request's generation field carries the member epoch.
         let epoch = command.generation;
         let is_transactional = command.transaction.is_some();
         // Old producers commit in transactions without a member id.
         let is_anonymous = epoch == -1 && command.member_id.is_empty() && command.instance_id.is_none();
+        // A negative epoch comes from a client that is not a member, such as an admin tool. It may commit while the
+        // group is empty.
         if (epoch < 0 && self.is_empty()) || (is_transactional && is_anonymous) {
             return Ok(None);
         }
+
         let member = self.members.get(&command.member_id).ok_or(ErrorCode::UnknownMemberId)?;
+        // `reports_missing_group` is set from OffsetCommit version 9 on, so it stands for the request's version here.
         if !is_transactional && !command.reports_missing_group {
             // Versions before 9 do not have STALE_MEMBER_EPOCH.
             return Err(ErrorCode::UnsupportedVersion);

@@ -27,6 +27,7 @@ pub struct StreamsRecord {
     pub(super) entry: Entry,
 }
 
+/// The key and the value of a record, without the group id. A `Str` is a member id.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Entry {
     Group(Option<StreamsGroupMetadataValue>),
@@ -75,6 +76,7 @@ impl StreamsRecord {
         matches!(self.entry, Entry::Group(None))
     }
 
+    /// Whether it writes the group's metadata, which happens once for each new group epoch.
     pub(crate) fn starts_epoch(&self) -> bool {
         matches!(self.entry, Entry::Group(Some(_)))
     }
@@ -82,6 +84,7 @@ impl StreamsRecord {
     /// An upper estimate of its size, without the frame of a record.
     pub(crate) fn estimated_bytes(&self) -> usize {
         let entry = match &self.entry {
+            // These values have only a few numbers and at most one short config, so a constant stands for their size.
             Entry::Group(_) | Entry::TargetEpoch(_) => 2 * LIST_BYTES,
             Entry::Topology(value) => value.as_ref().map_or(0, topology::value_bytes),
             Entry::Member(id, value) => id.len() + value.as_ref().map_or(0, member::metadata_bytes),
@@ -89,6 +92,8 @@ impl StreamsRecord {
                 id.len() + value.as_ref().map_or(0, |target| list_bytes!(1; target.active_tasks, target.standby_tasks))
             }
             Entry::Assignment(id, value) => {
+                // An active task takes two numbers: its partition and the epoch at which it was assigned. A standby
+                // takes one.
                 let lists = |assignment: &StreamsGroupCurrentMemberAssignmentValue| {
                     list_bytes!(2; assignment.active_tasks, assignment.active_tasks_pending_revocation)
                         + list_bytes!(1; assignment.standby_tasks, assignment.standby_tasks_pending_revocation)
@@ -112,6 +117,7 @@ impl StreamsRecord {
             }
             _ => return Ok(None),
         };
+        // `detached` copies the id, so that the record does not keep the log's buffer alive.
         Ok(Some(StreamsRecord { group: group.detached(), entry }))
     }
 

@@ -14,7 +14,7 @@ pub(super) const JOINS: i32 = 0;
 pub(super) const LEAVES: i32 = -1;
 /// The member epoch of a static member that will return.
 pub(super) const LEAVES_TEMPORARILY: i32 = -2;
-/// Clients allow 249 characters.
+/// Clients allow 249 characters, so this limit rejects no valid instance id.
 const MAX_INSTANCE_ID_BYTES: usize = 1024;
 
 /// StreamsGroupHeartbeat (88). `None` means unchanged since the last heartbeat.
@@ -55,8 +55,11 @@ pub struct StreamsHeartbeat {
 }
 
 impl StreamsHeartbeat {
+    /// Fails with INVALID_REQUEST for the first rule that the request violates, or else with STREAMS_INVALID_TOPOLOGY
+    /// if its topology is invalid.
     pub(super) fn validate(&self, max_topology_bytes: usize) -> Result<(), Refusal> {
         let joins = self.member_epoch == JOINS;
+        // The ids are part of record keys, whose strings have an int16 length.
         let is_too_long = |id: &Str| id.len() > i16::MAX as usize;
         let violations = [
             (self.member_id.trim().is_empty(), "MemberId can't be empty."),
@@ -82,6 +85,7 @@ impl StreamsHeartbeat {
         if let Some((_, message)) = violations.into_iter().find(|(is_violated, _)| *is_violated) {
             return Err(Refusal::new(ErrorCode::InvalidRequest, message));
         }
+
         let checked = self.topology.as_ref().map_or(Ok(()), |value| topology::validate(value, max_topology_bytes));
         checked.map_err(|message| Refusal::new(ErrorCode::StreamsInvalidTopology, message))
     }

@@ -80,28 +80,37 @@ pub(super) struct Outcome<'a> {
     pub(super) request: &'a StreamsHeartbeat,
     pub(super) group: &'a StreamsGroup,
     pub(super) member: &'a Member,
+    /// The task counts and missing internal topics that follow from the topology, or why it cannot run.
     pub(super) planned: &'a Planned,
+    /// The group's in-memory state.
     pub(super) live: &'a LiveStreamsGroup,
     pub(super) topics: &'a Topics,
     /// The initial rebalance delay has not ended.
     pub(super) is_delayed: bool,
+    /// Set if this client may get a shorter heartbeat interval than the configured one: it is `vltava-client`, or the
+    /// group has `vltava.heartbeat.hold.ms`.
     pub(super) holding: Option<Holding>,
 }
 
 impl Outcome<'_> {
+    /// Builds the response. `before` is the member's assignment before this heartbeat. Tasks and endpoints are included
+    /// only if the member may lack them.
     pub(super) fn response(&self, before: &Assignment, options: &StreamsOptions, now: Now) -> StreamsHeartbeatAnswer {
         let request = self.request;
         let assignment = &self.member.assignment;
         let joins = request.member_epoch == JOINS;
-        // A member that reports other tasks or an old epoch may have missed a response.
-        let has_tasks = self.live.delivered_with.get(&request.member_id) == Some(&request.member_epoch);
+        // A member that reports other tasks or an old epoch may have missed a response, so it gets its tasks again.
+        // It has certainly received them if it sends the epoch that came in one response with them.
+        let has_received_tasks = self.live.delivered_with.get(&request.member_id) == Some(&request.member_epoch);
         let sends_tasks = joins
             || assignment.tasks != before.tasks
             || request.member_epoch != before.epoch
-            || (!has_tasks && request.owned.as_ref().is_some_and(|owned| *owned != assignment.tasks));
+            || (!has_received_tasks && request.owned.as_ref().is_some_and(|owned| *owned != assignment.tasks));
+
         let endpoint_epoch = self.group.endpoint_epoch();
-        // Epoch 0 means that no member has an endpoint.
+        // Epoch 0 means that no member has an endpoint, so a join then has nothing to receive.
         let sends_endpoints = request.endpoint_epoch != endpoint_epoch || (joins && endpoint_epoch != 0);
+
         StreamsHeartbeatAnswer {
             member_id: request.member_id.clone(),
             member_epoch: assignment.epoch,
@@ -115,17 +124,22 @@ impl Outcome<'_> {
         }
     }
 
+    /// The time until the member's next heartbeat. It is short while the group changes, because a rebalance advances
+    /// only with heartbeats. Larger groups get longer short intervals.
     fn interval_ms(&self, configured_ms: i32, now: Now) -> i32 {
-        // Java stops after two intervals without its source topics, so that interval must not be short.
+        // The Java client stops after two intervals without its source topics. So the interval is not shortened while
+        // the plan has an error.
         let Some(holding) = self.holding.filter(|_| self.planned.result.is_ok()) else { return configured_ms };
 
         let members = self.group.len();
         if matches!(self.group.state(), StreamsGroupState::Assigning | StreamsGroupState::Reconciling) {
             return holding.short_interval_ms(configured_ms, members);
         }
+        // The interval stays short for a while after the last change.
         self.live.recent_change.interval_ms(now, Some(holding), configured_ms, members)
     }
 
+    /// The conditions that hold for this member, each with its description.
     fn statuses(&self) -> Vec<(StreamsStatus, String)> {
         let mut statuses = Vec::new();
         let own = self.member.metadata.topology_epoch;
@@ -145,6 +159,8 @@ impl Outcome<'_> {
                 let detail = format!("Source topics {} are missing.", some_of(names.iter().collect()));
                 statuses.push((StreamsStatus::MissingSourceTopics, detail));
             }
+            // An invalid topology has already failed the heartbeat, so the remaining errors concern partition counts.
+            // The text is limited, because every response repeats it.
             Err(error) => {
                 let detail = error.to_string().chars().take(MAX_NAMES * types::MAX_TOPIC_NAME_LENGTH).collect();
                 statuses.push((StreamsStatus::IncorrectlyPartitionedTopics, detail));
@@ -152,11 +168,13 @@ impl Outcome<'_> {
         }
 
         if let Some(member_id) = &self.live.shutdown_by {
+            // The member chose its id, so it is shortened. The maximum length of a topic name serves as the limit.
             let member_id: String = member_id.chars().take(types::MAX_TOPIC_NAME_LENGTH).collect();
             let detail = format!("Member {member_id} had a fatal error and requested the shutdown of the application.");
             statuses.push((StreamsStatus::ShutdownApplication, detail));
         }
 
+        // The target assignment is older than the group epoch, so one of the two delays is still running.
         if self.group.epoch > self.group.target_epoch {
             let key = if self.is_delayed { "initial.rebalance.delay.ms" } else { "assignment.interval.ms" };
             statuses.push((StreamsStatus::AssignmentDelayed, format!("The assignment waits for streams.{key}.")));
@@ -165,9 +183,11 @@ impl Outcome<'_> {
         statuses
     }
 
+    /// The input partitions at each host and port, by which clients route interactive queries.
     fn endpoints(&self) -> BTreeMap<(Str, u16), EndpointPartitions> {
         let mut endpoints: BTreeMap<(Str, u16), EndpointPartitions> = BTreeMap::new();
         let inputs = self.input_counts();
+        // Task n reads partition n of each input topic of its subtopology, unless that topic has fewer partitions.
         let add = |topics: &mut BTreeMap<Str, BTreeSet<i32>>, tasks: &BTreeSet<Task>| {
             for (id, partition) in tasks {
                 for (topic, _) in inputs.get(id.as_str()).into_iter().flatten().filter(|(_, count)| partition < count) {
@@ -175,6 +195,7 @@ impl Outcome<'_> {
                 }
             }
         };
+
         for member in self.group.members.values() {
             let Some(endpoint) = &member.metadata.user_endpoint else { continue };
             let partitions = endpoints.entry((endpoint.host.clone(), endpoint.port)).or_default();
@@ -196,6 +217,7 @@ impl Outcome<'_> {
     }
 }
 
+/// Lists the first `MAX_NAMES` names, and the number of the others.
 fn some_of(names: Vec<&String>) -> String {
     let shown: Vec<&str> = names.iter().take(MAX_NAMES).map(|name| name.as_str()).collect();
     match names.len() - shown.len() {

@@ -20,14 +20,18 @@ pub(super) fn check_instance(group: &StreamsGroup, request: &StreamsHeartbeat) -
     if sender.is_some_and(|member| member.metadata.instance_id == request.instance_id) {
         return Ok(None);
     }
+
     let joins = request.member_epoch == JOINS;
     let Some((id, owner)) = group.members.iter().find(|(_, member)| member.metadata.instance_id == request.instance_id)
     else {
+        // No member has this instance id, so only a join can use it.
         return if joins { Ok(None) } else { Err(unknown_member(request)) };
     };
+    // A new member id replaces the owner only if the owner has left temporarily, with epoch -2.
     if joins && sender.is_none() && owner.assignment.epoch == LEAVES_TEMPORARILY {
         return Ok(Some(id.clone()));
     }
+
     let code = if joins { ErrorCode::UnreleasedInstanceId } else { ErrorCode::FencedInstanceId };
     Err(Refusal::new(
         code,
@@ -39,6 +43,8 @@ impl Draft {
     /// Marks a member as absent, and frees the tasks that it was revoking.
     pub(super) fn suspend_member(&mut self, id: &Str) {
         let tasks = self.group.members.get(id).map(|member| member.assignment.tasks.clone()).unwrap_or_default();
+        // Epoch 0 is before every member epoch, so the member that takes over can commit offsets for these tasks with
+        // any of its epochs.
         let assigned_at = tasks.active.iter().map(|task| (task.clone(), 0)).collect();
         let assignment = Assignment { epoch: LEAVES_TEMPORARILY, tasks, assigned_at, ..Default::default() };
         self.write(Entry::Assignment(id.clone(), Some(assignment.to_value())));
@@ -51,6 +57,8 @@ impl Draft {
         for entry in Entry::member_tombstones(old) {
             self.write(entry);
         }
+
+        // The new member starts with the epoch of a join. The rest of its heartbeat gives it the target's epoch.
         let assignment = Assignment { epoch: JOINS, previous_epoch: JOINS, ..member.assignment.clone() };
         self.write(Entry::Member(new.clone(), Some(member.metadata.clone())));
         self.write(Entry::Target(new.clone(), Some(target.to_target())));

@@ -14,22 +14,29 @@ use super::topology::Planned;
 
 impl Draft {
     /// Brings the target to the group epoch. A group that runs no task does not wait for the assignment interval.
+    /// The target is the assignment toward which all members move. `planned` has the task counts of the topology.
     pub(super) fn update_target(&mut self, planned: &Planned, options: &StreamsOptions, wall_ms: i64) {
         let group = &self.group;
         if group.epoch <= group.target_epoch {
             return;
         }
+
         let age_ms = wall_ms.saturating_sub(group.target_timestamp);
+        // The range excludes a negative age, so a wall clock that went back does not delay the assignment.
         let is_recent = (0..i64::from(options.assignment_interval_ms)).contains(&age_ms);
         if is_recent && group.targets.values().any(|target| !target.is_empty()) {
             return;
         }
+
         let targets = match planned.ready() {
             Some(plan) => assign(group, plan, options.standby_replicas),
+            // A topic is missing or has the wrong partition count, so no member gets a task.
             None => vec![TaskSets::default(); group.len()],
         };
+
         let ids: Vec<Str> = group.members.keys().cloned().collect();
         for (id, target) in ids.into_iter().zip(targets) {
+            // Only a changed target needs a record.
             if self.group.targets.get(&id).is_none_or(|old| **old != target) {
                 self.write(Entry::Target(id, Some(target.to_target())));
             }
@@ -40,12 +47,16 @@ impl Draft {
 
 /// The targets of all members, in the order of their ids.
 fn assign(group: &StreamsGroup, plan: &Plan, standby_replicas: usize) -> Vec<TaskSets> {
+    // The assignor identifies a subtopology by its index. `indexed` converts tasks to that form and drops those that
+    // the topology lacks, and `named` converts them back.
     let ids: Vec<Str> = group.topology.subtopologies.iter().map(|subtopology| Str::from(&subtopology.id)).collect();
     let indexes: BTreeMap<&Str, usize> = ids.iter().zip(0..).collect();
     let indexed = |tasks: &BTreeSet<Task>| {
         let task_id = |(id, partition): &Task| Some(TaskId { subtopology: *indexes.get(id)?, partition: *partition });
         tasks.iter().filter_map(task_id).collect()
     };
+
+    // The assignor is sticky: it keeps tasks with the members that had them in the previous target.
     let members = group.members.iter().map(|(id, member)| {
         let previous = group
             .targets
@@ -53,6 +64,7 @@ fn assign(group: &StreamsGroup, plan: &Plan, standby_replicas: usize) -> Vec<Tas
             .map(|target| Assignment { active: indexed(&target.active), standby: indexed(&target.standby) });
         Member { process_id: member.metadata.process_id.to_string(), previous: previous.unwrap_or_default() }
     });
+
     let named = |tasks: BTreeSet<TaskId>| {
         tasks.into_iter().map(|task| (ids[task.subtopology].clone(), task.partition)).collect()
     };

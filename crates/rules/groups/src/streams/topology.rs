@@ -36,7 +36,9 @@ pub(super) struct Topology {
 /// A topology applied to the cluster's topics.
 #[derive(Debug)]
 pub(super) struct Planned {
+    /// A hash of the current metadata of the topology's topics. A change starts a new group epoch.
     pub(super) metadata_hash: i64,
+    /// The task counts and the internal topics, or why the topology cannot run on these topics.
     pub(super) result: Result<Plan, PlanError>,
 }
 
@@ -67,6 +69,7 @@ macro_rules! internal_topics {
 }
 
 impl Topology {
+    /// Reads a topology's record, builds the two indexes `readers` and `topics`, and estimates the memory.
     pub(super) fn from_value(value: &StreamsGroupTopologyValue) -> Topology {
         let mut topology = Topology { epoch: value.epoch, ..Topology::default() };
         for stored in &value.subtopologies {
@@ -77,11 +80,12 @@ impl Topology {
             }
             let changelogs = subtopology.changelog_topics.iter().map(|topic| &topic.name);
             topology.topics.extend(inputs(&subtopology).chain(changelogs).map(Str::from));
+            // The record has only indexes for copartition groups, but memory has a name for each entry.
             topology.bytes +=
                 subtopology.copartition_groups.iter().flatten().map(|topic| ITEM_BYTES + topic.len()).sum::<usize>();
             topology.subtopologies.push(subtopology);
         }
-        // A name is in the subtopology, in the two indexes and in the plan.
+        // A name is held four times: in the subtopology, in the two indexes and in the plan.
         topology.bytes += 4 * size(value, ITEM_BYTES);
         topology
     }
@@ -100,6 +104,7 @@ impl Topology {
             && self.subtopologies.iter().map(without_settings).eq(other.subtopologies.iter().map(without_settings))
     }
 
+    /// Derives the task counts and the internal topics from the partition counts of the cluster's topics.
     pub(super) fn plan(&self, topics: &Topics) -> Planned {
         let result = streams_plan::plan(&self.subtopologies, &|name| topics.topic(name).map(|topic| topic.partitions));
         let result = result.and_then(|plan| match plan.tasks.iter().map(|tasks| i64::from(tasks.count)).sum() {
@@ -131,6 +136,8 @@ fn subtopology(value: &stored::Subtopology) -> Subtopology {
 }
 
 /// The topics of a copartition group; `None` for an index that is out of range.
+/// A copartition group is a set of input topics that must have the same partition count. The record lists them as
+/// indexes into the subtopology's source and repartition topics.
 fn copartitioned<'a>(
     value: &'a stored::Subtopology,
     group: &'a stored::CopartitionGroup,
@@ -142,6 +149,7 @@ fn copartitioned<'a>(
     )
 }
 
+/// All topics that a subtopology reads or writes, including its changelogs.
 fn topic_names(value: &stored::Subtopology) -> impl Iterator<Item = &Str> {
     let repartitioned = value.repartition_source_topics.iter().map(|topic| &topic.name);
     let changelogs = value.state_changelog_topics.iter().map(|topic| &topic.name);
@@ -153,6 +161,7 @@ pub(super) fn value_bytes(value: &StreamsGroupTopologyValue) -> usize {
     size(value, ENCODED_ITEM_BYTES)
 }
 
+/// The bytes of all texts and copartition groups, with an overhead of `item_bytes` for each.
 fn size(value: &StreamsGroupTopologyValue, item_bytes: usize) -> usize {
     let of_subtopology = |subtopology: &stored::Subtopology| {
         let repartition = subtopology.repartition_source_topics.iter().flat_map(|topic| &topic.topic_configs);
@@ -164,6 +173,7 @@ fn size(value: &StreamsGroupTopologyValue, item_bytes: usize) -> usize {
             .chain(configs)
             .chain([&subtopology.subtopology_id])
             .map(|text| item_bytes + text.len());
+        // Each entry of a copartition group is an int16 index, so it takes 2 bytes.
         let groups = subtopology
             .copartition_groups
             .iter()
@@ -216,6 +226,7 @@ fn validate_topics(subtopology: &stored::Subtopology) -> Result<(), String> {
             return Err(format!("A topology cannot use Kafka's internal topic {name}."));
         }
     }
+    // A count of 0 means unspecified. A changelog always gets one partition for each task of its subtopology.
     if let Some(topic) = subtopology.state_changelog_topics.iter().find(|topic| topic.partitions != 0) {
         return Err(format!("Changelog topic {} must not have a partition count.", topic.name));
     }

@@ -42,20 +42,23 @@ pub struct DeleteAcls {
     pub filters: Vec<AclFilter>,
 }
 
+/// Returns one result for each ACL. `draft` collects the records of this request, and its image includes them at once,
+/// so an ACL that the request repeats is written only once.
 pub(super) fn create(draft: &mut Draft<'_>, command: CreateAcls) -> Vec<Result<(), Refusal>> {
     let mut random = Random::new(command.seed);
     let entry_count = command.acls.len();
     let mut results = Vec::with_capacity(entry_count);
-    let before = draft.mark();
+    let start = draft.mark();
     let mut created = 0;
 
     for acl in command.acls {
         let checked = check(&acl);
+        // The lookup ignores the id, so the record gets its real one only if the ACL does not exist yet.
         let new = record(Uuid::ZERO, &acl);
         if checked.is_ok() && draft.image().acl_id(&new).is_none() {
             created += 1;
             if created > MAX_ACLS_PER_REQUEST {
-                draft.roll_back(before);
+                draft.roll_back(start);
                 let message = "Unable to perform excessively large batch operation.";
                 return vec![Err(Refusal::new(ErrorCode::PolicyViolation, message)); entry_count];
             }
@@ -67,6 +70,7 @@ pub(super) fn create(draft: &mut Draft<'_>, command: CreateAcls) -> Vec<Result<(
     results
 }
 
+/// A random id that no ACL has.
 pub(super) fn new_id(draft: &Draft<'_>, random: &mut Random) -> Uuid {
     loop {
         let id = random.uuid();
@@ -76,6 +80,7 @@ pub(super) fn new_id(draft: &Draft<'_>, random: &mut Random) -> Uuid {
     }
 }
 
+/// Validates the resource name, the principal and the host of a new ACL.
 fn check(acl: &Acl) -> Result<(), Refusal> {
     let refuse = |code, message: String| Err(Refusal::new(code, message));
     if acl.name.is_empty() {
@@ -102,9 +107,13 @@ fn check(acl: &Acl) -> Result<(), Refusal> {
 }
 
 /// Counts the look-ups of the filters and the ACLs that these find, and stops at the limit.
+/// Returns true if the filters exceed it.
 fn visits_too_many(draft: &Draft<'_>, filters: &[AclFilter]) -> bool {
+    // One pass over all ACLs is always within the limit.
     let mut visits_left = MAX_VISITS.max(draft.image().acls().len());
     for filter in filters {
+        // A filter needs one look-up for each resource name that it can match, or a single one if those cannot be
+        // listed.
         let lookups = filter.names().map_or(1, |names| names.len());
         let visits = lookups * VISITS_PER_LOOKUP;
         if visits > visits_left {
@@ -113,10 +122,14 @@ fn visits_too_many(draft: &Draft<'_>, filters: &[AclFilter]) -> bool {
         visits_left -= visits;
     }
 
+    // The candidates are the ACLs with a filter's name and principal. One more than the limit shows that it is
+    // exceeded.
     let candidates = filters.iter().flat_map(|filter| draft.image().acl_candidates(filter));
     candidates.take(visits_left + 1).count() > visits_left
 }
 
+/// Returns the deleted ACLs for each filter. No record is written until all filters have been checked against the
+/// limits.
 pub(super) fn delete(draft: &mut Draft<'_>, command: &DeleteAcls) -> Vec<Result<Vec<Acl>, Refusal>> {
     let reject_all =
         |message: String| vec![Err(Refusal::new(ErrorCode::InvalidRequest, message)); command.filters.len()];
@@ -132,6 +145,7 @@ pub(super) fn delete(draft: &mut Draft<'_>, command: &DeleteAcls) -> Vec<Result<
     let mut repeated_bytes = 0;
     let mut results = Vec::new();
     for filter in &command.filters {
+        // `entry` is `None` for an ACL with a code of a later version, which no filter matches.
         let candidates = draft.image().acl_candidates(filter).filter_map(|stored| Some((stored.id, entry(stored)?)));
         let matching: Vec<(Uuid, Acl)> = candidates.filter(|(_, acl)| filter.matches(acl)).collect();
         for (id, acl) in &matching {

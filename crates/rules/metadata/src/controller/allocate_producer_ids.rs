@@ -10,7 +10,7 @@ use crate::state::lineage::RESTORED_PRODUCER_IDS;
 
 /// How many ids a broker gets at once.
 pub const PRODUCER_ID_BLOCK_LENGTH: i32 = 1_000;
-/// No cluster allocates this many producer ids.
+/// No cluster allocates this many producer ids. The ids below it are the common range, in which every cluster starts.
 const RANGE_LENGTH: i64 = 1 << 32;
 
 /// Allocates a block of producer ids to a broker.
@@ -32,6 +32,7 @@ pub struct ProducerIdBlock {
 }
 
 pub(super) fn allocate(draft: &mut Draft<'_>, command: AllocateProducerIds) -> Result<ProducerIdBlock, Refusal> {
+    // Rejects a broker that is not registered with this epoch.
     draft.broker_with_epoch(command.broker_id, command.broker_epoch)?;
     let first = draft.image().next_producer_id();
     let Some(next_producer_id) = first.checked_add(i64::from(PRODUCER_ID_BLOCK_LENGTH)) else {
@@ -50,14 +51,18 @@ pub(super) fn allocate(draft: &mut Draft<'_>, command: AllocateProducerIds) -> R
 ///
 /// Mirrored batches keep the source's producer ids. Apache Kafka ignores the marker that ends them, so it would take
 /// the batches of a local producer with the same id for duplicates.
+/// The marker is the control batch with which a mirror resets the producer state when its topic becomes writable.
 pub(super) fn leave_common_range(draft: &mut Draft<'_>, random: &mut Random) {
     let next = draft.image().next_producer_id();
+    // A restore from a backup raises the next id to a multiple of `RESTORED_PRODUCER_IDS`, so each restore starts a new
+    // common range. An id beyond that range shows that the jump has been made.
     let since_restore = next % RESTORED_PRODUCER_IDS;
     if since_restore >= RANGE_LENGTH {
         return;
     }
     // The ids stay far below the next multiple, which would mean a restore.
     let distance = RANGE_LENGTH + random.below(RESTORED_PRODUCER_IDS as usize / 2) as i64;
+    // No broker gets the skipped ids, so the record names no broker and no epoch.
     draft.push(MetadataRecord::ProducerIds(ProducerIdsRecord {
         broker_id: NO_NODE,
         broker_epoch: -1,

@@ -51,6 +51,7 @@ pub struct AlterConfigsResult {
     pub result: Result<(), Refusal>,
 }
 
+/// Turns each complete configuration into changes: the named keys are set, and all others are removed.
 pub(super) fn alter(draft: &mut Draft<'_>, command: AlterConfigs) -> Vec<AlterConfigsResult> {
     let entries: Vec<_> = command.resources.into_iter().map(|entry| (entry.resource, entry.configs)).collect();
     alter_each(draft, entries, command.validate_only, |draft, resource, configs| {
@@ -68,7 +69,8 @@ pub(super) fn alter(draft: &mut Draft<'_>, command: AlterConfigs) -> Vec<AlterCo
         }
 
         if let Some(present) = draft.image().configs_of(resource) {
-            // A tool that sets one key with this request does not mean to end the deletion protection.
+            // A tool that sets one key with this request does not mean to end the deletion protection, so that key
+            // stays although the request omits it.
             let is_removed = |name: &&Str| !named.contains(name) && name.as_str() != super::PROTECTION;
             changes.extend(present.keys().filter(is_removed).map(|name| (name.clone(), None)));
         }
@@ -86,6 +88,8 @@ pub(super) fn alter_each<C>(
     validate_only: bool,
     changes_of: impl Fn(&Draft<'_>, &ConfigResource, &C) -> Result<Vec<Change>, Refusal>,
 ) -> Vec<AlterConfigsResult> {
+    // `draft` collects the records of this request. A validation runs the real changes and then rolls back to this
+    // point.
     let before = draft.mark();
     let mut seen = BTreeSet::new();
     let mut duplicates = BTreeSet::new();
@@ -128,12 +132,16 @@ pub(super) fn change(
             None => configs.remove(name),
         };
     }
+
+    // The controller's own values override the request's changes of the same keys.
     for (name, value) in backup_configs(draft, resource, &present, &configs) {
         changes.retain(|(changed, _)| *changed != name);
         changes.push((name.clone(), Some(value.clone())));
         configs.insert(name, value);
     }
 
+    // The config rules check the resulting configs as a whole, then each new value, and last the step from the old
+    // configs. That step can imply further values, which are stored too.
     check_amount(resource, &present, &configs)?;
     draft.options().configs.check_change(resource, &present, &configs)?;
     for (name, value) in configs.iter().filter(|(name, value)| present.get(*name) != Some(*value)) {
@@ -143,12 +151,16 @@ pub(super) fn change(
         changes.retain(|(changed, _)| *changed != name);
         changes.push((name, Some(value)));
     }
-    // Keys can outlive their resource, such as those of a broker that was unregistered.
+
+    // Keys can outlive their resource, such as those of a broker that was unregistered. So a change that only removes
+    // stored keys does not need the resource.
     if present.is_empty() || changes.iter().any(|(_, value)| value.is_some()) {
         check_existence(draft, resource)?;
     }
 
     let changes_min_in_sync = changes.iter().any(|(name, _)| *name == MIN_IN_SYNC_REPLICAS);
+    // `follow_change` compares the minimum before and after these records, and makes them one metadata transaction with
+    // the changes of the partitions.
     let before = changes_min_in_sync.then(|| draft.mark());
     for (name, value) in changes {
         // An unchanged broker config is written again, so that brokers reload the file that it names.
@@ -163,8 +175,11 @@ pub(super) fn change(
     Ok(())
 }
 
-/// The configs that put a topic with a service's state into the backup, or that keep any topic there under
-/// `vltava.backup.all.topics`. A mirrored topic is only tiered until its switch.
+/// The further configs that put a topic into the backup, the cluster's copy in an object store. They apply to a topic
+/// with a service's state, such as a Streams changelog, and keep any topic there under `vltava.backup.all.topics`.
+/// A mirrored topic is only tiered until its switch, when it stops copying its source and becomes writable.
+///
+/// `present` are the topic's configs before the change, and `configs` those after it.
 pub(super) fn backup_configs(
     draft: &Draft<'_>,
     resource: &ConfigResource,
@@ -206,9 +221,13 @@ fn check_amount(resource: &ConfigResource, before: &Configs, after: &Configs) ->
     Err(Refusal::new(ErrorCode::PolicyViolation, message))
 }
 
+/// Checks the change of one key against the cluster's features and the length limit. A `value` of `None` removes the
+/// key.
 fn check_change(draft: &Draft<'_>, resource: &ConfigResource, name: &Str, value: Option<&Str>) -> Result<(), Refusal> {
     let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidConfig, message));
     let of_brokers = resource.kind == ConfigResourceType::BROKER;
+    // The controller decides which replicas are eligible from this value, so it must know the one that every broker
+    // applies. An empty resource name is the cluster-wide default.
     if of_brokers && *name == MIN_IN_SYNC_REPLICAS && draft.keeps_eligible_replicas() {
         if !resource.name.is_empty() {
             return invalid(format!(
@@ -237,6 +256,8 @@ pub(super) fn check_value(name: &str, value: &str) -> Result<(), Refusal> {
     Err(Refusal::new(ErrorCode::InvalidConfig, message))
 }
 
+/// Checks that the named topic or node exists. Groups, metrics subscriptions and the cluster-wide default need no
+/// check.
 fn check_existence(draft: &Draft<'_>, resource: &ConfigResource) -> Result<(), Refusal> {
     match resource.kind {
         ConfigResourceType::TOPIC if resource.name.is_empty() => {
@@ -256,6 +277,7 @@ fn check_existence(draft: &Draft<'_>, resource: &ConfigResource) -> Result<(), R
                 return Err(Refusal::new(ErrorCode::InvalidRequest, message));
             };
             let image = draft.image();
+            // A controller has broker configs too, and this one may not have a registration.
             let known =
                 image.broker(id).is_some() || image.controllers().contains_key(&id) || draft.options().node_id == id;
             if known {

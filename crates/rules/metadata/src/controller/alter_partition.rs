@@ -92,7 +92,9 @@ pub struct PartitionState {
     pub leader_recovery_state: LeaderRecoveryState,
 }
 
+/// Returns a result for each partition. `draft` collects the records, and its image is the metadata with them applied.
 pub(super) fn alter(draft: &mut Draft<'_>, command: AlterPartition) -> Result<Vec<AlteredTopic>, Refusal> {
+    // The whole request fails unless the sender is registered with this epoch.
     draft.broker_with_epoch(command.broker_id, command.broker_epoch)?;
     let mut altered = Vec::with_capacity(command.topics.len());
     for topic in command.topics {
@@ -106,6 +108,7 @@ pub(super) fn alter(draft: &mut Draft<'_>, command: AlterPartition) -> Result<Ve
     Ok(altered)
 }
 
+/// Validates and applies the request for one partition, and returns its new state.
 fn alter_one(
     draft: &mut Draft<'_>,
     sender: NodeId,
@@ -125,6 +128,8 @@ fn alter_one(
     check_members(draft, partition, wanted)?;
     check_broker_health(draft, &topic, partition, wanted)?;
 
+    // Building the record also completes a reassignment whose new replicas are in sync, and then elects a leader if
+    // needed. There is no record if nothing changes.
     let mut change = draft.change(&topic, wanted.partition, partition);
     change.isr = wanted.isr.iter().map(|member| member.broker_id).collect();
     change.leader_recovery_state = recovery_state;
@@ -139,6 +144,8 @@ fn alter_one(
         let message = "The change completed a reassignment, which elected another leader.";
         return Err(Refusal::new(ErrorCode::NewLeaderElected, message));
     }
+    // After a restore from a backup, whichever replica started first leads. The preferred replica takes over as soon as
+    // it is in the ISR, and the call then returns true.
     if super::rebuilt::elect_preferred(draft, &topic, wanted.partition, &changed) {
         return Err(Refusal::new(ErrorCode::NewLeaderElected, "The preferred replica leads the restored partition."));
     }
@@ -155,6 +162,8 @@ fn state_of(partition: &PartitionRegistration) -> PartitionState {
     }
 }
 
+/// Checks that the sender leads the partition and has seen its current state. The module's documentation explains the
+/// order.
 fn check_epochs(sender: NodeId, partition: &PartitionRegistration, wanted: &NewPartitionState) -> Result<(), Refusal> {
     let PartitionRegistration { leader_epoch, partition_epoch, .. } = *partition;
     if wanted.leader_epoch > leader_epoch || wanted.partition_epoch > partition_epoch {
@@ -185,6 +194,7 @@ fn check_epochs(sender: NodeId, partition: &PartitionRegistration, wanted: &NewP
     Ok(())
 }
 
+/// Checks that the requested ISR and recovery state are valid for the partition, and returns that state.
 fn check_set(partition: &PartitionRegistration, wanted: &NewPartitionState) -> Result<LeaderRecoveryState, Refusal> {
     let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidRequest, message));
     let mut isr: Vec<NodeId> = wanted.isr.iter().map(|member| member.broker_id).collect();
@@ -220,6 +230,7 @@ fn check_broker_health(
     partition: &PartitionRegistration,
     wanted: &NewPartitionState,
 ) -> Result<(), Refusal> {
+    // `is_stopped` is true for a replica whose broker reports one of those two problems.
     let replicas = super::fitness::Replicas::of(draft, topic, partition);
     let mut joining = wanted.isr.iter().map(|member| member.broker_id).filter(|id| !partition.isr.contains(id));
     match joining.find(|&id| replicas.is_stopped(id)) {
@@ -231,6 +242,8 @@ fn check_broker_health(
     }
 }
 
+/// Checks that each requested ISR member is on an active broker with the epoch that the leader saw, and that a new
+/// member's log directory is online.
 fn check_members(
     draft: &Draft<'_>,
     partition: &PartitionRegistration,

@@ -66,6 +66,7 @@ pub(super) fn alter(draft: &mut Draft<'_>, command: AlterPartitionReassignments)
     altered
 }
 
+/// Starts the move of one partition to `replicas`, or cancels its reassignment if that is `None`.
 fn alter_one(
     draft: &mut Draft<'_>,
     name: &str,
@@ -84,6 +85,7 @@ fn alter_one(
     }
 }
 
+/// Starts a reassignment to the `target` replicas. It replaces one that is in progress.
 fn begin(
     draft: &mut Draft<'_>,
     topic: &Topic,
@@ -92,8 +94,12 @@ fn begin(
     target: &[NodeId],
     may_change_factor: bool,
 ) -> Result<(), Refusal> {
-    check_chosen_replicas(draft.image(), target, None)?;
+    // The replica count may differ from that of the topic's other partitions.
+    let required_count = None;
+    check_chosen_replicas(draft.image(), target, required_count)?;
 
+    // During a reassignment the list has the old and the new replicas, so the replication factor excludes those being
+    // removed.
     let staying = partition.replicas.iter().filter(|id| !partition.removing_replicas.contains(id)).count();
     if !may_change_factor && target.len() != staying {
         let message = format!(
@@ -103,6 +109,8 @@ fn begin(
         return Err(Refusal::new(ErrorCode::InvalidReplicationFactor, message));
     }
 
+    // The plan has the target and the outgoing replicas together, and lists those to add and to remove. There is no
+    // record if nothing changes.
     let plan = reassignment::plan(partition, target);
     let mut change = draft.change(topic, number, partition);
     change.replicas = plan.replicas;
@@ -113,6 +121,7 @@ fn begin(
     Ok(())
 }
 
+/// Removes the replicas that the reassignment has added, and keeps those that it would have removed.
 fn cancel_reassignment(
     draft: &mut Draft<'_>,
     topic: &Topic,
@@ -123,14 +132,14 @@ fn cancel_reassignment(
         return Err(Refusal::new(ErrorCode::NoReassignmentInProgress, "The partition is not being reassigned."));
     }
 
-    let (replicas, isr, unclean) = reassignment::reverted(partition);
+    let (replicas, isr, may_lose_records) = reassignment::reverted(partition);
     if replicas.is_empty() {
         return Err(Refusal::new(
             ErrorCode::InvalidReplicaAssignment,
             "The reassignment cannot be cancelled: the partition has only adding replicas.",
         ));
     }
-    if unclean && !draft.allows_unclean_election(&topic.name) {
+    if may_lose_records && !draft.allows_unclean_election(&topic.name) {
         let message = "The reassignment cannot be cancelled: committed records may be on adding replicas alone, \
              and unclean leader election is disabled.";
         return Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));

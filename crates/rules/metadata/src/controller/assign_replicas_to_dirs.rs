@@ -59,6 +59,7 @@ pub struct AssignedTopic {
     pub partitions: Vec<(i32, Result<(), Refusal>)>,
 }
 
+/// Records the directory of each replica, and then updates the ISRs and leaders of the affected partitions.
 pub(super) fn assign(draft: &mut Draft<'_>, command: AssignReplicasToDirs) -> Result<Vec<AssignedDirectory>, Refusal> {
     if !draft.image().metadata_version().has_directories() {
         let message =
@@ -74,9 +75,11 @@ pub(super) fn assign(draft: &mut Draft<'_>, command: AssignReplicasToDirs) -> Re
         return Err(Refusal::new(ErrorCode::InvalidRequest, message));
     }
 
+    // The assigned replicas by the state of their directory, each as a topic id and a partition number.
     let mut online = Vec::new();
     let mut offline = Vec::new();
-    // The replicas that the broker reports as lost while another broker leads.
+    // The replicas that the broker reports in the reserved directory LOST while another broker leads. They can be
+    // fetched again from that leader.
     let mut given_up = Vec::new();
     let mut assigned = Vec::with_capacity(command.directories.len());
     for DirectoryAssignment { directory, topics } in command.directories {
@@ -103,8 +106,10 @@ pub(super) fn assign(draft: &mut Draft<'_>, command: AssignReplicasToDirs) -> Re
         assigned.push(AssignedDirectory { directory, topics: assigned_topics });
     }
 
+    // A clean departure takes the replica out of the ISR, but lets it stay an eligible leader replica (ELR).
     remove_from_partitions(draft, broker.id, Departure::Clean, &offline);
-    // A replica that stayed in the ELR could not be fetched again, and the ISR would stay too small.
+    // An unclean departure removes it from the ELR too. A replica that stayed there could not be fetched again, and the
+    // ISR would stay too small.
     remove_from_partitions(draft, broker.id, Departure::Unclean, &given_up);
     elect_where_leaderless(draft, &online);
     Ok(assigned)
@@ -115,6 +120,7 @@ fn is_led_by_another(draft: &Draft<'_>, broker: NodeId, topic_id: Uuid, number: 
     partition.is_some_and(|partition| partition.has_leader() && partition.leader != broker)
 }
 
+/// Records that this broker's replica of one partition is in `directory`. It writes no record if nothing changes.
 fn assign_one(
     draft: &mut Draft<'_>,
     broker: NodeId,

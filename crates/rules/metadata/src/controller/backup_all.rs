@@ -1,4 +1,6 @@
 //! Applies `vltava.backup.all.topics`: to a new topic when it is created, and to existing topics on a timer.
+//!
+//! The backup is the cluster's copy in an object store. A topic gets there through configs that make it diskless.
 
 use std::time::Duration;
 
@@ -23,6 +25,7 @@ pub(super) fn broker_value(image: &ClusterImage, options: &ControllerOptions, ke
     dynamic.or_else(|| options.configs.default_value(ConfigResourceType::BROKER, key))
 }
 
+/// Whether the cluster writes a backup, and all topics are to be in it.
 pub(super) fn is_on(image: &ClusterImage, options: &ControllerOptions) -> bool {
     options.configs.has_backup()
         && broker_value(image, options, all_topics::KEY).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
@@ -34,16 +37,19 @@ pub(super) fn added_configs(draft: &Draft<'_>, name: &str, configs: &Configs) ->
         return Vec::new();
     }
     let local_retention = broker_value(draft.image(), draft.options(), "log.local.retention.ms");
-    // The default, -2, stands for the topic's whole retention.
+    // The default, -2, stands for the topic's whole retention, so it is no local limit.
     let has_local_retention = local_retention.is_some_and(|value| value.trim() != "-2");
     all_topics::added_configs(name, configs, has_local_retention)
 }
 
 /// Puts existing topics into the backup. A topic that cannot be changed raises the condition `topic-not-backed-up`.
+/// A condition is a problem that the cluster reports to the operator. `soft` is the controller's in-memory state.
 pub(super) fn add_existing_topics(draft: &mut Draft<'_>, soft: &mut Soft, now: Now) {
     if now.monotonic < soft.next_backup_check {
         return;
     }
+    // The image in which the last check found nothing to change. It is taken out, so that it stays only if this check
+    // confirms it.
     let checked = soft.backup_checked.take();
     if !is_on(draft.image(), draft.options()) {
         return;
@@ -61,6 +67,7 @@ pub(super) fn add_existing_topics(draft: &mut Draft<'_>, soft: &mut Soft, now: N
     for name in before.topic_names() {
         let resource = ConfigResource::topic(name);
         let configs = before.configs_of(&resource).map_or(&no_configs, |configs| &**configs);
+        // An undecided topic is one whose own configs neither put it into the backup nor keep it out.
         if !all_topics::is_undecided(name, configs) {
             continue;
         }
@@ -71,6 +78,7 @@ pub(super) fn add_existing_topics(draft: &mut Draft<'_>, soft: &mut Soft, now: N
             draft.roll_back(mark);
             continue;
         }
+        // The memory limit for configs is reached, so further topics would fail too.
         if draft.check_growth(&before).is_err() {
             draft.roll_back(mark);
             return;
@@ -78,6 +86,7 @@ pub(super) fn add_existing_topics(draft: &mut Draft<'_>, soft: &mut Soft, now: N
 
         changed_topics += 1;
         if changed_topics == MAX_TOPICS_AT_ONCE {
+            // The check is due again at once, and continues in another batch.
             soft.next_backup_check = now.monotonic;
             return;
         }

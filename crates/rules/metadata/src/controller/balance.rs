@@ -17,6 +17,8 @@ use crate::image::{ClusterImage, ConfigResource, FeatureRange, PartitionRegistra
 pub const BALANCER_ENABLE: &str = "vltava.balancer.enable";
 /// The key with the ids of the brokers that it drains.
 pub const BALANCER_DRAIN: &str = "vltava.balancer.drain";
+/// The feature name with which a node registers that it has the balancer. It is never finalized, so its range includes
+/// level 0.
 const FEATURE: &str = "vltava.balancer";
 
 /// The entry for the registration of a node that has the balancer.
@@ -58,6 +60,7 @@ pub enum BalanceStep {
     Elect,
 }
 
+/// `broker_value` reads the cluster-wide config, or else the controller's own file.
 fn is_enabled(image: &ClusterImage, options: &ControllerOptions) -> bool {
     broker_value(image, options, BALANCER_ENABLE).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
@@ -86,12 +89,14 @@ pub(super) fn forget_drain(draft: &mut Draft<'_>, broker: NodeId) {
     draft.push_config(&cluster, &Str::from_static(BALANCER_DRAIN), value);
 }
 
+/// Applies the balancer's changes, and returns one result for each. `draft` collects their records.
 pub(super) fn balance(draft: &mut Draft<'_>, changes: Vec<Balance>) -> Vec<Result<(), Refusal>> {
     let is_enabled = is_enabled(draft.image(), draft.options());
     let draining = draining(draft);
     changes.into_iter().map(|change| balance_one(draft, change, is_enabled, &draining)).collect()
 }
 
+/// Applies one change, if the partition is still in the state for which it was planned.
 fn balance_one(draft: &mut Draft<'_>, change: Balance, is_enabled: bool, draining: &[NodeId]) -> Result<(), Refusal> {
     let outdated = || Refusal::new(ErrorCode::InvalidUpdateVersion, "The partition has changed since the plan.");
     let topic = draft.image().topic_by_id(change.topic_id).cloned().ok_or_else(outdated)?;
@@ -102,11 +107,13 @@ fn balance_one(draft: &mut Draft<'_>, change: Balance, is_enabled: bool, drainin
     if !partition.has_leader() {
         return reject("The partition has no leader.");
     }
+    // Only a reassignment of the balancer has a reason.
     if partition.is_reassigning() && partition.balancer_reason.is_none() {
         return reject("Another client reassigns the partition.");
     }
 
     match change.step {
+        // A cancellation is also allowed while the balancer is off.
         BalanceStep::Cancel => cancel(draft, &topic, change.partition, partition),
         _ if !is_enabled => reject("The balancer is off."),
         BalanceStep::Start(target, reason) => {
@@ -128,13 +135,17 @@ fn reject(message: &'static str) -> Result<(), Refusal> {
     Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message))
 }
 
-/// Unlike a client's assignment, it may keep a replica on a cordoned broker.
+/// Checks that a move keeps the replication factor, and adds replicas only on brokers that can take them.
+///
+/// Unlike a client's assignment, it may keep a replica on a cordoned broker, whose directories take no new replicas.
 fn check_target(
     image: &ClusterImage,
     partition: &PartitionRegistration,
     target: &[NodeId],
     draining: &[NodeId],
 ) -> Result<(), Refusal> {
+    // During a reassignment the list has the old and the new replicas, so the replication factor excludes those being
+    // removed.
     let staying = partition.replicas.iter().filter(|id| !partition.removing_replicas.contains(id)).count();
     let has_duplicate = (1..target.len()).any(|index| target[..index].contains(&target[index]));
     if target.len() != staying || has_duplicate {
@@ -151,6 +162,7 @@ fn check_target(
     Ok(())
 }
 
+/// Starts the move to the `target` replicas. It replaces a move that is in progress.
 fn start(
     draft: &mut Draft<'_>,
     topic: &Topic,
@@ -162,24 +174,31 @@ fn start(
     let plan = reassignment::plan(partition, target);
     let only_reorders = plan.adding.is_empty() && plan.removing.is_empty();
     let mut change = draft.change(topic, number, partition);
+    // A new order of the replicas only changes the preferred leader, which is then elected. `Online` keeps the current
+    // leader, and never elects uncleanly.
     change.election = if only_reorders { Election::Preferred } else { Election::Online };
     change.replicas = plan.replicas;
     change.adding_replicas = plan.adding;
     change.removing_replicas = plan.removing;
 
     let mut record = change.into_record();
+    // A new order is complete at once, so there is no running reassignment to mark as the balancer's.
     if !only_reorders && let Some(record) = &mut record {
         record.set_balancer_reason(reason);
     }
     draft.push_partition_change(record);
 }
 
-/// It never elects uncleanly, whatever the topic allows.
+/// Cancels the balancer's move, unless that could lose committed records. It never elects uncleanly, whatever the topic
+/// allows.
 fn cancel(draft: &mut Draft<'_>, topic: &Topic, number: i32, partition: &PartitionRegistration) -> Result<(), Refusal> {
+    // The replicas and the ISR without those that the move has added, and whether that could lose committed records.
     let (replicas, isr, is_unclean) = reassignment::reverted(partition);
     if !partition.is_reassigning() || is_unclean || isr.is_empty() {
         return reject("The partition is not moving, or only its new replicas have all records.");
     }
+    // An eligible leader replica has all committed records although it left the ISR. Removing it would give up a copy
+    // while there are too few.
     if partition.adding_replicas.iter().any(|id| partition.eligible_leader_replicas.contains(id)) {
         return reject("The ISR is below its minimum, and a new replica is an eligible leader replica.");
     }

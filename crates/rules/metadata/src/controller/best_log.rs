@@ -24,6 +24,10 @@
 //! has.
 //!
 //! A broker that reports says so in its registration. Kafka's rules apply to a partition with a replica on any other.
+//!
+//! An *eligible* replica is in the ISR or among the eligible leader replicas (ELR). A *holder* was given every
+//! committed record, but may have lost some since. The metadata assigns a replica whose log is lost to
+//! `Uuid::DIRECTORY_LOST`.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -128,19 +132,24 @@ impl LogReport {
 pub(super) type Reports = SharedMap<NodeId, (i64, Arc<LogReport>)>;
 
 /// Do elections among these replicas compare their logs?
+/// They do if there are several, and every registered broker among them sends reports.
 pub(super) fn are_compared(image: &ClusterImage, replicas: &[NodeId]) -> bool {
     let sends_reports = |id: &NodeId| {
         image.broker(*id).is_none_or(|broker| broker.features.iter().any(|feature| feature.name == FEATURE))
     };
+    // A canary is a deliberate bug that only tests turn on.
     replicas.len() > 1 && replicas.iter().all(sends_reports) && !types::canary::planted("elects-without-comparing")
 }
 
 /// Stores the report of a heartbeat, and holds the elections that it completes.
+/// `epoch` is the broker epoch, and `soft` is the controller's in-memory state.
 pub(super) fn receive(draft: &mut Draft<'_>, soft: &mut Soft, broker: NodeId, epoch: i64, mut report: LogReport) {
+    // The report of an earlier process is ignored. The heartbeat itself gets the error.
     if draft.broker_with_epoch(broker, epoch).is_err() {
         return;
     }
 
+    // Only the broker's own replicas without a leader matter for an election.
     report.logs.retain(|(topic_id, number), _| {
         let partition = draft.image().topic_by_id(*topic_id).and_then(|topic| topic.partitions.get(number));
         partition.is_some_and(|partition| !partition.has_leader() && partition.replicas.contains(&broker))
@@ -150,6 +159,7 @@ pub(super) fn receive(draft: &mut Draft<'_>, soft: &mut Soft, broker: NodeId, ep
 
     let concerned: Vec<_> = report.logs.keys().copied().collect();
     soft.reports.insert(broker, (epoch, Arc::new(report)));
+    // The draft has its own copy of the reports, which the elections below read.
     draft.reports = soft.reports.clone();
     elect_where_leaderless(draft, &concerned);
 }
@@ -158,6 +168,7 @@ pub(super) fn receive(draft: &mut Draft<'_>, soft: &mut Soft, broker: NodeId, ep
 struct Known<'c> {
     id: NodeId,
     log: ReportedLog,
+    /// See `LogReport::covered`.
     covered: &'c [(NodeId, i64)],
     has_rebooted: bool,
     is_eligible: bool,
@@ -169,6 +180,7 @@ struct Known<'c> {
 }
 
 impl Known<'_> {
+    /// The key by which logs are compared: the last epoch first, then the end offset.
     fn position(&self) -> (LeaderEpoch, Offset) {
         (self.log.last_epoch, self.log.end_offset)
     }
@@ -181,7 +193,11 @@ impl Known<'_> {
 
         // Checkpointed high watermarks lag, and the last leader may have committed all of its log.
         let committed = if other.is_last_leader { theirs.end_offset } else { theirs.high_watermark };
+        // This log's last epoch starts at an offset that it has not seen committed, and at which `other` has committed
+        // records.
         let lacks_committed = (own.high_watermark..committed).contains(&own.last_epoch_start);
+        // A trusted eligible replica has all committed records, so it wins unless this log's high watermark is beyond
+        // its end.
         let is_overruled =
             other.has_committed_records() && !self.is_eligible && own.high_watermark <= theirs.end_offset;
         own.last_epoch > theirs.last_epoch && theirs.last_epoch != NO_EPOCH && (lacks_committed || is_overruled)
@@ -205,6 +221,7 @@ impl Known<'_> {
         let theirs = &other.log;
 
         let is_prefix = own.last_epoch == theirs.last_epoch && own.end_offset <= theirs.end_offset;
+        // `epoch` is the highest leader epoch that DeleteRecords has removed from `other`.
         let is_deleted = |epoch: LeaderEpoch| own.last_epoch <= epoch && own.end_offset <= theirs.start_offset;
         !self.is_eligible
             && own.start_offset < theirs.start_offset
@@ -212,6 +229,7 @@ impl Known<'_> {
     }
 
     /// Does this log have every record of `other`? It must have no hole.
+    /// The offsets cannot show one, so the caller must rule it out.
     fn includes(&self, other: &Known<'_>) -> bool {
         let own = &self.log;
         let theirs = &other.log;
@@ -226,6 +244,7 @@ impl Known<'_> {
 
     /// Is this log that of `other` with further records? Logs with the same last epoch agree up to the shorter end.
     fn continues(&self, other: &Known<'_>) -> bool {
+        // This log would bring back records that DeleteRecords has removed from `other`.
         let has_missed_deletion = other.deleted_epoch.is_some() && self.log.start_offset < other.log.start_offset;
         self.log.last_epoch == other.log.last_epoch
             && self.log.end_offset >= other.log.end_offset
@@ -239,6 +258,7 @@ impl Known<'_> {
 }
 
 /// Is this log in the directory that the metadata names, and is its end known?
+/// If so, it is the log that the replica had before the outage, and not an empty one on a new disk.
 fn is_original(log: &ReportedLog, broker: &BrokerRegistration, partition: &PartitionRegistration) -> bool {
     let has_records = log.end_offset > 0;
     match partition.directory_of(broker.id) {
@@ -250,6 +270,7 @@ fn is_original(log: &ReportedLog, broker: &BrokerRegistration, partition: &Parti
 }
 
 /// The log that this broker's registered process has reported in the partition's current leader epoch, and its report.
+/// `key` is the topic id and the partition number.
 fn current_report<'r>(
     candidates: &Candidates<'_>,
     reports: &'r Reports,
@@ -258,7 +279,8 @@ fn current_report<'r>(
 ) -> Option<(ReportedLog, &'r LogReport)> {
     let partition = candidates.partition;
     let (broker_epoch, report) = reports.get(&broker.id)?;
-    // A broker that departs in this change may be registering a new process.
+    // A broker that departs in this change, and so is in `never`, may be registering a new process. Its stored report
+    // would then be outdated.
     let departs = candidates.never.contains(&Some(broker.id));
     if *broker_epoch != broker.epoch || partition.has_leader() || departs {
         return None;
@@ -270,6 +292,8 @@ fn current_report<'r>(
 
 /// The replicas of one partition. An unregistered broker is not expected to return, so it is not among them.
 pub(super) struct Comparison<'c> {
+    /// The partition, its replica sets and the brokers' registrations. `can` tells whether a replica's broker is active
+    /// and has its directory online.
     candidates: &'c Candidates<'c>,
     known: Vec<Known<'c>>,
     /// The unreadable logs that can be elected without the segments that they lack.
@@ -287,6 +311,7 @@ pub(super) struct Comparison<'c> {
 }
 
 impl<'c> Comparison<'c> {
+    /// Sorts the replicas by what their current reports show. `key` is the topic id and the partition number.
     pub fn new(
         candidates: &'c Candidates<'c>,
         reports: &'c Reports,
@@ -307,6 +332,7 @@ impl<'c> Comparison<'c> {
 
         let partition = candidates.partition;
         let is_unclean = matches!(election, Election::Unclean | Election::Forced);
+        // The brokers whose logs cannot be read, each with the log's last epoch and end offset.
         let mut unreadable = Vec::new();
         for broker in candidates.replicas.iter().filter_map(|id| candidates.image.broker(*id)) {
             let reported = current_report(candidates, reports, broker, key);
@@ -314,13 +340,19 @@ impl<'c> Comparison<'c> {
                 comparison.original.push(broker.id);
             }
 
+            // Without a leader, the last one is the only entry of `last_known_elr`. Without the ELR feature, it is the
+            // last member of the ISR.
             let is_last_leader = partition.last_known_elr == [broker.id] || partition.isr == [broker.id];
             match reported {
+                // The replaced log may hold more than this one, so only an unclean election takes its end at face
+                // value.
                 Some((log, _)) if log.completeness == Completeness::Partial && !is_unclean => {
                     comparison.unknown.push(broker)
                 }
                 Some((log, report)) if log.completeness != Completeness::Unreadable => {
                     let is_eligible = comparison.is_eligible(broker.id);
+                    // An empty log whose assigned directory the broker does not have is on a replaced or unmounted
+                    // disk.
                     let is_absent = |id| id != Uuid::DIRECTORY_LOST && !broker.has_online_directory(id);
                     let lacks_directory =
                         log.end_offset == 0 && partition.directory_of(broker.id).is_some_and(is_absent);
@@ -338,6 +370,8 @@ impl<'c> Comparison<'c> {
                 // The log cannot be read, but its end is known.
                 Some((log, report)) if log.end_offset > 0 => {
                     let is_lost = partition.directory_of(broker.id) == Some(Uuid::DIRECTORY_LOST);
+                    // The broker can serve this log without the missing segments. Only its offsets and epochs are
+                    // compared, so it gets the neutral values for the other fields.
                     if is_lost && let Some(missing) = report.incomplete.get(&key) {
                         let replica = Known {
                             id: broker.id,
@@ -354,6 +388,7 @@ impl<'c> Comparison<'c> {
                     comparison.unreadable_committed = comparison.unreadable_committed.max(log.high_watermark);
                     unreadable.push((broker, (log.last_epoch, log.end_offset)));
                 }
+                // There is no current report, or the log's end is unknown.
                 reported => {
                     if reported.is_none() && broker.is_active() {
                         comparison.is_report_due = true;
@@ -363,7 +398,8 @@ impl<'c> Comparison<'c> {
             }
         }
 
-        // See `Completeness::JustStarted`.
+        // A log of a broker that has just started counts as intact once all replicas have reported logs that pass their
+        // checks, because there is no other replica left to wait for.
         let has_all_logs = comparison.unknown.is_empty() && unreadable.is_empty();
         if has_all_logs && comparison.known.iter().all(|replica| replica.log.completeness.passes_checks()) {
             for replica in &mut comparison.known {
@@ -388,6 +424,7 @@ impl<'c> Comparison<'c> {
     }
 
     /// Chooses the leader, or none if the election must wait.
+    /// The election is unclean unless the winner is eligible or has all records of an eligible replica.
     pub fn elect(&self, election: Election) -> Elected {
         match self.winner(election) {
             Some(winner) => {
@@ -400,12 +437,14 @@ impl<'c> Comparison<'c> {
     /// Tries the choices in the order of their safety.
     fn winner(&self, election: Election) -> Option<&Known<'c>> {
         let can_lead = |replica: &Known<'_>| self.candidates.can(replica.id);
+        // A complete eligible replica has every committed record, so it waits for no other.
         let is_complete =
             |replica: &Known<'_>| replica.is_eligible && replica.log.completeness == Completeness::Complete;
         if let Some(complete) = self.best(&|replica| can_lead(replica) && is_complete(replica)) {
             return Some(complete);
         }
 
+        // The best of all known logs. If its broker cannot lead now, a worse log does not win in its place.
         if let Some(best) = self.best(&|_| true)
             && can_lead(best)
             && !self.must_wait()
@@ -418,7 +457,8 @@ impl<'c> Comparison<'c> {
             return Some(incomplete);
         }
 
-        // The remaining choices may lose records.
+        // The remaining choices may lose records. `Forced` is an operator's request and waits for nothing. `Unclean`
+        // comes from the topic's config, and waits for the reports of the active brokers.
         match election {
             Election::Forced => self.best_incomplete().or_else(|| self.best(&can_lead)),
             Election::Unclean if !self.is_report_due => self.best(&can_lead),
@@ -427,6 +467,7 @@ impl<'c> Comparison<'c> {
     }
 
     /// Does this replica have all committed records, because it has all records of an intact eligible replica?
+    /// If so, its election is clean although it is not eligible itself.
     fn continues_eligible_log(&self, winner: &Known<'_>) -> bool {
         // An eligible log that ends below any high watermark is an old snapshot, although it passes its checks.
         let committed =
@@ -452,6 +493,7 @@ impl<'c> Comparison<'c> {
     /// A log without its first segments that has all records that any replica has left.
     fn incomplete_with_all_records(&self) -> Option<&Known<'c>> {
         let registered = self.candidates.replicas.iter().filter(|id| self.candidates.image.broker(**id).is_some());
+        // That is certain only if every registered replica's log is known, and no absent disk may have more.
         if self.all().count() < registered.count()
             || self.known.iter().any(|replica| replica.lacks_directory)
             || self.lacks_all_holders()
@@ -459,8 +501,8 @@ impl<'c> Comparison<'c> {
             return None;
         }
 
-        let candidates = self.incomplete.iter().filter(|(_, missing)| *missing == Missing::Start);
-        candidates.map(|(replica, _)| replica).find(|replica| {
+        let lacking_start = self.incomplete.iter().filter(|(_, missing)| *missing == Missing::Start);
+        lacking_start.map(|(replica, _)| replica).find(|replica| {
             // A whole log that is as long starts later only because of retention or a deletion.
             let is_needed = self.known.iter().all(|whole| whole.position() < replica.position());
             is_needed && self.candidates.image.is_active(replica.id) && self.all().all(|other| replica.includes(other))
@@ -478,6 +520,8 @@ impl<'c> Comparison<'c> {
             self.incomplete.iter().rev().filter(|(replica, missing)| {
                 self.candidates.image.is_active(replica.id) && is_better(replica, *missing)
             });
+        // The ranking: not on an abandoned branch, then the furthest end, then no hole, then the earliest start. The
+        // order is reversed above, so that the first replica wins among equal ones.
         let best = candidates.max_by_key(|(replica, missing)| {
             let is_superseded = self.all().any(|other| replica.is_superseded_by(other));
             (!is_superseded, replica.position(), *missing == Missing::Start, Reverse(replica.log.start_offset))
@@ -491,6 +535,7 @@ impl<'c> Comparison<'c> {
             return true;
         }
 
+        // No report is due here, so an active broker is unknown only because its log is unreadable or partial.
         let has_unreadable = self.unknown.iter().any(|broker| broker.is_active());
         // One log waits for a second if it could not accept writes alone, or if its disk may have been restored.
         let needs_second = |replica: &Known<'_>| self.min_in_sync > 1 || replica.has_rebooted;
@@ -498,6 +543,8 @@ impl<'c> Comparison<'c> {
         let knows_committed_records = self.known.iter().any(Known::has_committed_records)
             && (!has_unreadable || self.is_confirmed())
             && !is_alone;
+        // Without a log that certainly has the committed records, each unknown replica is awaited unless the known ones
+        // have fsynced all that it had committed.
         !knows_committed_records && !self.unknown.iter().all(|broker| self.is_covered(broker))
     }
 
@@ -520,6 +567,8 @@ impl<'c> Comparison<'c> {
         self.known.iter().all(|replica| covers(replica) || was_down(replica))
     }
 
+    /// Can an eligible log be trusted although another log is unreadable?
+    ///
     /// A snapshot of a disk can pass for intact. So against an unreadable log, an eligible one must reach that log's
     /// high watermark, and a second one must be intact and no longer.
     fn is_confirmed(&self) -> bool {
@@ -543,6 +592,8 @@ impl<'c> Comparison<'c> {
             replaced().count() >= self.min_in_sync && replaced().any(|replica| replica.is_last_leader);
         let lacks_all_copies = self.lacks_all_holders() || lacks_newest_copies;
 
+        // A dispute about the last epoch of `best` ends if the last leader has that epoch too, or a replica has seen a
+        // record of it committed.
         let confirms = |replica: &Known<'_>| {
             replica.log.last_epoch == best.log.last_epoch
                 && (replica.is_last_leader || replica.log.high_watermark > best.log.last_epoch_start)
@@ -550,6 +601,7 @@ impl<'c> Comparison<'c> {
         let is_disputed =
             self.known.iter().any(|replica| best.is_disputed_by(replica)) && !self.known.iter().any(confirms);
 
+        // An eligible replica with a trusted log removes both doubts.
         (lacks_all_copies || is_disputed) && !self.known.iter().any(Known::has_committed_records)
     }
 
@@ -557,13 +609,15 @@ impl<'c> Comparison<'c> {
     /// cannot tell, because the records may have been committed under another value or with other replicas.
     fn lacks_all_holders(&self) -> bool {
         let partition = self.candidates.partition;
+        // After a restore from a backup, no replica has any records until the partition has had its first leader.
         let are_known = partition.holders().next().is_some() && !awaits_first_leader(partition);
         are_known
             && !partition.holders().any(|id| self.original.contains(&id))
             && !types::canary::planted("election-forgets-holders")
     }
 
-    /// Among equal logs, the first replica of the assignment wins.
+    /// The best known log among those that `is_wanted` accepts. Among equal logs, the first replica of the assignment
+    /// wins.
     fn best(&self, is_wanted: &dyn Fn(&Known<'_>) -> bool) -> Option<&Known<'c>> {
         // A log that restarted at its leader's log start offset has no epoch. A log that ends before it is older.
         let without_epoch = self.known.iter().filter(|replica| replica.log.last_epoch == NO_EPOCH);
@@ -576,6 +630,8 @@ impl<'c> Comparison<'c> {
                 self.known.iter().any(|other| replica.has_missed_deletion_of(other) && self.candidates.can(other.id));
             let tie_breaker =
                 (self.candidates.can(replica.id), replica.has_committed_records(), Reverse(replica.log.start_offset));
+            // The ranking, most important first: not older than a restarted log, not on an abandoned branch, no records
+            // that were deleted elsewhere, and then the last epoch and the end offset.
             (replica.log.end_offset >= min_end, !is_superseded, !is_outdated, replica.position(), tie_breaker)
         })
     }

@@ -50,6 +50,8 @@ pub struct Activated {
     pub aborted_transaction: bool,
 }
 
+/// `draft` collects the records to write. `soft` is the controller's in-memory state, which starts again with a session
+/// for each broker.
 pub(super) fn activate(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, command: Activate) -> Activated {
     let aborted_transaction = draft.image().in_transaction();
     if aborted_transaction {
@@ -66,6 +68,8 @@ pub(super) fn activate(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, command
     Activated { bootstrapped, aborted_transaction }
 }
 
+/// Writes the first records of a new cluster. The metadata version comes first, because it decides how the others are
+/// read.
 fn write_bootstrap(draft: &mut Draft<'_>, bootstrap: Bootstrap) {
     let transactional = bootstrap.metadata_version.has_transactions();
     if transactional {
@@ -81,8 +85,10 @@ fn write_bootstrap(draft: &mut Draft<'_>, bootstrap: Bootstrap) {
         draft.push(record);
     }
 
-    let is_restored = draft.image().config(&ConfigResource::cluster(), MIN_IN_SYNC_REPLICAS).is_some();
-    if draft.image().feature_level(ELIGIBLE_LEADER_REPLICAS_VERSION) > 0 && !is_restored {
+    // Eligible leader replicas need a cluster-wide `min.insync.replicas`, which comes from this controller's file.
+    // Restored metadata may have one already, and that stays.
+    let has_cluster_minimum = draft.image().config(&ConfigResource::cluster(), MIN_IN_SYNC_REPLICAS).is_some();
+    if draft.image().feature_level(ELIGIBLE_LEADER_REPLICAS_VERSION) > 0 && !has_cluster_minimum {
         let value = Str::from(draft.options().min_in_sync_replicas.to_string());
         draft.push_config(&ConfigResource::cluster(), &Str::from_static(MIN_IN_SYNC_REPLICAS), Some(value));
     }

@@ -55,6 +55,7 @@ pub struct HeartbeatReply {
     pub should_shut_down: bool,
 }
 
+/// A broker's state in the table above. `Leaving` is a controlled shutdown in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Fenced,
@@ -63,6 +64,8 @@ enum State {
     ShutDown,
 }
 
+/// Moves the broker to its next state, records changes of its log directories, and renews its session. `draft` collects
+/// the records, and `soft` is the controller's in-memory state.
 pub(super) fn heartbeat(
     draft: &mut Draft<'_>,
     soft: &mut Soft,
@@ -70,10 +73,13 @@ pub(super) fn heartbeat(
     command: BrokerHeartbeat,
 ) -> Result<HeartbeatReply, Refusal> {
     let broker = draft.broker_with_epoch(command.broker_id, command.broker_epoch)?.clone();
+    // The metadata offset of the active broker that is furthest behind.
     let lowest_active_offset = soft.lowest_active_offset(draft.image());
+    // A hint is a report that a broker is down before its session expires. This heartbeat proves such a hint false.
     soft.hints.on_heartbeat(&broker, now);
     let session = soft.session(&broker, now);
 
+    // The broker is caught up once it has read its own registration.
     let is_caught_up =
         command.current_metadata_offset >= session.registration_offset(draft.image(), command.next_offset);
     let present = present_state(&broker, session);
@@ -94,6 +100,8 @@ pub(super) fn heartbeat(
     session.metadata_offset = command.current_metadata_offset;
     match next {
         State::Leaving if present != State::Leaving => {
+            // The broker may stop once all active brokers have read the records up to here, which move its leaderships
+            // away.
             session.controlled_shutdown_offset = Some(draft.last_offset(command.next_offset));
         }
         State::Fenced | State::ShutDown => session.controlled_shutdown_offset = None,
@@ -116,6 +124,7 @@ fn present_state(broker: &BrokerRegistration, session: &Session) -> State {
     }
 }
 
+/// The transition in the table above.
 fn next_state(
     draft: &Draft<'_>,
     command: &BrokerHeartbeat,
@@ -141,6 +150,7 @@ fn next_state(
         State::Unfenced => State::Unfenced,
         State::Leaving if leads_any() => State::Leaving,
         State::Leaving => match session.controlled_shutdown_offset {
+            // Some active broker has not read the new leaders yet, and would still send clients to this one.
             Some(offset) if offset > lowest_active_offset => State::Leaving,
             _ => State::ShutDown,
         },
@@ -148,7 +158,9 @@ fn next_state(
     }
 }
 
+/// Unfences a broker, and elects leaders for the partitions that were waiting for it.
 fn unfence(draft: &mut Draft<'_>, soft: &mut Soft, broker: &BrokerRegistration) {
+    // If a hint had fenced the broker, unclean elections were waiting for it. That wait ends here.
     soft.hints.release(draft, broker.id);
     // In this field, -1 unfences, 1 fences, and 0 changes nothing.
     let record = BrokerRegistrationChangeRecord { fenced: -1, ..change_of(broker) };
@@ -156,14 +168,19 @@ fn unfence(draft: &mut Draft<'_>, soft: &mut Soft, broker: &BrokerRegistration) 
     elect_for_leaderless_partitions(draft);
 }
 
+/// Marks the broker as shutting down, and moves its leaderships away. Its departure is clean: it keeps all its records,
+/// and so may stay an eligible leader replica.
 fn begin_controlled_shutdown(draft: &mut Draft<'_>, broker: &BrokerRegistration) {
     if !broker.in_controlled_shutdown {
+        // In this field, 1 starts the controlled shutdown, and 0 changes nothing.
         let record = BrokerRegistrationChangeRecord { in_controlled_shutdown: 1, ..change_of(broker) };
         draft.push(MetadataRecord::BrokerRegistrationChange(record));
     }
     remove_from_isrs(draft, broker.id, Departure::Clean);
 }
 
+/// Removes the replicas in the failed log directories from their ISRs, and those directories from the broker's
+/// registration.
 fn take_directories_offline(draft: &mut Draft<'_>, command: &BrokerHeartbeat) {
     if !draft.image().metadata_version().has_directories() {
         return;
@@ -187,12 +204,13 @@ fn take_directories_offline(draft: &mut Draft<'_>, command: &BrokerHeartbeat) {
     }
 }
 
+/// Stores which of the broker's log directories take no new replicas, if that has changed.
 fn cordon_directories(draft: &mut Draft<'_>, command: &BrokerHeartbeat) {
     let Some(cordoned) = &command.cordoned_log_dirs else { return };
     let Some(broker) = draft.image().broker(command.broker_id).cloned() else { return };
-    let as_before = cordoned.len() == broker.cordoned_log_dirs.len()
+    let is_unchanged = cordoned.len() == broker.cordoned_log_dirs.len()
         && cordoned.iter().all(|dir| broker.cordoned_log_dirs.contains(dir));
-    if !as_before && draft.image().metadata_version().has_cordoned_directories() {
+    if !is_unchanged && draft.image().metadata_version().has_cordoned_directories() {
         let record = BrokerRegistrationChangeRecord { cordoned_log_dirs: Some(cordoned.clone()), ..change_of(&broker) };
         draft.push(MetadataRecord::BrokerRegistrationChange(record));
     }

@@ -50,6 +50,7 @@ pub struct AlteredQuotas {
     pub result: Result<(), Refusal>,
 }
 
+/// Returns one result for each entity. `draft` collects the records, and a validation rolls it back at the end.
 pub(super) fn alter(draft: &mut Draft<'_>, command: AlterClientQuotas) -> Vec<AlteredQuotas> {
     let before = draft.mark();
     let change_count: usize = command.entries.iter().map(|entry| entry.changes.len()).sum();
@@ -83,6 +84,7 @@ fn invalid(message: String) -> Result<(), Refusal> {
     Err(Refusal::new(ErrorCode::InvalidRequest, message))
 }
 
+/// Validates all changes of one entity, and only then writes those that differ from the stored quotas.
 fn alter_one(draft: &mut Draft<'_>, entity: &QuotaEntity, changes: Vec<(Str, Option<f64>)>) -> Result<(), Refusal> {
     // Apache Kafka stores entities that are invalid here, such as a host name. Their quotas can be removed.
     if !draft.image().client_quotas().contains_key(entity) || changes.iter().any(|(_, value)| value.is_some()) {
@@ -108,6 +110,7 @@ fn alter_one(draft: &mut Draft<'_>, entity: &QuotaEntity, changes: Vec<(Str, Opt
     Ok(())
 }
 
+/// An entity maps each of its types to a name, or to `None` for the default of that type.
 fn check_entity(entity: &QuotaEntity) -> Result<(), Refusal> {
     if entity.0.is_empty() {
         return invalid("Invalid empty client quota entity".to_owned());
@@ -131,16 +134,19 @@ fn check_entity(entity: &QuotaEntity) -> Result<(), Refusal> {
     }
 }
 
+/// Checks that the key applies to this kind of entity, and that the value fits the key's type.
 fn check_value(entity: &QuotaEntity, name: &str, value: f64) -> Result<(), Refusal> {
+    // An IP address can have only the connection rate, and users and client ids only the other keys.
     let of_address = entity.0.contains_key(IP);
     let Some(key) = QuotaKey::named(name).filter(|key| key.is_of_addresses() == of_address) else {
         return invalid(format!("Invalid configuration key {name}"));
     };
-    // NaN is not above 0 either.
+    // NaN compares as false with everything, so it needs its own check.
     if value.is_nan() || value <= 0.0 {
         return invalid(format!("Quota {name} must be greater than 0"));
     }
 
+    // The protocol sends every quota as a float, but the byte rates and the connection rate are integers.
     let (maximum, kind) = match key {
         QuotaKey::ProducerByteRate | QuotaKey::ConsumerByteRate => (i64::MAX as f64, "a LONG"),
         QuotaKey::ConnectionCreationRate => (f64::from(i32::MAX), "an INT"),
@@ -155,6 +161,8 @@ fn check_value(entity: &QuotaEntity, name: &str, value: f64) -> Result<(), Refus
     Ok(())
 }
 
+/// The record that sets one quota, or removes it if `value` is `None`. `detached` copies a text out of the request's
+/// buffer.
 fn record(entity: &QuotaEntity, key: &Str, value: Option<f64>) -> MetadataRecord {
     let parts = entity.0.iter().map(|(kind, name)| Entity {
         entity_type: kind.detached(),

@@ -151,9 +151,13 @@ pub enum Answer {
     NoOp(Result<(), Refusal>),
 }
 
+/// Runs a command and returns its response. The command pushes its records to `draft`, and may change `soft`, the
+/// controller's in-memory state.
 pub(super) fn execute(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, command: Command) -> Answer {
     match command {
         Command::Activate(request) => Answer::Activate(Ok(bootstrap::activate(draft, soft, now, request))),
+        // The departure says how the broker's earlier process ended unless it shut down cleanly: `Unclean` if it may
+        // have lost records, and `Intact` if its logs pass their checks.
         Command::RegisterBroker(request) => {
             Answer::RegisterBroker(register_broker::register(draft, soft, now, request, Departure::Unclean))
         }
@@ -163,6 +167,7 @@ pub(super) fn execute(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, command:
         Command::ReplaceIntactBroker(request, known_epoch) => {
             Answer::RegisterBroker(register_broker::replace(draft, soft, now, request, known_epoch, Departure::Intact))
         }
+        // The report may complete elections that compare the replicas' logs. The rest is an ordinary heartbeat.
         Command::HeartbeatWithLogs(request, report) => {
             best_log::receive(draft, soft, request.broker_id, request.broker_epoch, report);
             execute(draft, soft, now, Command::BrokerHeartbeat(request))
@@ -292,6 +297,7 @@ impl Answer {
     }
 }
 
+/// Replaces a success with `why`. An earlier error stays.
 fn refuse<T>(result: Result<T, Refusal>, why: &Refusal) -> Result<T, Refusal> {
     result.and_then(|_| Err(why.clone()))
 }
@@ -302,6 +308,7 @@ fn refuse_in_place<T>(result: &mut Result<T, Refusal>, why: &Refusal) {
     }
 }
 
+/// The same for each entry. `result` selects the entry's result field.
 fn refuse_each<E, T>(mut entries: Vec<E>, why: &Refusal, result: impl Fn(&mut E) -> &mut Result<T, Refusal>) -> Vec<E> {
     for entry in &mut entries {
         refuse_in_place(result(entry), why);

@@ -81,6 +81,7 @@ impl ConfigRules for AnyConfig {
     }
 
     fn effective_topic_configs(&self, configs: &Configs, _: &ClusterImage) -> Vec<EffectiveConfig> {
+        // Source 1 is Kafka's code for a config that is set on the topic.
         let set = configs.iter().map(|(name, value)| EffectiveConfig {
             name: name.clone(),
             value: Some(value.clone()),

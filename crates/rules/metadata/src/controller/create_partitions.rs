@@ -42,6 +42,7 @@ pub struct CreatePartitionsResult {
     pub result: Result<(), Refusal>,
 }
 
+/// Returns one result for each topic. `draft` collects the records, and a validation rolls it back at the end.
 pub(super) fn create(draft: &mut Draft<'_>, command: CreatePartitions) -> Vec<CreatePartitionsResult> {
     let before = draft.mark();
     let mut random = Random::new(command.seed);
@@ -53,6 +54,8 @@ pub(super) fn create(draft: &mut Draft<'_>, command: CreatePartitions) -> Vec<Cr
         let result = if duplicates.contains(&topic.name) {
             Err(Refusal::new(ErrorCode::InvalidRequest, "The topic appears more than once in the request."))
         } else {
+            // A topic that a mirror copies from another cluster gets its partition count from there. The text is the
+            // remedy in the error message.
             super::mirrors::check_not_mirrored(draft, &topic.name, "add the partitions at the source")
                 .and_then(|()| extend(draft, &topic, &mut partitions_left, &mut random))
         };
@@ -65,6 +68,8 @@ pub(super) fn create(draft: &mut Draft<'_>, command: CreatePartitions) -> Vec<Cr
     results
 }
 
+/// Adds partitions to one topic. `partitions_left` is the number that the request may still create, and is reduced by
+/// those added.
 pub(super) fn extend(
     draft: &mut Draft<'_>,
     more: &MorePartitions,
@@ -76,6 +81,7 @@ pub(super) fn extend(
     };
 
     let present = topic.partitions.len();
+    // A negative count becomes 0, and so fails as no increase.
     let wanted = usize::try_from(more.count).unwrap_or(0);
     if wanted <= present {
         return Err(Refusal::new(
@@ -95,10 +101,12 @@ pub(super) fn extend(
         Some(assignments) => chosen_partitions(draft, assignments, additional, factor)?,
     };
     *partitions_left -= additional;
+    // Partitions are numbered from 0, so the present count is the first new number.
     push_partitions(draft, topic.id, present as i32, partitions);
     Ok(())
 }
 
+/// The new partitions of a manual assignment. Each must have `factor` replicas, like the topic's first partition.
 fn chosen_partitions(
     draft: &Draft<'_>,
     assignments: &[Vec<NodeId>],

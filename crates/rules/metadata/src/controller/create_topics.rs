@@ -77,6 +77,7 @@ pub struct CreatedTopic {
     pub configs: Vec<EffectiveConfig>,
 }
 
+/// Returns one result for each topic. `draft` collects the records, and a validation rolls it back at the end.
 pub(super) fn create(draft: &mut Draft<'_>, command: CreateTopics) -> Vec<CreateTopicsResult> {
     let before = draft.mark();
     let mut random = Random::new(command.seed);
@@ -105,6 +106,8 @@ pub(super) fn duplicate_names<'n>(names: impl Iterator<Item = &'n Str>) -> BTree
     names.filter(|name| !seen.insert(*name)).cloned().collect()
 }
 
+/// Validates one topic, and only then writes its records. `partitions_left` is the number of partitions that the
+/// request may still create, and is reduced by this topic's.
 pub(super) fn create_topic(
     draft: &mut Draft<'_>,
     topic: &NewTopic,
@@ -135,10 +138,12 @@ pub(super) fn create_topic(
     for (name, value) in configs {
         draft.push_config(&ConfigResource::topic(&topic.name), &name, Some(value));
     }
-    push_partitions(draft, topic_id, 0, partitions);
+    let first_number = 0;
+    push_partitions(draft, topic_id, first_number, partitions);
     Ok(created)
 }
 
+/// Writes a record for each partition, numbered consecutively from `first`.
 pub(super) fn push_partitions(
     draft: &mut Draft<'_>,
     topic_id: Uuid,
@@ -151,6 +156,7 @@ pub(super) fn push_partitions(
     }
 }
 
+/// Checks that the name is valid, and neither equals nor collides with that of an existing topic.
 fn check_name(draft: &Draft<'_>, name: &Str) -> Result<(), Refusal> {
     if *name == CLUSTER_METADATA {
         return Err(Refusal::new(
@@ -176,6 +182,8 @@ fn check_name(draft: &Draft<'_>, name: &Str) -> Result<(), Refusal> {
     }
 }
 
+/// Rejects a name that differs from an existing one only in case, if a log directory of this node ignores case.
+///
 /// Only a developer's machine has such a disk, so a search through all topics is cheap enough.
 fn check_case(draft: &Draft<'_>, name: &str) -> Result<(), Refusal> {
     if !draft.options().ignores_case {
@@ -190,6 +198,8 @@ fn check_case(draft: &Draft<'_>, name: &str) -> Result<(), Refusal> {
     Err(Refusal::new(ErrorCode::InvalidTopicException, message))
 }
 
+/// Validates a new topic's configs, and returns those to store. They include the ones that put the topic into the
+/// backup, the cluster's copy in an object store.
 fn check_configs(draft: &Draft<'_>, topic: &NewTopic) -> Result<Configs, Refusal> {
     let mut configs = Configs::new();
     for (name, value) in &topic.configs {
@@ -200,10 +210,14 @@ fn check_configs(draft: &Draft<'_>, topic: &NewTopic) -> Result<Configs, Refusal
         check_value(name, value)?;
         configs.insert(name.clone(), value.clone());
     }
+
     let resource = ConfigResource::topic(&topic.name);
+    // A topic with a service's state, such as a Streams changelog, gets those by default. The empty map stands for its
+    // earlier configs.
     configs.extend(backup_configs(draft, &resource, &Configs::new(), &configs));
 
-    // A topic that is valid only as a classic one is created as such, and raises `topic-not-backed-up`.
+    // `vltava.backup.all.topics` makes every other topic diskless too. A topic whose configs are valid only without
+    // that is created as it was requested, and the cluster then reports the condition `topic-not-backed-up`.
     let added = backup_all::added_configs(draft, &topic.name, &configs);
     if !added.is_empty() {
         let mut backed_up = configs.clone();
@@ -220,6 +234,7 @@ fn configs_to_store(draft: &Draft<'_>, resource: &ConfigResource, mut configs: C
     if !configs.is_empty() {
         draft.options().configs.check(resource, &configs)?;
     }
+    // The transition starts from no configs, because the topic is new. It returns the implied values.
     for (name, value) in draft.options().configs.check_transition(resource, &Configs::new(), &configs)? {
         configs.insert(name, value);
     }
@@ -229,6 +244,7 @@ fn configs_to_store(draft: &Draft<'_>, resource: &ConfigResource, mut configs: C
     Ok(configs)
 }
 
+/// The partitions of a manual replica assignment.
 fn chosen_partitions(
     draft: &Draft<'_>,
     topic: &NewTopic,
@@ -246,6 +262,7 @@ fn chosen_partitions(
 
     let mut assignments: Vec<&ReplicaAssignment> = topic.assignments.iter().collect();
     assignments.sort_by_key(|assignment| assignment.partition);
+    // Every partition must have as many replicas as the first one in the request.
     let factor = topic.assignments.first().map(|assignment| assignment.broker_ids.len());
     let mut partitions = Vec::with_capacity(assignments.len());
     for (number, assignment) in (0..).zip(assignments) {
@@ -262,6 +279,7 @@ fn chosen_partitions(
     Ok(partitions)
 }
 
+/// The partitions of a topic without a manual assignment. The controller chooses their replicas.
 fn spread_partitions(
     draft: &Draft<'_>,
     topic: &NewTopic,
@@ -292,6 +310,7 @@ fn spread_partitions(
 }
 
 /// New partitions with replicas where the placer puts them.
+/// The placer assigns replicas round-robin over the racks and their brokers.
 pub(super) fn place_partitions(
     draft: &Draft<'_>,
     count: usize,
@@ -329,6 +348,7 @@ pub(super) fn check_capacity(
     }
 
     let limit = draft.options().max_partitions;
+    // Only the creation of an internal topic is exempt, not the addition of partitions to it.
     let is_exempt = types::is_internal(topic) && count <= INTERNAL_PARTITIONS && draft.image().topic(topic).is_none();
     if draft.image().partition_count().saturating_add(count) > limit && !is_exempt {
         let message =

@@ -62,6 +62,8 @@ pub struct TokenTimes {
     pub last_ms: TimestampMs,
 }
 
+/// Creates a token. It expires after `delegation.token.expiry.time.ms` unless it is renewed, and at the end of its
+/// maximum lifetime at the latest.
 pub(super) fn create(draft: &mut Draft<'_>, now: Now, command: CreateDelegationToken) -> Result<TokenTimes, Refusal> {
     if !draft.image().metadata_version().has_delegation_tokens() {
         let message = "The current metadata.version does not support delegation tokens.";
@@ -84,6 +86,7 @@ pub(super) fn create(draft: &mut Draft<'_>, now: Now, command: CreateDelegationT
     let last_ms = now.wall_ms.saturating_add(lifetime);
     let expires_ms = last_ms.min(now.wall_ms.saturating_add(options.token_expiry_ms));
 
+    // `detached` copies a text, so that the stored token does not keep the request's buffer alive.
     let record = DelegationTokenRecord {
         owner: command.owner.detached(),
         requester: command.requester.detached(),
@@ -101,6 +104,7 @@ pub(super) fn create(draft: &mut Draft<'_>, now: Now, command: CreateDelegationT
 
 /// Any authenticated principal may create tokens. Tokens therefore get a quarter of the memory for entries, which
 /// leaves the rest to administrators. One owner gets half of that quarter.
+/// The entries are configs, quotas, ACLs, credentials and tokens.
 fn check_capacity(draft: &Draft<'_>, new: &DelegationTokenRecord) -> Result<(), Refusal> {
     let image = draft.image();
     let size = size::of_token(new);
@@ -119,6 +123,7 @@ fn check_capacity(draft: &Draft<'_>, new: &DelegationTokenRecord) -> Result<(), 
 }
 
 /// Renews a token, and returns its new expiry time.
+/// A period of 0 or less selects the configured expiry time, which is also the maximum.
 pub(super) fn renew(draft: &mut Draft<'_>, now: Now, command: &ChangeDelegationToken) -> Result<TimestampMs, Refusal> {
     let record = changeable_token(draft, now, command)?;
     let longest = draft.options().token_expiry_ms;
@@ -127,6 +132,7 @@ pub(super) fn renew(draft: &mut Draft<'_>, now: Now, command: &ChangeDelegationT
 }
 
 /// Expires a token: at once if the period is negative, otherwise after the period.
+/// Returns its new expiry time.
 pub(super) fn expire(draft: &mut Draft<'_>, now: Now, command: &ChangeDelegationToken) -> Result<TimestampMs, Refusal> {
     let record = changeable_token(draft, now, command)?;
     if command.period_ms >= 0 {
@@ -136,6 +142,8 @@ pub(super) fn expire(draft: &mut Draft<'_>, now: Now, command: &ChangeDelegation
     Ok(now.wall_ms)
 }
 
+/// Sets the expiry to `until_ms`, but not beyond the maximum lifetime, and returns it. That can also shorten the
+/// token's life.
 fn extend(draft: &mut Draft<'_>, record: DelegationTokenRecord, until_ms: TimestampMs) -> TimestampMs {
     let expires_ms = record.max_timestamp.min(until_ms);
     draft.push(MetadataRecord::DelegationToken(DelegationTokenRecord { expiration_timestamp: expires_ms, ..record }));
@@ -167,6 +175,7 @@ fn changeable_token(
 }
 
 /// Periodically removes the expired tokens.
+/// `soft` is the controller's in-memory state, which has the time of the next check.
 pub(super) fn remove_expired(draft: &mut Draft<'_>, soft: &mut Soft, now: Now) {
     if draft.image().delegation_tokens().is_empty() || !soft.tokens_due(now, draft.options().token_check_interval_ms) {
         return;
@@ -175,6 +184,7 @@ pub(super) fn remove_expired(draft: &mut Draft<'_>, soft: &mut Soft, now: Now) {
     let tokens = draft.image().delegation_tokens().values();
     let expired = tokens.filter(|token| token.0.expiration_timestamp < now.wall_ms);
     let expired: Vec<Str> = expired.take(REMOVED_AT_ONCE).map(|token| token.0.token_id.clone()).collect();
+    // More tokens may have expired, so the check is due again at once.
     if expired.len() == REMOVED_AT_ONCE {
         soft.reschedule_token_check(now);
     }

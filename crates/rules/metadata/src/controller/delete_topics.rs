@@ -42,7 +42,10 @@ pub struct DeleteTopicsResult {
     pub result: Result<(), Refusal>,
 }
 
+/// Returns one result for each entry. `draft` collects the records.
 pub(super) fn delete(draft: &mut Draft<'_>, command: DeleteTopics) -> Vec<DeleteTopicsResult> {
+    // All entries are resolved to ids first, so that a topic that is named once by name and once by id counts as a
+    // duplicate.
     let resolved: Vec<_> = command.topics.into_iter().map(|selector| resolve(draft, selector)).collect();
     let mut occurrences: BTreeMap<Uuid, usize> = BTreeMap::new();
     for topic in resolved.iter().filter(|topic| topic.result.is_ok()) {
@@ -74,6 +77,7 @@ fn delete_one(draft: &mut Draft<'_>, name: Option<&Str>, topic_id: Uuid) -> Resu
 
     draft.push(MetadataRecord::RemoveTopic(RemoveTopicRecord { topic_id, ..Default::default() }));
     if let Some(name) = name {
+        // Removes the state that a mirror, which copies topics from another cluster, has stored for this topic.
         super::mirrors::forget_topic(draft, name);
     }
     Ok(())
@@ -84,6 +88,8 @@ fn is_protected(draft: &Draft<'_>, name: &Str) -> bool {
     value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
+/// Finds the name and the id of the selected topic. An `Ok` result here means only that the topic exists and deletions
+/// are enabled.
 fn resolve(draft: &Draft<'_>, selector: TopicSelector) -> DeleteTopicsResult {
     let TopicSelector { name, topic_id } = selector;
     let refused = |name, topic_id, code, message: &str| DeleteTopicsResult {

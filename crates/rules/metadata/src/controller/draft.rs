@@ -1,4 +1,7 @@
 //! `Draft`: the records of the current decision, and the image that results from them.
+//!
+//! A decision is the handling of one command or timer. The image is the cluster's metadata as a value that is cheap to
+//! clone.
 
 use internal_records::{
     BeginTransactionRecord, ConfigRecord, EndTransactionRecord, MetadataRecord, PartitionChangeRecord,
@@ -22,7 +25,9 @@ pub(super) const UNCLEAN_LEADER_ELECTION: &str = "unclean.leader.election.enable
 pub(super) struct Draft<'c> {
     image: ClusterImage,
     records: Vec<MetadataRecord>,
+    /// The pairs of brokers that cannot reach each other (`reachability.rs`).
     pub broken_links: BrokenLinks,
+    /// The problems that the nodes report about themselves, such as a hung disk (`fitness.rs`).
     pub fitness: FitnessReports,
     options: &'c ControllerOptions,
     /// Brokers that may be alive although they are fenced (`hints.rs`).
@@ -66,6 +71,7 @@ impl<'c> Draft<'c> {
 
     /// Must unclean elections of this partition wait, because a suspect may return with all its records?
     pub fn awaits_suspect(&self, partition: &PartitionRegistration) -> bool {
+        // `best_replicas` are those that have the most of the partition's records.
         !self.suspects.is_empty() && best_replicas(partition).any(|replica| self.suspects.contains(&replica))
     }
 
@@ -78,6 +84,8 @@ impl<'c> Draft<'c> {
         self.options
     }
 
+    /// Adds a record, and applies it to the draft's image. Panics if it contradicts the image, which is a bug in the
+    /// controller.
     pub fn push(&mut self, record: MetadataRecord) {
         let applied = self.image.apply(&record);
         assert!(applied.is_ok(), "a record decided on this image contradicts it: {applied:?} for {record:?}");
@@ -101,13 +109,15 @@ impl<'c> Draft<'c> {
             return;
         }
         assert!(!self.image.in_transaction(), "metadata transactions do not nest");
-        // A finished transaction leaves the same image as its records alone.
+        // A finished transaction leaves the same image as its records alone, so the two markers need not be applied.
         let begin = BeginTransactionRecord { name: Some(Str::from_static(name)), ..Default::default() };
         self.records.insert(mark.length, MetadataRecord::BeginTransaction(begin));
         self.records.push(MetadataRecord::EndTransaction(EndTransactionRecord::default()));
     }
 
     /// Fails if the pushed records grow the entries beyond their memory limit. Records that add no memory always pass.
+    /// The entries are configs, quotas, ACLs, credentials and delegation tokens. `before` is the image without the
+    /// records.
     pub fn check_growth(&self, before: &ClusterImage) -> Result<(), Refusal> {
         let bytes = self.image.entry_bytes();
         let limit = self.options.max_entry_bytes;
@@ -158,6 +168,7 @@ impl<'c> Draft<'c> {
     pub fn min_in_sync_replicas(&self, topic: &Topic, partition: &PartitionRegistration) -> usize {
         let set = self.topic_config(&topic.name, MIN_IN_SYNC_REPLICAS).and_then(|value| value.trim().parse().ok());
         let configured: i32 = set.unwrap_or(self.options.min_in_sync_replicas);
+        // A value below 1 counts as 1.
         usize::try_from(configured).unwrap_or(1).max(1).min(partition.replicas.len())
     }
 
@@ -200,6 +211,7 @@ impl<'c> Draft<'c> {
         found
     }
 
+    /// Pushes the record that sets a config, or removes it if `value` is `None`.
     pub fn push_config(&mut self, resource: &ConfigResource, name: &Str, value: Option<Str>) {
         self.push(MetadataRecord::Config(ConfigRecord {
             resource_type: resource.kind.0,

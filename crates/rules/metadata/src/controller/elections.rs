@@ -47,9 +47,10 @@ pub(super) struct Candidates<'e> {
     pub image: &'e ClusterImage,
     pub partition: &'e PartitionRegistration,
     pub replicas: &'e [NodeId],
-    /// Replicas that are the last clean choice.
+    /// Replicas that are the last clean choice, because followers cannot reach them or their broker reports a problem.
     pub unreachable: &'e [NodeId],
     pub isr: &'e [NodeId],
+    /// The eligible leader replicas: they have all committed records although they left the ISR.
     pub eligible: &'e [NodeId],
     /// Brokers that depart in this change. They must not be elected, although they may still be registered as active.
     pub never: [Option<NodeId>; 2],
@@ -75,6 +76,7 @@ impl Candidates<'_> {
         broker.is_active() && online
     }
 
+    /// Whether the replica *may* lead, as the module's documentation defines it.
     fn is_clean_candidate(&self, replica: NodeId) -> bool {
         self.isr.contains(&replica) || (self.isr.is_empty() && self.eligible.contains(&replica))
     }
@@ -83,6 +85,7 @@ impl Candidates<'_> {
         self.is_clean_candidate(*replica) && self.can(*replica)
     }
 
+    /// The last leader, if it can lead and no replica is known to have all committed records.
     fn last_known_leader(&self) -> Option<NodeId> {
         match self.partition.last_known_elr[..] {
             [leader] if self.may_elect_last_known_leader && self.isr.is_empty() && self.eligible.is_empty() => {
@@ -99,6 +102,7 @@ pub(super) fn elect(election: Election, candidates: &Candidates<'_>) -> Elected 
         Election::Preferred => candidates.replicas.first(),
         Election::Online | Election::Unclean | Election::Forced => None,
     };
+    // The order of preference of the table. A replica can appear several times, and its first place counts.
     let clean = preferred.into_iter().chain(std::iter::once(&candidates.partition.leader)).chain(candidates.replicas);
     let clean = clean.copied().filter(|replica| candidates.is_electable(replica));
     // Of equal entries `min_by_key` returns the first, so this is the first reachable one, or else the first.
@@ -144,13 +148,18 @@ pub(super) fn remove_from_partitions(
     departure: Departure,
     concerned: &[(types::Uuid, i32)],
 ) {
+    // `draft.change` starts from the partition's current state. Building its record elects a new leader if needed, and
+    // updates the eligible replicas.
     for (topic_id, number) in concerned {
         let Some(topic) = draft.image().topic_by_id(*topic_id).cloned() else { continue };
         let Some(partition) = topic.partitions.get(number) else { continue };
         let mut change = draft.change(&topic, *number, partition);
         change.isr.retain(|replica| *replica != broker);
+        // The broker may still be registered as active, so the election must exclude it explicitly.
         change.never = Some(broker);
 
+        // The departing replica stays eligible only if it is trusted to have kept its records. `are_compared` says
+        // whether elections compare the logs that the replicas report.
         let is_compared = || are_compared(draft.image(), &partition.replicas);
         let is_trusted = match departure {
             Departure::Clean => true,
@@ -161,7 +170,9 @@ pub(super) fn remove_from_partitions(
             change.unclean_shutdown = Some(broker);
         }
 
-        // If the brokers failed together, all of them are complete. A smaller ISR would leave only the last eligible.
+        // The remaining members are probably down too: the controller has not heard from them lately. If the brokers
+        // failed together, all of them are complete. A smaller ISR would leave only the last eligible, so the ISR is
+        // emptied at once and all stay eligible.
         let are_silent = change.isr.iter().all(|id| draft.silent.contains(id));
         if are_silent && draft.keeps_eligible_replicas() && is_compared() {
             change.isr.clear();
@@ -185,12 +196,14 @@ pub(super) fn elect_where_leaderless(draft: &mut Draft<'_>, concerned: &[(types:
         let Some(partition) = topic.partitions.get(number).filter(|partition| !partition.has_leader()) else {
             continue;
         };
+        // A change without any edits still runs the election. There is no record if nothing changes.
         let record = draft.change(&topic, *number, partition).into_record();
         draft.push_partition_change(record);
     }
 }
 
 /// The periodic elections: first unclean ones for leaderless partitions that allow them, then preferred ones.
+/// `soft` is the controller's in-memory state, which has the time of the next run.
 pub(super) fn run_periodic_elections(draft: &mut Draft<'_>, soft: &mut Soft, now: Now) {
     let interval = draft.options().election_interval_ms;
     if !soft.elections_due(now, interval) {
@@ -208,6 +221,7 @@ pub(super) fn run_periodic_elections(draft: &mut Draft<'_>, soft: &mut Soft, now
     let mut elected = 0;
     for (topic_id, number) in draft.partitions_where(unbalanced) {
         if elected == MAX_ELECTIONS_PER_PASS {
+            // The next pass is due at once, and handles the rest.
             soft.reschedule_elections(now);
             return;
         }
@@ -216,6 +230,7 @@ pub(super) fn run_periodic_elections(draft: &mut Draft<'_>, soft: &mut Soft, now
         let mut change = draft.change(&topic, number, partition);
         change.election = Election::Preferred;
         let record = change.into_record();
+        // There is no record if the preferred replica cannot take over, and that does not count toward the limit.
         if draft.push_partition_change(record) {
             elected += 1;
         }

@@ -24,8 +24,11 @@ pub struct FenceBroker {
 /// Fences the broker that has been silent longest, if its session has expired.
 pub(super) fn fence_one_stale_broker(draft: &mut Draft<'_>, soft: &mut Soft, now: Now) {
     if let Some(stale) = soft.stale_broker(draft.image(), draft.options(), now) {
+        // The other brokers that are probably down too. No ISR shrinks to these alone, so that all replicas stay
+        // eligible if they failed together.
         draft.silent = soft.silent_brokers(draft.options(), now);
         fence(draft, stale);
+        // Drops the broker's session and log report from the controller's in-memory state.
         soft.forget(stale);
     }
 }
@@ -33,10 +36,12 @@ pub(super) fn fence_one_stale_broker(draft: &mut Draft<'_>, soft: &mut Soft, now
 /// Removes a registered broker from its leaderships and ISRs, and marks it as fenced.
 pub(super) fn fence(draft: &mut Draft<'_>, broker: NodeId) {
     let Some(registered) = draft.image().broker(broker).cloned() else { return };
+    // Fencing loses no records, so the departure is clean and the broker may stay an eligible leader replica.
     remove_from_isrs(draft, broker, Departure::Clean);
     if registered.fenced {
         return;
     }
+    // In this field, 1 fences and -1 unfences. `change_of` is an empty change of this registration.
     let record = BrokerRegistrationChangeRecord { fenced: 1, ..change_of(&registered) };
     draft.push(MetadataRecord::BrokerRegistrationChange(record));
 }

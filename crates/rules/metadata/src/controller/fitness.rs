@@ -10,6 +10,9 @@
 //! | a denied store | of tiered and diskless partitions | no, it fetches from the leader |
 //!
 //! No broker is fenced and every election is from the ISR, so a wrong report costs only an election or an ISR change.
+//!
+//! A problem is first suspected, then *confirmed*, and recovering once its cause has ended. It is *established* in the
+//! last two stages. A hung disk and stale metadata *stop* a node, because they affect all of its replicas.
 
 use std::sync::Arc;
 
@@ -21,6 +24,8 @@ use super::draft::Draft;
 use super::soft::Soft;
 use crate::image::{ClusterImage, ConfigResource, FeatureRange, PartitionRegistration, Topic};
 
+/// The feature name with which a broker registers that it sends reports. It is never finalized, so its range includes
+/// level 0.
 const FEATURE: &str = "vltava.fitness";
 
 /// The recent reports of all nodes. It is empty while no node has a problem.
@@ -34,6 +39,7 @@ impl FitnessReports {
     }
 
     /// Whether another active broker is free of this node's worst problem.
+    /// It is false if the node has no problem.
     pub fn has_fit_peer(&self, image: &ClusterImage, node: NodeId) -> bool {
         let Some(report) = self.0.get(&node).filter(|report| !report.problems.is_empty()) else { return false };
 
@@ -51,6 +57,7 @@ impl FitnessReports {
     }
 
     /// The report of the broker's registered process.
+    /// A report with another broker epoch is from an earlier process, and is ignored.
     fn of(&self, image: &ClusterImage, broker: NodeId) -> Option<&Report> {
         self.0
             .get(&broker)
@@ -94,6 +101,7 @@ impl<'d> Replicas<'d> {
     }
 
     /// Would this replica hold up the ISR?
+    /// It would if its broker has an established problem that stops the node.
     pub fn is_stopped(&self, replica: NodeId) -> bool {
         self.problems(replica).any(|problem| problem.is_established() && problem.cause.stops_node())
     }
@@ -112,10 +120,12 @@ impl<'d> Replicas<'d> {
         self.problems(replica).filter(|problem| problem.stage == Stage::Confirmed)
     }
 
+    /// Whether the problem affects the replica's directory. A zero id stands for a directory that has all replicas.
     fn is_in_directory(&self, replica: NodeId, problem: &Problem) -> bool {
         problem.directory.is_zero() || self.partition.directory_of(replica) == Some(problem.directory)
     }
 
+    /// Whether the topic's leader writes to the object store.
     fn uses_store(&self) -> bool {
         let resource = ConfigResource::topic(self.topic.name.clone());
         let is_true =
@@ -124,6 +134,7 @@ impl<'d> Replicas<'d> {
     }
 
     /// The members of the ISR that have none of these causes, and no established problem that `matters`.
+    /// Each must also be active, and have passed its own test for every one of the causes.
     fn fitter(&self, causes: &[Cause], matters: impl Fn(Cause) -> bool) -> Vec<NodeId> {
         let is_obstacle =
             |problem: &Problem| causes.contains(&problem.cause) || (problem.is_established() && matters(problem.cause));
@@ -136,10 +147,12 @@ impl<'d> Replicas<'d> {
     }
 
     /// The ISR without its stopped members, if enough fitter ones remain.
+    /// `None` means that the ISR stays as it is.
     fn smaller_isr(&self, min_in_sync: usize) -> Option<Vec<NodeId>> {
         let stopping_causes =
             |id: NodeId| self.confirmed(id).map(|problem| problem.cause).filter(|cause| cause.stops_node());
         let causes: Vec<Cause> = self.partition.isr.iter().flat_map(|&id| stopping_causes(id)).collect();
+        // A denied store does not keep a replica from following, so such a replica still counts toward the minimum.
         if causes.is_empty() || self.fitter(&causes, |cause| cause != Cause::DeniedStore).len() < min_in_sync {
             return None;
         }
@@ -147,6 +160,7 @@ impl<'d> Replicas<'d> {
     }
 
     /// The replicas that should lead instead of the leader.
+    /// It is empty if the leader should stay. `can_shrink` says whether the ISR can do without its stopped members.
     fn successors(&self, can_shrink: bool) -> Vec<NodeId> {
         let leader = self.partition.leader;
         // A leader whose own log works may still serve. As a follower that the ISR needs, it would stop all writes.
@@ -164,17 +178,21 @@ impl<'d> Replicas<'d> {
         let matters = |cause: Cause| cause.stops_node() || !is_stopped;
         let causes: Vec<Cause> =
             self.confirmed(leader).map(|problem| problem.cause).filter(|cause| matters(*cause)).collect();
+        // Replicas without any established problem come first.
         let without_problems = self.fitter(&causes, |_| true);
         if without_problems.is_empty() { self.fitter(&causes, matters) } else { without_problems }
     }
 }
 
 /// Replaces the known reports, and moves what fitter replicas can take.
+/// `draft` collects the records. It has its own copy of the reports, and `soft`, the in-memory state, keeps them for
+/// later decisions.
 pub(super) fn update(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, reports: FitnessReports) {
     soft.hints.fitness = reports.clone();
     draft.fitness = reports.clone();
 
-    // A hung disk can block a broker's heartbeats. Fencing the broker is useless while all disks hang.
+    // A hung disk can block a broker's heartbeats. Fencing the broker is useless while all disks hang, so its session
+    // is renewed as if it had sent one.
     for broker in draft.image().brokers().values().filter(|broker| !broker.fenced) {
         if reports.shares_hang(draft.image(), broker.id) {
             soft.session(broker, now).last_heard = now.monotonic;
@@ -208,6 +226,8 @@ fn relieve_unfit_replicas(draft: &mut Draft<'_>, topic: &Topic, number: i32, par
     }
 
     let mut change = draft.change(topic, number, partition);
+    // `unreachable` lists the replicas that an election takes last, such as those that followers cannot connect to. A
+    // successor among them is used only if there is no other.
     if successors.iter().any(|id| !change.unreachable.contains(id)) {
         successors.retain(|id| !change.unreachable.contains(id));
     }

@@ -40,7 +40,9 @@ pub(super) struct Hints {
     /// The suspects, each with the moment at which its session would have expired.
     suspects: BTreeMap<NodeId, Duration>,
     latest: BTreeMap<NodeId, Hinted>,
+    /// The pairs of brokers that cannot reach each other (`reachability.rs`).
     pub broken_links: BrokenLinks,
+    /// The problems that the nodes report about themselves (`fitness.rs`).
     pub fitness: FitnessReports,
 }
 
@@ -89,7 +91,7 @@ impl Hints {
         }
     }
 
-    /// Partitions no longer wait for this broker.
+    /// Ends the wait for this suspect, also in the current decision's `draft`, which has its own copy of the suspects.
     pub fn release(&mut self, draft: &mut Draft<'_>, broker: NodeId) {
         self.suspects.remove(&broker);
         draft.set_suspects(self.suspects());
@@ -97,6 +99,7 @@ impl Hints {
 
     /// Records a hint about an unfenced broker. Returns whether the broker is to be fenced.
     fn admit(&mut self, image: &ClusterImage, broker: &BrokerRegistration, now: Now) -> bool {
+        // Drops the hints about incarnations that are no longer registered.
         self.latest
             .retain(|id, hinted| image.broker(*id).is_some_and(|registered| registered.epoch == hinted.broker_epoch));
 
@@ -129,6 +132,7 @@ pub(super) fn best_replicas(partition: &PartitionRegistration) -> impl Iterator<
 }
 
 /// Handles `Command::FenceBroker`. Returns whether the hint fenced the broker.
+/// `draft` collects the records, and `soft` is the controller's in-memory state.
 pub(super) fn fence_on_hint(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, command: FenceBroker) -> bool {
     let Ok(broker) = draft.broker_with_epoch(command.broker_id, command.broker_epoch) else { return false };
     if broker.fenced || !soft.hints.admit(draft.image(), broker, now) {
@@ -136,6 +140,8 @@ pub(super) fn fence_on_hint(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, co
     }
 
     let session_end = soft.session_end(broker, draft.options(), now);
+    // The broker becomes a suspect before it is fenced, so that the elections which follow already wait for it. A
+    // canary is a deliberate bug that only tests turn on.
     if !types::canary::planted("hint-elects-uncleanly") {
         soft.hints.suspects.insert(command.broker_id, session_end);
         draft.set_suspects(soft.hints.suspects());

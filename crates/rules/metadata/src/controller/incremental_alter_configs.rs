@@ -84,6 +84,8 @@ impl ConfigOperation {
     }
 }
 
+/// Returns one result for each resource. The closure turns the operations into new values, and `alter_each` validates
+/// and writes those.
 pub(super) fn alter(draft: &mut Draft<'_>, command: IncrementalAlterConfigs) -> Vec<AlterConfigsResult> {
     let entries: Vec<_> = command.resources.into_iter().map(|entry| (entry.resource, entry.changes)).collect();
     alter_each(draft, entries, command.validate_only, |draft, resource, changes| {
@@ -96,6 +98,7 @@ pub(super) fn alter(draft: &mut Draft<'_>, command: IncrementalAlterConfigs) -> 
     })
 }
 
+/// The key's value after the operation. `None` removes the key.
 fn new_value(draft: &Draft<'_>, resource: &ConfigResource, change: &ConfigChange) -> Result<Option<Str>, Refusal> {
     if change.operation == ConfigOperation::Delete {
         return Ok(None);

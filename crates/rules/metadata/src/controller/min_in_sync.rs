@@ -9,6 +9,9 @@
 //! controller rejects AlterPartition from a leader that has not seen it. That also holds for Kafka's brokers.
 //!
 //! The setting is safe only together with these changes of the partitions, so all are one metadata transaction.
+//!
+//! The ELR are the eligible leader replicas (KIP-966). The holders are all replicas that were given every committed
+//! record, including those that may have lost some in an unclean shutdown.
 
 use types::NodeId;
 
@@ -24,6 +27,7 @@ pub(super) fn smallest_committing_isr(image: &ClusterImage, topic: &Topic, repli
     let value_of = |resource: ConfigResource| image.config(&resource, MIN_IN_SYNC_REPLICAS)?.trim().parse().ok();
     let of_broker = |id: &NodeId| value_of(ConfigResource::broker(*id)).or_else(|| value_of(ConfigResource::cluster()));
     let of_topic = value_of(ConfigResource::topic(topic.name.clone()));
+    // The topic's own value wins. Otherwise any replica may lead, so the lowest value among their brokers counts.
     let configured = of_topic.or_else(|| replicas.iter().map(|id| of_broker(id).unwrap_or(1)).min());
     configured.unwrap_or(1).min(replicas.len())
 }
@@ -37,6 +41,7 @@ pub(super) fn follow_change(draft: &mut Draft<'_>, before: &Mark, resource: &Con
         _ => Vec::new(),
     };
 
+    // Only Vltava registers the balancer feature, so a controller without it is taken for Apache Kafka.
     let has_kafka_controller = draft.image().controllers().values().any(|node| !has_balancer(&node.features));
     let mut has_changed_partitions = false;
     for topic in topics {
@@ -46,8 +51,10 @@ pub(super) fn follow_change(draft: &mut Draft<'_>, before: &Mark, resource: &Con
 
         for (number, partition) in topic.partitions.iter().filter(|(_, partition)| partition.has_leader()) {
             let minimum = |image| smallest_committing_isr(image, &topic, &partition.replicas);
+            // A canary is a deliberate bug that only tests turn on.
             let is_raised =
                 minimum(draft.image()) > minimum(before.image()) && !types::canary::planted("raise-not-announced");
+            // Building the record drops the holders without which the leader can commit under the new minimum.
             if is_raised || has_holders_outside_isr(partition) {
                 let mut change = draft.change(&topic, *number, partition);
                 change.bumps_partition_epoch = is_raised;

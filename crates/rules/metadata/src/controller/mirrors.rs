@@ -1,5 +1,8 @@
 //! Changes of a mirror and its topics. Brokers decide them. The controller applies each as a whole, and only to the
 //! version of the mirror that the broker has seen.
+//!
+//! A mirror copies topics from another cluster. Its state is stored as configs of private resources: one for its
+//! settings, one for its ACLs, and one for each topic and group (`image/mirror.rs`).
 
 use internal_records::{AccessControlEntryRecord, MetadataRecord, RemoveAccessControlEntryRecord};
 use types::{ErrorCode, Str, Uuid};
@@ -16,6 +19,7 @@ use crate::Refusal;
 use crate::image::mirror::{ADOPTED_ACL, acls_resource, group_resource, key, settings_resource, topic_resource};
 use crate::image::{ConfigResource, PartitionRegistration};
 
+/// Applies all of an update or, after an error or for a validation, none of it. `draft` collects the records.
 pub(super) fn update(draft: &mut Draft<'_>, update: &MirrorUpdate) -> Result<(), Refusal> {
     let before = draft.mark();
     let result = apply(draft, update);
@@ -25,6 +29,7 @@ pub(super) fn update(draft: &mut Draft<'_>, update: &MirrorUpdate) -> Result<(),
     result
 }
 
+/// Writes the records of an update. After an error, the caller must roll them back.
 fn apply(draft: &mut Draft<'_>, update: &MirrorUpdate) -> Result<(), Refusal> {
     if draft.image().mirror_version(&update.mirror) != update.expected_version {
         return Err(outdated());
@@ -55,7 +60,8 @@ fn apply(draft: &mut Draft<'_>, update: &MirrorUpdate) -> Result<(), Refusal> {
         }
         clear(draft, &acls_resource(&update.mirror));
         clear(draft, &resource);
-        // Apache Kafka may start on this cluster's nodes from now on.
+        // Apache Kafka may start on this cluster's nodes from now on. It could mistake a local producer for a mirrored
+        // one with the same id, so new producer ids continue in a random range.
         leave_common_range(draft, &mut random);
     }
     Ok(())
@@ -65,6 +71,8 @@ fn outdated() -> Refusal {
     Refusal::new(ErrorCode::InvalidUpdateVersion, "the mirror was changed at the same time; try again")
 }
 
+/// Stores the mirror's state of one topic, and creates the local topic or changes its configs and partition count.
+/// `partitions_left` is the number of partitions that the update may still create.
 fn update_topic(
     draft: &mut Draft<'_>,
     topic: &Topic,
@@ -73,13 +81,17 @@ fn update_topic(
 ) -> Result<(), Refusal> {
     let name = &topic.name;
     let resource = topic_resource(name);
+    // An update that sets the mirror's name adds the topic to that mirror. The topic is taken if a mirror still keeps
+    // it read-only.
     let mirror = topic.entries.iter().find(|entry| entry.name == key::MIRROR).and_then(|entry| entry.value.as_ref());
     let is_taken = mirror.is_some() && draft.image().read_only_topic(name).is_some();
+    // The broker must have seen the same local topic. The zero id means that it saw none.
     if is_taken || draft.image().topic_id(name).unwrap_or(Uuid::ZERO) != topic.topic_id {
         return Err(outdated());
     }
 
     if mirror.is_some() {
+        // The topic starts without the state that an earlier mirror has left.
         clear(draft, &resource);
     }
     // The state comes first. A large decision takes several batches, and the topic must not be writable in between.
@@ -107,11 +119,14 @@ fn update_topic(
         create_topics::create_topic(draft, &new, partitions_left, random)?;
     }
 
+    // The rest applies only while the topic is mirrored. The stored id tells this topic from a later one of the same
+    // name.
     let Some(local) = draft.image().topic(name).cloned() else { return Ok(()) };
     let Some(state) = draft.image().read_only_topic(name) else { return Ok(()) };
     set(draft, &resource, key::TOPIC_ID, Some(local.id.to_string().into()))?;
 
-    // A PartitionChangeRecord can only add 1 to the leader epoch.
+    // Local leaders must have higher epochs than all mirrored batches. A PartitionChangeRecord can only add 1 to the
+    // leader epoch, so the whole partition is written again.
     let leader_epoch = state.first_local_epoch();
     let version = draft.image().metadata_version();
     for (number, partition) in local.partitions.iter().filter(|(_, partition)| partition.leader_epoch < leader_epoch) {
@@ -135,6 +150,8 @@ fn update_group(draft: &mut Draft<'_>, mirror: &str, group: &wire::mirror_update
     alter_configs::change(draft, &ConfigResource::group(group.group_id.clone()), changes)
 }
 
+/// Creates and removes the mirrored ACLs. The mirror's ACL resource has their ids as keys, with an empty value for one
+/// that the mirror has created. An *adopted* ACL existed here before.
 fn update_acls(draft: &mut Draft<'_>, update: &MirrorUpdate, random: &mut Random) -> Result<(), Refusal> {
     let resource = acls_resource(&update.mirror);
     let before = draft.image().clone();
@@ -163,6 +180,7 @@ fn update_acls(draft: &mut Draft<'_>, update: &MirrorUpdate, random: &mut Random
     }
 
     for &id in &update.removed_acl_ids {
+        // Only an ACL that this mirror has created or adopted is removed.
         if draft.image().config(&resource, &id.to_string()).is_some() && draft.image().acls().contains_key(&id) {
             let record = RemoveAccessControlEntryRecord { id, ..Default::default() };
             draft.push(MetadataRecord::RemoveAccessControlEntry(record));
@@ -172,6 +190,8 @@ fn update_acls(draft: &mut Draft<'_>, update: &MirrorUpdate, random: &mut Random
     Ok(())
 }
 
+/// Stores one value of a mirror's state, or removes it if `value` is `None`. It writes no record if nothing changes,
+/// and fails if the value is too long.
 fn set(draft: &mut Draft<'_>, resource: &ConfigResource, name: &str, value: Option<Str>) -> Result<(), Refusal> {
     check_value(name, value.as_deref().unwrap_or(""))?;
     if draft.image().config(resource, name) != value.as_ref() {
@@ -180,6 +200,7 @@ fn set(draft: &mut Draft<'_>, resource: &ConfigResource, name: &str, value: Opti
     Ok(())
 }
 
+/// Removes all keys of a resource.
 fn clear(draft: &mut Draft<'_>, resource: &ConfigResource) {
     for name in draft.image().configs_of(resource).cloned().unwrap_or_default().keys() {
         draft.push_config(resource, name, None);
@@ -192,6 +213,7 @@ pub(super) fn forget_topic(draft: &mut Draft<'_>, name: &str) {
 }
 
 /// Rejects a change of a topic that is being mirrored.
+/// `remedy` ends the error message.
 pub(super) fn check_not_mirrored(draft: &Draft<'_>, topic: &str, remedy: &str) -> Result<(), Refusal> {
     let Some(state) = draft.image().read_only_topic(topic) else { return Ok(()) };
     let message = format!("Topic '{topic}' is a read-only copy that mirror '{}' maintains: {remedy}.", state.mirror());

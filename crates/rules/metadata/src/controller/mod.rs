@@ -150,6 +150,8 @@ impl Controller {
     }
 
     /// Starts a decision on the current image, with what the controller knows only in memory.
+    /// That is the brokers that are only suspected to be down, the logs reported for elections, the broken network
+    /// links and the nodes' own problems.
     fn draft(&self, soft: &Soft) -> Draft<'_> {
         let mut draft = Draft::new(&self.image, &self.options, soft.hints.suspects());
         draft.reports = soft.reports.clone();
@@ -169,16 +171,18 @@ impl Ledger for Controller {
         let mut draft = self.draft(soft);
         let answer = command::execute(&mut draft, soft, now, command);
 
-        // The bootstrap records are exempt from the memory limit.
+        // The memory limit covers configs, quotas, ACLs, credentials and tokens. The bootstrap records are exempt.
         if !matches!(answer, Answer::Activate(_))
             && let Err(refusal) = draft.check_growth(&self.image)
         {
+            // No record is written, and each entry that had succeeded gets the error.
             return Decision::write(Vec::new(), ticket, answer.refused(&refusal));
         }
         Decision::write(draft.into_records(), ticket, answer)
     }
 
     fn apply(&mut self, record: &MetadataRecord) {
+        // `apply` cannot return an error, so the first one is kept for the node to find with `fault`.
         if let Err(fault) = self.image.apply(record) {
             self.fault.get_or_insert(fault);
         }
@@ -188,6 +192,7 @@ impl Ledger for Controller {
         soft.deadline(&self.image, &self.options)
     }
 
+    /// Runs the periodic work. Each step checks for itself whether it is due.
     fn expire(&self, soft: &mut Soft, now: Now) -> Decision<MetadataRecord, Answer> {
         let mut draft = self.draft(soft);
         hints::release_expired_suspects(&mut draft, soft, now);

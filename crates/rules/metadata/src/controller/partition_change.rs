@@ -31,6 +31,7 @@ pub(super) struct PartitionChange<'d> {
     partition: &'d PartitionRegistration,
     min_in_sync_replicas: usize,
     keeps_eligible_replicas: bool,
+    /// A fenced broker that may still be alive could lead without data loss, so unclean elections wait (`hints.rs`).
     awaits_suspect: bool,
     pub election: Election,
     /// A broker that must not be elected although it is still registered as active.
@@ -48,13 +49,18 @@ pub(super) struct PartitionChange<'d> {
     pub directory: Option<(NodeId, Uuid)>,
     /// There is a record even if nothing else changes.
     pub bumps_partition_epoch: bool,
+    /// The next ELR.
     eligible: Vec<NodeId>,
+    /// The replicas that were given every committed record. `follow_holders` reduces them to those outside the ISR and
+    /// the ELR.
     holders: Vec<NodeId>,
     /// The new leader, if its log lacks segments.
     incomplete_leader: Option<NodeId>,
 }
 
 impl<'d> PartitionChange<'d> {
+    /// Starts from the partition's current state. The election is unclean if the topic allows it and no suspect is
+    /// awaited.
     pub fn new(
         draft: &'d Draft<'_>,
         topic: &'d Topic,
@@ -99,6 +105,7 @@ impl<'d> PartitionChange<'d> {
 
     /// The record of the change; none if nothing changes.
     pub fn into_record(mut self) -> Option<PartitionChangeRecord> {
+        // The negative values of `leader` and `leader_recovery_state` mean no change.
         let unchanged = PartitionChangeRecord {
             partition_id: self.number,
             topic_id: self.topic.id,
@@ -118,6 +125,8 @@ impl<'d> PartitionChange<'d> {
         self.write_assignment(&mut record);
         self.follow_holders(&record);
 
+        // One tagged field carries the other holders and the `min.insync.replicas` of the last leader. Every record
+        // must repeat it, because a record without it empties the list.
         let outage_min_in_sync = self.outage_min_in_sync(&record);
         let has_same_field = self.holders == self.partition.ineligible_holders
             && outage_min_in_sync == self.partition.outage_min_in_sync;
@@ -133,6 +142,7 @@ impl<'d> PartitionChange<'d> {
         Some(record)
     }
 
+    /// Removes the outgoing replicas of a reassignment once all target replicas are in the ISR.
     fn complete_reassignment(&mut self) {
         let completed =
             reassignment::completed(&self.replicas, &self.isr, &self.adding_replicas, &self.removing_replicas);
@@ -144,6 +154,7 @@ impl<'d> PartitionChange<'d> {
         }
     }
 
+    /// Derives the next ELR from the next ISR, by the rule in the module's documentation.
     fn follow_isr(&mut self) {
         if !self.keeps_eligible_replicas {
             // Eligible replicas from before the feature was disabled still count for a partition that has had no leader
@@ -165,6 +176,7 @@ impl<'d> PartitionChange<'d> {
             .retain(|id| !self.isr.contains(id) && Some(*id) != self.unclean_shutdown && self.replicas.contains(id));
     }
 
+    /// Elects the leader, writes it to the record if it is another one, and adjusts the ISR, the ELR and the holders.
     /// Returns whether the election was unclean.
     fn elect(&mut self, record: &mut PartitionChangeRecord) -> bool {
         let candidates = Candidates {
@@ -179,6 +191,8 @@ impl<'d> PartitionChange<'d> {
                 && (!self.awaits_suspect || self.election == Election::Forced),
         };
 
+        // Without a live ISR, the election compares the logs that the replicas have reported, if all their brokers send
+        // reports (`best_log.rs`).
         let has_live_isr = self.partition.has_leader() && !self.isr.is_empty();
         let elected = if !has_live_isr && are_compared(self.image, &self.replicas) {
             let comparison = Comparison::new(
@@ -189,11 +203,14 @@ impl<'d> PartitionChange<'d> {
                 self.election,
             );
             let elected = comparison.elect(self.election);
+            // The mark tells followers that the leader has every committed record, so they truncate without keeping a
+            // copy.
             if comparison.is_complete(elected.leader) {
                 crate::image::clean_elections::mark_complete(record);
             }
             self.incomplete_leader = Some(elected.leader).filter(|id| comparison.is_incomplete(*id));
 
+            // A replica whose log ends before the leader's may lack committed records, so it loses its standing.
             let behind = comparison.behind(elected.leader);
             self.eligible.retain(|id| !behind.contains(id));
             self.holders.retain(|id| !behind.contains(id));
@@ -207,6 +224,7 @@ impl<'d> PartitionChange<'d> {
 
         record.leader = elected.leader;
         if elected.unclean {
+            // The leader's log replaces the committed records, so no other replica is known to have them.
             self.isr = vec![elected.leader];
             self.eligible.clear();
             self.holders.clear();
@@ -214,6 +232,7 @@ impl<'d> PartitionChange<'d> {
         } else if elected.leader != NO_NODE
             && (self.eligible.contains(&elected.leader) || !self.isr.contains(&elected.leader))
         {
+            // A clean leader from outside the ISR starts a new ISR alone.
             self.isr = vec![elected.leader];
             // A leader that can commit alone leaves the others behind. Without the feature, it may have its own minimum.
             let commits_alone = self.min_in_sync_replicas <= 1 || !self.keeps_eligible_replicas;
@@ -226,13 +245,16 @@ impl<'d> PartitionChange<'d> {
         if record.leader == NO_LEADER_CHANGE { self.partition.has_leader() } else { record.leader != NO_NODE }
     }
 
-    /// The value by which an election waits, so that no change of the setting during the outage ends a wait.
+    /// The `min.insync.replicas` that applied when the partition lost its leader. An election waits by this value, so
+    /// that no change of the setting during the outage ends a wait.
     fn min_in_sync_of_last_leader(&self) -> usize {
         self.partition.outage_min_in_sync.map_or(self.min_in_sync_replicas, usize::from)
     }
 
-    /// The value to store with the record. Only the comparison of logs reads it.
+    /// The `min.insync.replicas` of the last leader, to store with the record while there is no leader. Only the
+    /// comparison of logs reads it.
     fn outage_min_in_sync(&self, record: &PartitionChangeRecord) -> Option<u16> {
+        // A partition that has had no leader since a restore from a backup has no last leader.
         if self.has_leader_after(record) || awaits_first_leader(self.partition) {
             return None;
         }
@@ -242,6 +264,7 @@ impl<'d> PartitionChange<'d> {
 
     /// Leaves those holders that the record does not name in the ISR or the ELR.
     fn follow_holders(&mut self, record: &PartitionChangeRecord) {
+        // `self.holders` stays empty at each early return below.
         let isr = record.isr.as_ref().unwrap_or(&self.partition.isr);
         let mut holders = std::mem::take(&mut self.holders);
         holders.retain(|id| self.replicas.contains(id) && !isr.contains(id) && !self.eligible.contains(id));
@@ -251,6 +274,7 @@ impl<'d> PartitionChange<'d> {
         }
 
         if self.has_leader_after(record) {
+            // The leader can commit without the other holders, so they will miss committed records.
             if isr.len() >= smallest_committing_isr(self.image, self.topic, &self.replicas) {
                 return;
             }
@@ -265,6 +289,7 @@ impl<'d> PartitionChange<'d> {
     }
 
     /// A record that names a leader increases the leader epoch, even if the leader stays the same.
+    /// So this one names the current leader if a replica was removed, which followers must notice.
     fn bump_leader_epoch_if_replicas_left(&self, record: &mut PartitionChangeRecord) {
         let all_stay = self.partition.replicas.iter().all(|id| self.replicas.contains(id));
         if record.leader == NO_LEADER_CHANGE && !all_stay {
@@ -272,6 +297,9 @@ impl<'d> PartitionChange<'d> {
         }
     }
 
+    /// Writes the ELR, the ISR and the recovery state to the record where they differ. `unclean` is the election's
+    /// result.
+    ///
     /// Without eligible leader replicas, the last member stays in the ISR even if it is fenced, because only it may
     /// lead later.
     fn write_sets(&mut self, record: &mut PartitionChangeRecord, unclean: bool) {
@@ -287,6 +315,7 @@ impl<'d> PartitionChange<'d> {
         }
     }
 
+    /// Old metadata versions require a new leader epoch whenever the ISR loses a member (KAFKA-15021).
     fn bump_leader_epoch_if_isr_shrank(&self, record: &mut PartitionChangeRecord) {
         let Some(isr) = &record.isr else { return };
         let shrank = !self.partition.isr.iter().all(|id| isr.contains(id));
@@ -319,14 +348,17 @@ impl<'d> PartitionChange<'d> {
         } else if record.leader == NO_NODE && self.partition.last_known_elr.is_empty() && self.partition.has_leader() {
             record.last_known_elr = Some(vec![self.partition.leader]);
         } else if record.leader >= 0 && !self.partition.last_known_elr.is_empty() {
+            // The record elects a leader, so the last one no longer matters.
             record.last_known_elr = Some(Vec::new());
         }
     }
 
+    /// Writes the directories and the replica lists to the record where they differ.
     fn write_assignment(&self, record: &mut PartitionChangeRecord) {
         if self.image.metadata_version().has_directories() {
             let directory_of = |id: NodeId| match self.incomplete_leader {
-                // Its broker opens the log, and reports the directory.
+                // The new leader's log lacks segments, and was assigned to LOST. Its broker opens it and reports the
+                // directory.
                 Some(leader) if id == leader => Uuid::DIRECTORY_UNASSIGNED,
                 // LOST makes a replica save the records before the leader's start, also if it is down now.
                 Some(_) => Uuid::DIRECTORY_LOST,
@@ -349,6 +381,7 @@ impl<'d> PartitionChange<'d> {
         }
     }
 
+    /// The replica's directory after this change.
     fn directory_of(&self, replica: NodeId) -> Uuid {
         match self.directory {
             Some((moved, directory)) if moved == replica => directory,

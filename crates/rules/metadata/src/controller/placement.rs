@@ -19,7 +19,9 @@ use crate::image::{ClusterImage, LeaderRecoveryState, PartitionRegistration};
 /// Assigns the replicas of one partition after another.
 pub(super) struct Placer<'r> {
     racks: Vec<Rack>,
+    /// The balancer drains a registered broker, which means that it moves all replicas away from it.
     has_draining: bool,
+    /// The number of usable brokers, fenced or not.
     brokers: usize,
     unfenced: usize,
     /// The index of the first rack.
@@ -64,6 +66,7 @@ impl Ring {
 }
 
 impl<'r> Placer<'r> {
+    /// Groups the usable brokers by rack, and chooses random starting points. Brokers without a rack form one together.
     pub fn new(draft: &Draft<'_>, random: &'r mut Random) -> Placer<'r> {
         let image = draft.image();
         let draining = super::balance::draining(draft);
@@ -110,6 +113,8 @@ impl<'r> Placer<'r> {
         Ok(replicas)
     }
 
+    /// Takes the brokers of one partition, each from the next rack. The caller has checked that there is an unfenced
+    /// broker, and enough brokers in all.
     fn next_replicas(&mut self, replication_factor: usize) -> Vec<NodeId> {
         let round = self.round;
         let rack_count = self.racks.len();
@@ -154,6 +159,7 @@ fn impossible(replication_factor: usize, reason: &str) -> Refusal {
 }
 
 /// Validates a manual replica assignment. `others` is the replica count of the topic's other partitions.
+/// With `None`, any count is allowed.
 pub(super) fn check_chosen_replicas(
     image: &ClusterImage,
     replicas: &[NodeId],

@@ -14,12 +14,14 @@ const MULTIPLIER: u128 = 0x2360_ed05_1fc6_5da4_4385_df64_9fcc_f645;
 const INCREMENT: u128 = 0x5851_f42d_4c95_7f2d_1405_7b7e_f767_814f;
 
 impl Random {
+    /// The first output is discarded, so that the sequence starts from a mixed state.
     pub fn new(seed: u128) -> Random {
         let mut random = Random { state: seed };
         random.next();
         random
     }
 
+    /// Advances the linear congruential state. The output is the XOR of its halves, rotated by its top 6 bits.
     fn next(&mut self) -> u64 {
         self.state = self.state.wrapping_mul(MULTIPLIER).wrapping_add(INCREMENT);
         let folded = (self.state >> 64) as u64 ^ self.state as u64;
@@ -28,6 +30,7 @@ impl Random {
 
     /// A number below the bound; 0 if the bound is 0.
     pub fn below(&mut self, bound: usize) -> usize {
+        // Multiplies and keeps the high half, which maps the 64 random bits onto the range without a division.
         ((u128::from(self.next()) * bound as u128) >> 64) as usize
     }
 
@@ -36,6 +39,7 @@ impl Random {
         Uuid::from_random(bits.to_be_bytes())
     }
 
+    /// The Fisher-Yates shuffle.
     pub fn shuffle<T>(&mut self, items: &mut [T]) {
         for last in (1..items.len()).rev() {
             items.swap(last, self.below(last + 1));

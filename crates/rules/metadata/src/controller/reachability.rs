@@ -26,6 +26,7 @@ impl BrokenLinks {
         partition.replicas.iter().copied().filter(|&id| id != partition.leader && is_unreachable(id)).collect()
     }
 
+    /// Whether the follower has been unable to reach the leader for long enough to act on it.
     fn has_lost_leader(&self, follower: NodeId, partition: &PartitionRegistration) -> bool {
         self.0.get(&(follower, partition.leader)) == Some(&true)
     }
@@ -37,6 +38,8 @@ impl BrokenLinks {
 }
 
 /// Replaces the known links, and the leaders that would be left alone or below `min.insync.replicas`.
+/// `draft` collects the records. It has its own copy of the links, and `soft`, the in-memory state, keeps them for
+/// later decisions.
 pub(super) fn update(draft: &mut Draft<'_>, soft: &mut Soft, links: BrokenLinks) {
     soft.hints.broken_links = links.clone();
     draft.broken_links = links.clone();
@@ -46,17 +49,21 @@ pub(super) fn update(draft: &mut Draft<'_>, soft: &mut Soft, links: BrokenLinks)
     for (topic_id, number) in draft.partitions_where(has_cut_off_member) {
         let Some(topic) = draft.image().topic_by_id(topic_id).cloned() else { continue };
         let Some(partition) = topic.partitions.get(&number) else { continue };
-        // Its threads wait for the disk, and so would those of a successor.
+        // The leader's disk hangs, and no other broker's is known to work. Its threads wait for the disk, and so would
+        // those of a successor.
         if draft.fitness.shares_hang(draft.image(), partition.leader) {
             continue;
         }
 
+        // The election takes last the members that would be left alone, hence at least 2, or below
+        // `min.insync.replicas`. If the leader is among them, another member replaces it.
         let required = draft.min_in_sync_replicas(&topic, partition).max(2);
         let mut change = draft.change(&topic, number, partition);
         change.unreachable = partition.isr.clone();
         change.unreachable.retain(|&id| links.isr_under(id, partition) < required);
 
-        // Until such a follower has left, the leader acknowledges nothing, not even with `acks=1`.
+        // The leader stays, so the followers that cannot reach it leave the ISR. Until such a follower has left, the
+        // leader acknowledges nothing, not even with `acks=1`.
         let leader_keeps_enough = !change.unreachable.contains(&partition.leader);
         let no_member_keeps_enough = change.unreachable.len() == partition.isr.len();
         if leader_keeps_enough || no_member_keeps_enough {

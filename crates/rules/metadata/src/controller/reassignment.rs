@@ -22,6 +22,7 @@ pub(super) fn plan(partition: &PartitionRegistration, target: &[NodeId]) -> Plan
     let is_original = |id: &NodeId| current.contains(id) && !partition.adding_replicas.contains(id);
     let mut removing: Vec<NodeId> = current.iter().copied().filter(|id| !target.contains(id)).collect();
     removing.sort_unstable();
+    // The target comes first, so that its order is the final one when the others are removed.
     let replicas: Vec<NodeId> = target.iter().chain(&removing).copied().collect();
     let mut adding: Vec<NodeId> = replicas.iter().copied().filter(|id| !is_original(id)).collect();
     adding.sort_unstable();
@@ -54,13 +55,14 @@ pub(super) fn reverted(partition: &PartitionRegistration) -> (Vec<NodeId>, Vec<N
     let replicas = staying(&partition.replicas);
     let mut isr = staying(&partition.isr);
 
-    // Only added replicas are in sync.
+    // Only added replicas are in sync. The first original replica then forms the ISR, although it may lack records.
     let unclean = isr.is_empty() && !partition.isr.is_empty();
     if unclean && let Some(&first) = replicas.first() {
         isr.push(first);
     }
 
     // Without a leader, it is unknown what is left on the other disks, so a new replica may have the only copy.
+    // The holders are the replicas that were given every committed record.
     let strands_records = !partition.has_leader() && partition.holders().any(|id| !replicas.contains(&id));
     (replicas, isr, unclean || strands_records)
 }
@@ -90,6 +92,7 @@ pub struct OngoingReassignment {
 }
 
 /// The reassignments in progress, by topic, for the named partitions or for all.
+/// A named topic or partition that does not exist is skipped.
 pub fn list_partition_reassignments(image: &ClusterImage, of: Option<&[TopicPartitions]>) -> Vec<OngoingReassignment> {
     let ongoing = |topic: &Topic, number: i32, partition: &PartitionRegistration| {
         partition.is_reassigning().then(|| OngoingReassignment {

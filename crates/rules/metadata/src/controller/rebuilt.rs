@@ -1,4 +1,6 @@
 //! Elections for partitions whose leaders can rebuild their logs from an object store.
+//!
+//! A restore creates a new cluster from the backup in that store. Its partitions start without leaders and records.
 
 use internal_records::PartitionChangeRecord;
 use types::{LeaderEpoch, Uuid};
@@ -13,6 +15,7 @@ pub const RESTORED_EPOCH_STEP: LeaderEpoch = 1_000;
 /// Has the partition its first leader since a restore? That is whichever replica started first. Only a restore makes
 /// the leader epoch exceed the partition epoch.
 fn has_first_leader(partition: &PartitionRegistration) -> bool {
+    // The first election adds 1 to the multiple.
     partition.leader_epoch > partition.partition_epoch.max(RESTORED_EPOCH_STEP)
         && partition.leader_epoch % RESTORED_EPOCH_STEP == 1
 }
@@ -23,6 +26,7 @@ pub(super) fn awaits_first_leader(partition: &PartitionRegistration) -> bool {
 }
 
 /// Follows a change of the ISR. Returns true if the preferred replica has replaced the first leader.
+/// The first leader is whichever replica started first after a restore, so leadership may be uneven until then.
 pub(super) fn elect_preferred(
     draft: &mut Draft<'_>,
     topic: &Topic,
@@ -35,11 +39,13 @@ pub(super) fn elect_preferred(
 
     let mut change = draft.change(topic, number, partition);
     change.election = Election::Preferred;
+    // A record elects a leader only if `leader` is not negative: -1 means no leader, and -2 no change.
     let record = change.into_record().filter(|record| record.leader >= 0);
     draft.push_partition_change(record)
 }
 
 /// The last resort of an operator's unclean election: a replica whose disk was replaced leads from an empty log.
+/// Returns the election's record, or `None` if the topic is not in the store or a replica may still have its log.
 pub(super) fn elect_on_new_disk(
     draft: &Draft<'_>,
     topic: &Topic,
@@ -48,7 +54,8 @@ pub(super) fn elect_on_new_disk(
 ) -> Option<PartitionChangeRecord> {
     let is_on =
         |key| draft.topic_config(&topic.name, key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
-    // Leaders add the segments in the store to an empty catalog again.
+    // Only a topic in the store can be rebuilt. `__remote_log_metadata`, the catalog of the remote segments, can too:
+    // leaders add the segments in the store to an empty catalog again.
     if !(is_on("remote.storage.enable") || is_on("diskless.enable") || topic.name.as_str() == "__remote_log_metadata") {
         return None;
     }
@@ -70,12 +77,14 @@ pub(super) fn elect_on_new_disk(
         }
     }
 
+    // Tries each replica as if it were in the new directory. A forced election waits for no other replica.
     replaced.into_iter().find_map(|(index, directory)| {
         let mut moved = partition.clone();
         moved.directories[index] = directory;
         let mut change = draft.change(topic, number, &moved);
         change.election = Election::Forced;
         let mut record = change.into_record().filter(|record| record.leader >= 0)?;
+        // The record was built against `moved`, so it does not have the new directory yet.
         record.directories.get_or_insert(moved.directories);
         Some(record)
     })

@@ -50,6 +50,7 @@ pub struct RegisterBroker {
 
 /// Registers a broker unless another process has registered since it read the metadata. A delayed request of a dead
 /// process has the same log directories as its successor, and would otherwise displace it.
+/// `known_epoch` is the epoch of the last registration that the broker has read.
 pub(super) fn replace(
     draft: &mut Draft<'_>,
     soft: &mut Soft,
@@ -71,7 +72,9 @@ pub(super) fn replace(
     register(draft, soft, now, command, departure)
 }
 
-/// `departure` applies to the earlier process unless it shut down cleanly.
+/// Registers a broker and returns its epoch. `soft` is the controller's in-memory state, which has the sessions.
+///
+/// `departure` says whether the earlier process may have lost records. It applies unless that one shut down cleanly.
 pub(super) fn register(
     draft: &mut Draft<'_>,
     soft: &mut Soft,
@@ -99,9 +102,13 @@ pub(super) fn register(
             broker.cordoned_log_dirs = earlier.cordoned_log_dirs.clone();
         }
         None => {
+            // The broker reports the epoch under which it last shut down cleanly. Only that of the registered process
+            // counts.
             let clean = earlier.as_ref().is_some_and(|earlier| earlier.epoch == command.previous_broker_epoch);
             let departure = if clean { Departure::Clean } else { departure };
+            // The other brokers that are probably down. No ISR shrinks to these alone.
             draft.silent = soft.silent_brokers(draft.options(), now);
+            // The logs that the earlier process has reported for elections are outdated.
             soft.reports.remove(&command.broker_id);
             remove_from_isrs(draft, command.broker_id, departure);
         }
@@ -110,6 +117,7 @@ pub(super) fn register(
     let record = broker.to_record(draft.image().metadata_version());
     draft.push(MetadataRecord::RegisterBroker(record));
     forget_replaced_holders(draft, &broker);
+    // The broker counts as caught up once it has read up to the last of these records.
     soft.registered(&broker, draft.last_offset(command.next_offset), now);
     Ok(broker.epoch)
 }
@@ -142,6 +150,7 @@ fn check_takeover(
 }
 
 /// A replica on a new disk is about to fetch from its leader. Its partial log must not pass for that of a holder.
+/// A holder is a replica that was given every committed record, and elections rely on that.
 fn forget_replaced_holders(draft: &mut Draft<'_>, broker: &BrokerRegistration) {
     let concerned = draft.partitions_where(|partition| {
         partition.has_leader()
@@ -151,11 +160,13 @@ fn forget_replaced_holders(draft: &mut Draft<'_>, broker: &BrokerRegistration) {
     for (topic_id, number) in concerned {
         let Some(topic) = draft.image().topic_by_id(topic_id).cloned() else { continue };
         let Some(partition) = topic.partitions.get(&number) else { continue };
+        // A change without any edits is enough: building its record drops the holders that have lost their directory.
         let record = draft.change(&topic, number, partition).into_record();
         draft.push_partition_change(record);
     }
 }
 
+/// The registration of a new incarnation. It is fenced, and its epoch is the log's next offset.
 fn registration(draft: &Draft<'_>, command: &RegisterBroker) -> BrokerRegistration {
     let keeps_directories = draft.image().metadata_version().has_directories();
     BrokerRegistration {
@@ -172,6 +183,7 @@ fn registration(draft: &Draft<'_>, command: &RegisterBroker) -> BrokerRegistrati
     }
 }
 
+/// Checks the cluster id, the broker id and the limit on the number of brokers.
 fn check_cluster(draft: &Draft<'_>, command: &RegisterBroker) -> Result<(), Refusal> {
     let expected = &draft.options().cluster_id;
     if command.cluster_id != *expected {
@@ -190,6 +202,7 @@ fn check_cluster(draft: &Draft<'_>, command: &RegisterBroker) -> Result<(), Refu
     Ok(())
 }
 
+/// Checks that the broker has a log directory, and that no directory id is reserved or used twice in the cluster.
 fn check_directories(draft: &Draft<'_>, command: &RegisterBroker) -> Result<(), Refusal> {
     if !draft.image().metadata_version().has_directories() {
         return Ok(());
@@ -228,6 +241,8 @@ fn check_features(draft: &Draft<'_>, command: &RegisterBroker) -> Result<(), Ref
             return Err(unsupported(&range.name, finalized(&range.name), range.minimum, range.maximum));
         }
     }
+
+    // The features that the broker does not name must be off.
     for (name, level) in draft.image().features() {
         if *level != 0 && !command.features.iter().any(|range| range.name == *name) {
             return Err(unsupported(name, *level, 0, 0));

@@ -23,6 +23,7 @@ pub struct RegisterController {
 /// The most controllers that may be registered.
 const MAX_CONTROLLERS: usize = 1_000;
 
+/// Writes the registration to `draft`, which collects the records. It replaces an earlier one with this id.
 pub(super) fn register(draft: &mut Draft<'_>, command: RegisterController) -> Result<(), Refusal> {
     if !draft.image().metadata_version().has_controller_registration() {
         return Err(Refusal::new(

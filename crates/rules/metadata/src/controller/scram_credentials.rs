@@ -66,9 +66,11 @@ enum Change {
     Upsert(NewScramCredential),
 }
 
+/// Returns one result for each user. `draft` collects the records.
 pub(super) fn alter(draft: &mut Draft<'_>, now: Now, command: AlterScramCredentials) -> Vec<AlteredScramUser> {
     let deletions = command.deletions.into_iter().map(Change::Delete);
     let upsertions = command.upsertions.into_iter().map(Change::Upsert);
+    // All entries are checked before any is written, because a second entry for a user fails the first one too.
     let mut users: BTreeMap<Str, Result<Change, Refusal>> = BTreeMap::new();
     for change in deletions.chain(upsertions) {
         let user = change.key().user.detached();
@@ -77,6 +79,7 @@ pub(super) fn alter(draft: &mut Draft<'_>, now: Now, command: AlterScramCredenti
                 let message = "A user credential cannot be altered twice in the same request";
                 *earlier = Err(Refusal::new(ErrorCode::DuplicateResource, message));
             }
+            // The user's first error stays.
             Some(Err(_)) => {}
             None => {
                 let checked = check(draft, &change).map(|()| change);
@@ -93,6 +96,7 @@ pub(super) fn alter(draft: &mut Draft<'_>, now: Now, command: AlterScramCredenti
     results
 }
 
+/// Validates one change against the metadata version and the stored credentials.
 fn check(draft: &Draft<'_>, change: &Change) -> Result<(), Refusal> {
     let refuse = |code, message: &'static str| Err(Refusal::new(code, Str::from_static(message)));
     let key = change.key();
@@ -142,6 +146,7 @@ fn write(draft: &mut Draft<'_>, now_ms: TimestampMs, change: Change) -> Result<(
     Ok(())
 }
 
+/// Replaces a user's password, and keeps the old one valid for `keep_old_ms`.
 fn rotate(
     draft: &mut Draft<'_>,
     now_ms: TimestampMs,
@@ -155,13 +160,17 @@ fn rotate(
     let Some(stored) = draft.image().scram_credentials().get(key).cloned() else {
         return Err(Refusal::new(ErrorCode::ResourceNotFound, "The user has no password to rotate"));
     };
+
     let current = stored.current();
+    // Both passwords must share the salt and the iteration count, because the broker sends these before it knows which
+    // password the client has.
     if new.salt != current.salt || new.iterations != current.iterations {
         let message = "The salt or the iterations differ from those of the current password, which may just have been \
                        set; rotate again";
         return Err(Refusal::new(ErrorCode::UnacceptableCredential, message));
     }
-    // A repeated request succeeds, and neither drops the old password nor extends its life.
+    // The new password is already the current one. So this is a repeated request, which succeeds, and neither drops the
+    // old password nor extends its life.
     if current.has_check_value(&new.check_value()) {
         return Ok(());
     }

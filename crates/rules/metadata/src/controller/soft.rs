@@ -21,7 +21,9 @@ use crate::image::{BrokerRegistration, ClusterImage};
 #[derive(Clone, Debug, Default)]
 pub struct Soft {
     sessions: BTreeMap<NodeId, Session>,
+    /// The brokers that were reported as down before their sessions expired, and related reports (`hints.rs`).
     pub(super) hints: Hints,
+    /// The logs that the brokers have reported for partitions without a leader (`best_log.rs`).
     pub(super) reports: Reports,
     next_elections: Option<Duration>,
     next_token_check: Option<Duration>,
@@ -55,6 +57,8 @@ impl Session {
     /// comes before it.
     pub fn registration_offset(&mut self, image: &ClusterImage, next_offset: Offset) -> Offset {
         let latest = self.epoch.saturating_add(image.partition_count() as Offset);
+        // No registration is beyond the log's last record, or before its own epoch. The bound is stored, so that it
+        // does not grow with the log.
         *self.registration_offset.get_or_insert(latest.min(next_offset.saturating_sub(1)).max(self.epoch))
     }
 }
@@ -62,14 +66,18 @@ impl Session {
 impl Soft {
     /// Forgets every session: this controller has just become active.
     pub(super) fn start(&mut self, image: &ClusterImage, options: &ControllerOptions, now: Now) {
+        // A fenced broker for which a leaderless partition waits may be alive, so it is awaited for one session
+        // timeout.
         let hints = Hints::after_failover(image, now.after_ms(options.session_timeout_ms.max(0)));
         *self = Soft { hints, ..Soft::default() };
+        // The call creates each broker's session, with a full timeout.
         for broker in image.brokers().values() {
             self.session(broker, now);
         }
     }
 
     /// The session of a broker's present incarnation.
+    /// A missing session, or one of an earlier incarnation, is replaced by one that starts now.
     pub(super) fn session(&mut self, broker: &BrokerRegistration, now: Now) -> &mut Session {
         let fresh = || Session {
             epoch: broker.epoch,
@@ -123,10 +131,12 @@ impl Soft {
     pub(super) fn is_alive(&mut self, broker: &BrokerRegistration, options: &ControllerOptions, now: Now) -> bool {
         let session = self.session(broker, now);
         let has_session = (!broker.fenced || session.is_running) && now.monotonic < expiry(session, options);
+        // A suspect was fenced only on a hint that it is down, and its session would not have expired yet.
         has_session || self.hints.is_suspect(broker.id, now)
     }
 
     /// How far the active broker that is furthest behind has read the metadata log.
+    /// It is `Offset::MAX` if no broker is active, so that a controlled shutdown waits for none.
     pub(super) fn lowest_active_offset(&self, image: &ClusterImage) -> Offset {
         let active = self.sessions.iter().filter(|(id, session)| {
             session.controlled_shutdown_offset.is_none() && image.broker(**id).is_some_and(|broker| broker.is_active())
@@ -141,6 +151,7 @@ impl Soft {
         options: &ControllerOptions,
         now: Now,
     ) -> Option<NodeId> {
+        // Drops the sessions of unregistered brokers, and starts one for each unfenced broker that lacks it.
         self.sessions.retain(|id, _| image.broker(*id).is_some());
         for broker in unfenced(image) {
             self.session(broker, now);
@@ -176,6 +187,8 @@ impl Soft {
         if image.brokers().is_empty() {
             return None;
         }
+        // `Duration::ZERO` means due at once. `expire` then starts the missing session, or schedules the first run of a
+        // task.
         let session_ends = unfenced(image).map(|broker| match self.sessions.get(&broker.id) {
             Some(session) if session.epoch == broker.epoch => expiry(session, options),
             _ => Duration::ZERO,
@@ -191,6 +204,7 @@ impl Soft {
 }
 
 /// Returns whether a periodic task is due. Its first run is one interval away.
+/// If it is due or was never scheduled, `next` moves one interval ahead.
 fn is_due(next: &mut Option<Duration>, now: Now, interval_ms: i64) -> bool {
     if next.is_some_and(|due_at| now.monotonic < due_at) {
         return false;

@@ -10,14 +10,19 @@ use super::elections::{Departure, remove_from_isrs};
 use super::soft::Soft;
 use crate::Refusal;
 
+/// Removes the broker from its leaderships and ISRs, and then its registration. `draft` collects the records, and
+/// `soft` is the controller's in-memory state.
 pub(super) fn unregister(draft: &mut Draft<'_>, soft: &mut Soft, broker_id: NodeId) -> Result<(), Refusal> {
     let Some(broker) = draft.image().broker(broker_id).cloned() else {
         return Err(Refusal::new(ErrorCode::BrokerIdNotRegistered, format!("Broker {broker_id} is not registered.")));
     };
+    // Unclean elections may be waiting for this broker if only a hint has fenced it. They wait no longer.
     soft.hints.release(draft, broker_id);
+    // The broker is not expected to return with its records, so it also leaves the eligible leader replicas.
     remove_from_isrs(draft, broker_id, Departure::Unclean);
     let record = UnregisterBrokerRecord { broker_id, broker_epoch: broker.epoch, ..Default::default() };
     draft.push(MetadataRecord::UnregisterBroker(record));
+    // Takes its id out of `vltava.balancer.drain`, so that a later broker with this id gets replicas.
     super::balance::forget_drain(draft, broker_id);
     soft.forget(broker_id);
     Ok(())

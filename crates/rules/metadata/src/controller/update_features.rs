@@ -58,6 +58,7 @@ impl UpgradeType {
     }
 }
 
+/// Applies all updates or, after an error or for a validation, none. `draft` collects the records.
 pub(super) fn update(draft: &mut Draft<'_>, command: UpdateFeatures) -> Result<(), Refusal> {
     let before = draft.mark();
     let result = update_all(draft, &command.updates);
@@ -67,12 +68,14 @@ pub(super) fn update(draft: &mut Draft<'_>, command: UpdateFeatures) -> Result<(
     result
 }
 
+/// Validates all updates, and only then writes their records.
 fn update_all(draft: &mut Draft<'_>, updates: &[FeatureUpdate]) -> Result<(), Refusal> {
     let wanted: BTreeMap<&Str, i16> = updates.iter().map(|update| (&update.feature, update.level)).collect();
     if wanted.len() != updates.len() {
         return Err(Refusal::new(ErrorCode::InvalidRequest, "A feature appears more than once in the request."));
     }
 
+    // The request may also change `metadata.version`, and the other features are then checked against its new level.
     let metadata_level = wanted.get(&Str::from_static(METADATA_VERSION)).copied();
     for update in updates {
         check_direction(draft, update)?;
@@ -92,12 +95,14 @@ fn update_all(draft: &mut Draft<'_>, updates: &[FeatureUpdate]) -> Result<(), Re
             unify_min_in_sync_replicas(draft);
         }
     }
+    // The feature decides which replicas stay eligible, so the partitions are updated in the same metadata transaction.
     if updates.iter().any(|update| update.feature == ELIGIBLE_LEADER_REPLICAS_VERSION) {
         min_in_sync::follow_change(draft, &before, &ConfigResource::cluster());
     }
     Ok(())
 }
 
+/// The error for an update. The feature's name comes from the client, so a long one is shortened.
 fn refused(update: &FeatureUpdate, why: &str) -> Refusal {
     Refusal::new(
         ErrorCode::InvalidUpdateVersion,
@@ -105,6 +110,7 @@ fn refused(update: &FeatureUpdate, why: &str) -> Refusal {
     )
 }
 
+/// Checks that the level may be set by this request, and moves in the direction that its upgrade type allows.
 fn check_direction(draft: &Draft<'_>, update: &FeatureUpdate) -> Result<(), Refusal> {
     if update.feature == KRAFT_VERSION {
         return Err(refused(update, "it is managed by the controller quorum."));
@@ -129,6 +135,8 @@ fn check_direction(draft: &Draft<'_>, update: &FeatureUpdate) -> Result<(), Refu
     Ok(())
 }
 
+/// Checks that this controller and every registered node support the level. A node that does not list the feature
+/// supports only level 0.
 fn check_support(draft: &Draft<'_>, update: &FeatureUpdate) -> Result<(), Refusal> {
     let check = |who: String, range: Option<&FeatureRange>| {
         if range.map_or(update.level == 0, |range| range.contains(update.level)) {
@@ -142,12 +150,14 @@ fn check_support(draft: &Draft<'_>, update: &FeatureUpdate) -> Result<(), Refusa
     for broker in draft.image().brokers().values() {
         check(format!("broker {}", broker.id), range_in(&broker.features).as_ref())?;
     }
+    // This controller was checked above by its own settings.
     for controller in draft.image().controllers().values().filter(|other| other.id != draft.options().node_id) {
         check(format!("controller {}", controller.id), range_in(&controller.features).as_ref())?;
     }
     Ok(())
 }
 
+/// Checks that the metadata version is supported, and that a downgrade crosses no change of the record format.
 fn check_metadata_version(draft: &Draft<'_>, update: &FeatureUpdate) -> Result<(), Refusal> {
     let present = draft.image().metadata_version();
     let Some(wanted) = MetadataVersion::from_level(update.level) else {
@@ -159,6 +169,8 @@ fn check_metadata_version(draft: &Draft<'_>, update: &FeatureUpdate) -> Result<(
     Ok(())
 }
 
+/// Checks that the metadata version is high enough for the feature's level. `metadata_level` is the one that the same
+/// request sets, if any.
 fn check_needs(draft: &Draft<'_>, update: &FeatureUpdate, metadata_level: Option<i16>) -> Result<(), Refusal> {
     let Some(feature) = Feature::named(&update.feature) else {
         return Err(refused(update, "the feature is unknown."));

@@ -72,6 +72,7 @@ impl Acls {
 
     /// The records with this resource name, and with this principal if one is given.
     fn named(&self, name: Str, principal: Option<Str>) -> Records<'_> {
+        // A record with default values in the other fields sorts before all that match, so the scan starts there.
         let first = AccessControlEntryRecord {
             resource_name: name.clone(),
             principal: principal.clone().unwrap_or_default(),
@@ -83,6 +84,7 @@ impl Acls {
         }))
     }
 
+    /// The records with this principal.
     fn of_principal(&self, principal: Str) -> Records<'_> {
         let first = AccessControlEntryRecord { principal: principal.clone(), ..Default::default() };
         let following = self.by_principal.iter_from(&Sorted(Arc::new(first))).map(|(Sorted(record), ())| &**record);
@@ -102,8 +104,10 @@ impl ClusterImage {
     }
 
     /// The records that have a filter's name and principal.
+    /// They are a superset of the matches, so the caller must still apply the filter.
     pub(crate) fn acl_candidates(&self, filter: &AclFilter) -> Records<'_> {
         let acls = &self.acls;
+        // `names` lists every resource name that a matching ACL can have, or is `None` if they cannot be listed.
         match (filter.names(), filter.principal().cloned()) {
             (Some(names), principal) => {
                 Box::new(names.into_iter().flat_map(move |name| acls.named(name, principal.clone())))
@@ -115,6 +119,7 @@ impl ClusterImage {
 
     /// The id of an ACL that equals this record in everything but the id.
     pub(crate) fn acl_id(&self, record: &AccessControlEntryRecord) -> Option<Uuid> {
+        // The id is compared last and zero is the lowest, so an equal ACL is the first entry from here on.
         let first = Arc::new(AccessControlEntryRecord { id: Uuid::ZERO, ..record.clone() });
         let (Sorted(found), ()) = self.acls.by_name.iter_from(&Sorted(first)).next()?;
         (content(found) == content(record)).then_some(found.id)
@@ -122,6 +127,7 @@ impl ClusterImage {
 }
 
 /// The entry in a record.
+/// `None` if the record has a code that this version does not know.
 pub(crate) fn entry(record: &AccessControlEntryRecord) -> Option<Acl> {
     Some(Acl {
         kind: ResourceType::from_code(record.resource_type)?,
@@ -135,6 +141,7 @@ pub(crate) fn entry(record: &AccessControlEntryRecord) -> Option<Acl> {
 }
 
 /// The record of an entry.
+/// `detached` copies a text, so that the record does not keep a request's buffer alive.
 pub(crate) fn record(id: Uuid, acl: &Acl) -> AccessControlEntryRecord {
     AccessControlEntryRecord {
         id,

@@ -3,6 +3,9 @@
 //! A record that contradicts the image, such as a duplicate topic or a partition of an unknown topic, returns an error
 //! and leaves the image unchanged. This module never panics on one: the caller that replays the log decides how to
 //! handle a corrupt log.
+//!
+//! Texts are stored `detached`: as copies that do not keep the log's buffer alive. Parts of the image are shared with
+//! earlier images, so `Arc::make_mut` copies one before it changes.
 
 use std::sync::Arc;
 
@@ -67,6 +70,7 @@ impl ClusterImage {
                 self.brokers.insert(record.broker_id, Arc::new(BrokerRegistration::from_record(record)));
             }
             MetadataRecord::UnregisterBroker(record) => {
+                // The lookup only checks that the record has the registered epoch.
                 self.registered(record.broker_id, record.broker_epoch)?;
                 self.brokers.remove(&record.broker_id);
             }
@@ -105,6 +109,7 @@ impl ClusterImage {
             MetadataRecord::RemoveDelegationToken(record) => self.remove_token(&record.token_id),
             MetadataRecord::BeginTransaction(_) => self.begin_transaction()?,
             MetadataRecord::EndTransaction(_) => {
+                // The transaction's records are already applied. Dropping the earlier image makes them visible.
                 self.before_transaction.take().ok_or(InvalidRecord::NoTransaction)?;
             }
             MetadataRecord::AbortTransaction(_) => {
@@ -118,10 +123,12 @@ impl ClusterImage {
     }
 
     /// Updates the memory total with the sizes of an added entry, a removed one, or both.
+    /// The entries are configs, quotas, ACLs, credentials and delegation tokens.
     fn count_entry(&mut self, added: Option<usize>, removed: Option<usize>) {
         self.entry_bytes = self.entry_bytes + added.unwrap_or(0) - removed.unwrap_or(0);
     }
 
+    /// Keeps the current image, which stays the visible one until the transaction ends, and returns if it is aborted.
     fn begin_transaction(&mut self) -> Result<(), InvalidRecord> {
         if self.in_transaction() {
             return Err(InvalidRecord::TransactionOpen);
@@ -134,6 +141,7 @@ impl ClusterImage {
         if record.name == METADATA_VERSION && MetadataVersion::from_level(record.feature_level).is_none() {
             return Err(InvalidRecord::MetadataVersion(record.feature_level));
         }
+        // Level 0 means off, and such a feature has no entry.
         if record.feature_level == 0 {
             self.features.remove(&record.name);
         } else {
@@ -162,6 +170,8 @@ impl ClusterImage {
         }
 
         let name = record.name.detached();
+        // Topic names must differ in more than '.' and '_'. This index finds a collision by the name with every '.'
+        // replaced by '_'.
         if let Some(unified) = unified_name(&name) {
             self.collision_names.insert((unified, name.clone()), ());
         }
@@ -171,6 +181,7 @@ impl ClusterImage {
         Ok(())
     }
 
+    /// Removes a topic with its partitions, their history of unclean elections, and its configs.
     fn apply_remove_topic(&mut self, id: Uuid) -> Result<(), InvalidRecord> {
         let topic = self.topics.remove(&id).ok_or(InvalidRecord::UnknownTopic(id))?;
         self.topic_ids.remove(&topic.name);
@@ -189,12 +200,14 @@ impl ClusterImage {
         Ok(())
     }
 
+    /// Adds a partition, or replaces all of an existing one.
     fn apply_partition(&mut self, record: &PartitionRecord) -> Result<(), InvalidRecord> {
         let topic = self.topics.get_mut(&record.topic_id).ok_or(InvalidRecord::UnknownTopic(record.topic_id))?;
         let partition = Arc::new(PartitionRegistration::from_record(record));
         if Arc::make_mut(topic).partitions.insert(record.partition_id, partition).is_none() {
             self.partition_count += 1;
         }
+        // In a snapshot, the record also carries the partition's last unclean elections.
         self.read_unclean_elections(record);
         Ok(())
     }
@@ -207,6 +220,7 @@ impl ClusterImage {
         };
         let new = Arc::new(partition.changed(record));
         let old = std::mem::replace(partition, new.clone());
+        // Remembers the election if the change was an unclean one.
         self.note_election(record.topic_id, record.partition_id, &old, &new);
         Ok(())
     }
@@ -219,7 +233,9 @@ impl ClusterImage {
         } else {
             self.topic_id(&record.topic_name).into_iter().collect()
         };
-        let has_any = |partition: &PartitionRegistration| {
+        // `ineligible_holders` are the other replicas that were given every committed record. They are cleared with the
+        // eligible ones.
+        let has_replicas_to_clear = |partition: &PartitionRegistration| {
             !partition.eligible_leader_replicas.is_empty()
                 || !partition.last_known_elr.is_empty()
                 || !partition.ineligible_holders.is_empty()
@@ -230,7 +246,7 @@ impl ClusterImage {
             let numbers: Vec<i32> = topic
                 .partitions
                 .iter()
-                .filter(|(_, partition)| has_any(partition))
+                .filter(|(_, partition)| has_replicas_to_clear(partition))
                 .map(|(number, _)| *number)
                 .collect();
             if numbers.is_empty() {
@@ -251,6 +267,8 @@ impl ClusterImage {
         }
     }
 
+    /// Sets or removes one config, and updates the memory total. `size::ENTRY` is the overhead of a resource that has
+    /// any config.
     fn apply_config(&mut self, record: &ConfigRecord) {
         let resource =
             ConfigResource { kind: ConfigResourceType(record.resource_type), name: record.resource_name.detached() };
@@ -272,6 +290,8 @@ impl ClusterImage {
         }
     }
 
+    /// Sets or removes one quota, and updates the memory total. `size::ENTRY` is the overhead of an entity that has any
+    /// quota.
     fn apply_quota(&mut self, record: &ClientQuotaRecord) {
         let parts = record.entity.iter();
         let entity = QuotaEntity(
@@ -296,7 +316,9 @@ impl ClusterImage {
         }
     }
 
+    /// Adds a delegation token, and counts it for its owner and for the cluster.
     fn apply_token(&mut self, record: &DelegationTokenRecord) {
+        // A renewal writes the same token again, so its earlier version leaves the totals first.
         self.remove_token(&record.token_id);
         self.delegation_tokens.insert(record.token_id.detached(), Arc::new(DelegationToken(record.clone())));
 
@@ -312,6 +334,7 @@ impl ClusterImage {
 
         let size = size::of_token(&token.0);
         match self.tokens_of(&token.0.owner) {
+            // This was the owner's last token.
             (..=1, _) => self.tokens_by_owner.remove(&token.0.owner),
             (count, bytes) => self.tokens_by_owner.insert(token.0.owner.clone(), (count - 1, bytes - size)),
         };

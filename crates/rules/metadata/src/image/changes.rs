@@ -61,10 +61,13 @@ pub struct Changes {
 
 impl Changes {
     /// The differences between the published states of two images.
+    /// The published state excludes the records of a metadata transaction that is still open.
     pub fn between(older: &ClusterImage, newer: &ClusterImage) -> Changes {
         let old = older.published();
         let new = newer.published();
         let mut changes = Changes { producer_ids: old.next_producer_id != new.next_producer_id, ..Changes::default() };
+        // `differences` calls its second closure for each key whose values are not equal by the first, with the old and
+        // the new value.
         old.features.differences(&new.features, |a, b| a == b, |name, _, _| changes.features.push(name.clone()));
         old.brokers.differences(&new.brokers, same, |id, _, _| changes.brokers.push(*id));
         old.controllers.differences(&new.controllers, same, |id, _, _| changes.controllers.push(*id));
@@ -89,10 +92,12 @@ impl Changes {
     }
 }
 
+/// Compares by address first, which is enough for a value that both images share.
 fn same<T: PartialEq>(a: &Arc<T>, b: &Arc<T>) -> bool {
     Arc::ptr_eq(a, b) || a == b
 }
 
+/// The topics that differ, with the deleted ones first.
 fn topic_changes(old: &ClusterImage, new: &ClusterImage) -> Vec<TopicChange> {
     let mut deleted = Vec::new();
     let mut others = Vec::new();

@@ -20,12 +20,14 @@ pub(crate) fn mark_complete(record: &mut PartitionChangeRecord) {
 pub(super) fn is_doubtful(before: &PartitionRegistration, record: &PartitionChangeRecord) -> bool {
     let is_in_sync = before.isr.contains(&record.leader) || completes_reassignment(before, record);
     let is_from_isr = before.has_leader() && is_in_sync;
+    // A record that keeps the leader or leaves none is no election.
     ![NO_LEADER_CHANGE, NO_NODE].contains(&record.leader) && !is_from_isr && !record.is_clean_election()
 }
 
 /// Does the record elect a new replica because it has caught up? One record then adds it to the ISR, completes the
 /// reassignment and replaces the removed leader.
 fn completes_reassignment(before: &PartitionRegistration, record: &PartitionChangeRecord) -> bool {
+    // An unclean election leaves the leader recovering, so it does not pass for one that has caught up.
     let state = LeaderRecoveryState::from_code(record.leader_recovery_state).unwrap_or(before.leader_recovery_state);
     before.adding_replicas.contains(&record.leader)
         && record.adding_replicas.as_ref().is_some_and(Vec::is_empty)
@@ -33,10 +35,13 @@ fn completes_reassignment(before: &PartitionRegistration, record: &PartitionChan
 }
 
 /// Returns `clean_since` and `has_doubtful_election`. Without the field, nothing is known about the earlier elections.
+/// `clean_since` is the leader epoch after which every leader had all committed records. The flag says that the leader
+/// of that epoch may have lacked some.
 pub(super) fn read(record: &PartitionRecord) -> (LeaderEpoch, bool) {
     record.clean_since().map_or((record.leader_epoch, false), |since| (since.epoch, since.is_doubtful == Some(1)))
 }
 
+/// Adds the field to a snapshot's record, unless `read` would derive the same values without it.
 pub(super) fn write(partition: &PartitionRegistration, mut record: PartitionRecord) -> PartitionRecord {
     if partition.clean_since != partition.leader_epoch || partition.has_doubtful_election {
         let is_doubtful = Some(partition.has_doubtful_election.into());

@@ -18,24 +18,27 @@ use super::PartitionRegistration;
 impl PartitionRegistration {
     /// The replicas that were given every committed record. One can appear twice.
     pub(crate) fn holders(&self) -> impl Iterator<Item = NodeId> + '_ {
-        // Kafka's controller can keep other replicas in this field, but then it lists several.
+        // The last leader is a holder while there is no leader. Kafka's controller can keep other replicas in this
+        // field, but then it lists several, so only a single entry counts.
         let last_leader = self.last_known_elr.iter().filter(|_| !self.has_leader() && self.last_known_elr.len() == 1);
         let eligible = self.isr.iter().chain(&self.eligible_leader_replicas);
         eligible.chain(&self.ineligible_holders).chain(last_leader).copied()
     }
 }
 
+/// The broker ids in the field, as big-endian int32 values. The two trailing bytes, if any, are ignored.
 pub(super) fn decode(field: Option<&Bytes>) -> Vec<NodeId> {
     let (ids, _) = field.map_or(&[][..], |bytes| &bytes[..]).as_chunks();
     ids.iter().copied().map(NodeId::from_be_bytes).collect()
 }
 
+/// The `min.insync.replicas` of the last leader, if two bytes follow the ids.
 pub(super) fn decode_min_in_sync(field: Option<&Bytes>) -> Option<u16> {
     let (_, rest) = field?.as_chunks::<{ size_of::<NodeId>() }>();
     rest.try_into().ok().map(u16::from_be_bytes)
 }
 
-/// `None` if the field is omitted.
+/// The field for these holders and the last leader's `min.insync.replicas`. `None` if it is empty, and so is omitted.
 pub(crate) fn encode(holders: &[NodeId], outage_min_in_sync: Option<u16>) -> Option<Bytes> {
     let ids = holders.iter().flat_map(|id| id.to_be_bytes());
     let field: Bytes = ids.chain(outage_min_in_sync.into_iter().flat_map(u16::to_be_bytes)).collect();

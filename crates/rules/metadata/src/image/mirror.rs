@@ -3,6 +3,9 @@
 //! It is stored in ConfigRecords of the resource type UNKNOWN, which Apache Kafka replays and ignores, and which no
 //! config request can read or change. A mirrored topic's resource has the topic's name. The others have a colon in
 //! theirs.
+//!
+//! The *switch* ends the copy and makes a topic writable here: a promotion if the copy is complete, and otherwise a
+//! failover.
 
 use std::sync::Arc;
 
@@ -157,12 +160,15 @@ impl MirroredTopic {
 
     /// A value that [`encode_offsets`] has stored, by partition.
     pub fn offsets(&self, key: &str) -> Vec<Offset> {
+        // The keys are `key.0`, `key.1` and so on, up to the first one that is missing. The number of all keys is only
+        // an upper bound.
         let values = (0..self.0.len()).map_while(|index| self.0.get(format!("{key}.{index}").as_str()));
         values.flat_map(|value| value.split(',')).map(|offset| offset.parse().unwrap_or(-1)).collect()
     }
 }
 
 /// The keys and values that store one number for each partition.
+/// A value has a limited length, so the numbers are split over the keys `key.0`, `key.1` and so on.
 pub fn encode_offsets(key: &str, offsets: &[Offset]) -> Vec<(String, String)> {
     let joined = |offsets: &[Offset]| offsets.iter().map(Offset::to_string).collect::<Vec<_>>().join(",");
     offsets
@@ -196,6 +202,7 @@ pub fn topic_resource(topic: &str) -> ConfigResource {
 impl ClusterImage {
     /// The names and the stored settings of all mirrors. The settings include secrets.
     pub fn mirrors(&self) -> impl Iterator<Item = (&str, &Arc<Configs>)> {
+        // The resources are sorted, so those with the prefix are adjacent, and the empty name starts them.
         self.configs.iter_from(&settings_resource("")).map_while(|(resource, settings)| {
             Some((resource.name.strip_prefix(MIRROR_PREFIX).filter(|_| resource.kind == RESOURCE_TYPE)?, settings))
         })
@@ -203,6 +210,7 @@ impl ClusterImage {
 
     /// The ids of the groups about which a mirror stores something, with that state.
     pub fn mirrored_groups(&self, mirror: &str) -> impl Iterator<Item = (&str, &Arc<Configs>)> {
+        // The resource of the empty group id has the common prefix as its name, and sorts before the others.
         let first = group_resource(mirror, "");
         let resources = self.configs.iter_from(&group_resource(mirror, ""));
         resources.map_while(move |(resource, stored)| {
@@ -220,7 +228,8 @@ impl ClusterImage {
     pub fn mirrored_topic(&self, name: &str) -> Option<MirroredTopic> {
         let stored = self.configs.get(&topic_resource(name))?;
         let id = self.topic_id(name)?;
-        // An Apache Kafka controller leaves the state of a deleted topic behind.
+        // An Apache Kafka controller leaves the state of a deleted topic behind, so the state counts only if it is not
+        // that of an earlier topic with this name.
         let is_same = stored.get(key::TOPIC_ID).is_none_or(|stored_id| stored_id.parse::<Uuid>().ok() == Some(id));
         is_same.then(|| MirroredTopic(stored.clone()))
     }
@@ -235,6 +244,7 @@ impl ClusterImage {
     pub fn mirrored_topics(&self) -> impl Iterator<Item = (&Arc<super::Topic>, MirroredTopic)> {
         let resources =
             self.configs.iter_from(&topic_resource("")).take_while(|(resource, _)| resource.kind == RESOURCE_TYPE);
+        // The resources with a colon in their name match no topic, and so are skipped.
         resources.filter_map(|(resource, _)| Some((self.topic(&resource.name)?, self.mirrored_topic(&resource.name)?)))
     }
 }

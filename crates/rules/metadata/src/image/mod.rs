@@ -58,6 +58,7 @@ pub struct ClusterImage {
     /// not have the same form.
     collision_names: SharedMap<(Str, Str), ()>,
     partition_count: usize,
+    /// By topic id and partition, the leader epochs of the last two unclean elections.
     unclean_elections: SharedMap<(Uuid, i32), [LeaderEpoch; 2]>,
     configs: SharedMap<ConfigResource, Arc<Configs>>,
     client_quotas: SharedMap<QuotaEntity, Arc<std::collections::BTreeMap<Str, f64>>>,
@@ -199,6 +200,8 @@ impl ClusterImage {
     /// An existing topic whose name differs from this one only in '.' and '_', other than this one itself.
     pub fn colliding_topic(&self, name: &str) -> Option<&Str> {
         let unified = unified_name(name)?;
+        // The index is sorted by the unified name and then by the real one, so the empty name starts the matching
+        // entries.
         let from = (unified.clone(), Str::EMPTY);
         let same_unified =
             self.collision_names.iter_from(&from).map(|(key, ())| key).take_while(|key| key.0 == unified);
@@ -212,6 +215,7 @@ impl ClusterImage {
 
     /// The groups that have settings of their own.
     pub fn configured_groups(&self) -> impl Iterator<Item = &Str> {
+        // The resources are sorted by kind and then by name, so the empty name starts the groups.
         let following = self.configs.iter_from(&ConfigResource::group(Str::EMPTY)).map(|(resource, _)| resource);
         following.take_while(|resource| resource.kind == ConfigResourceType::GROUP).map(|resource| &resource.name)
     }

@@ -81,6 +81,7 @@ impl BrokerRegistration {
         match directory {
             Uuid::DIRECTORY_UNASSIGNED | Uuid::DIRECTORY_MIGRATING => true,
             Uuid::DIRECTORY_LOST => false,
+            // A registration has no directories at a metadata version without them, so none is known to be offline.
             _ => self.log_dirs.is_empty() || self.log_dirs.contains(&directory),
         }
     }
@@ -88,6 +89,7 @@ impl BrokerRegistration {
     /// The directory that a new replica is assigned to: the broker's only one, otherwise the broker chooses.
     pub fn directory_for_new_replica(&self) -> Uuid {
         match self.log_dirs[..] {
+            // The registration lists no directories, so the metadata version has none yet.
             [] => Uuid::DIRECTORY_MIGRATING,
             [only] => only,
             _ => Uuid::DIRECTORY_UNASSIGNED,
@@ -99,6 +101,7 @@ impl BrokerRegistration {
         self.cordoned_log_dirs.is_empty() || self.log_dirs.iter().any(|dir| !self.cordoned_log_dirs.contains(dir))
     }
 
+    /// `detached` copies a text, so that the registration does not keep the log's buffer alive.
     pub(super) fn from_record(record: &RegisterBrokerRecord) -> BrokerRegistration {
         BrokerRegistration {
             id: record.broker_id,
@@ -131,6 +134,7 @@ impl BrokerRegistration {
         }
     }
 
+    /// Applies a change record. In it, 0, an empty `log_dirs` and `None` mean no change.
     pub(super) fn change(&mut self, record: &BrokerRegistrationChangeRecord) {
         match record.fenced {
             1 => self.fenced = true,

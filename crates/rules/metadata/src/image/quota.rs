@@ -19,8 +19,8 @@ pub struct QuotaEntity(pub BTreeMap<Str, Option<Str>>);
 
 impl fmt::Display for QuotaEntity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (place, (kind, name)) in self.0.iter().enumerate() {
-            let gap = if place == 0 { "" } else { ", " };
+        for (index, (kind, name)) in self.0.iter().enumerate() {
+            let gap = if index == 0 { "" } else { ", " };
             match name {
                 Some(name) => write!(f, "{gap}{kind} '{name}'")?,
                 None => write!(f, "{gap}the default {kind}")?,

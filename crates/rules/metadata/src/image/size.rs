@@ -19,12 +19,15 @@ pub(super) fn of_acl(record: &AccessControlEntryRecord) -> usize {
 
 pub(super) fn of_scram(record: &UserScramCredentialRecord) -> usize {
     let keys = record.stored_key.len() + record.server_key.len();
+    // After a rotation, the record also has the two keys of the old password.
     let old_password = if record.has_old_password_end_ms() { 2 * VALUE + keys } else { 0 };
+    // The name counts twice, because it is also the key of the image's map.
     ENTRY + 2 * record.name.len() + record.salt.len() + keys + old_password
 }
 
 pub(crate) fn of_token(record: &DelegationTokenRecord) -> usize {
     let renewers: usize = record.renewers.iter().map(|name| VALUE + name.len()).sum();
+    // The id counts twice, because it is also the key of the image's map.
     ENTRY + record.owner.len() + record.requester.len() + 2 * record.token_id.len() + renewers
 }
 

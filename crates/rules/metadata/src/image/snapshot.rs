@@ -15,7 +15,7 @@ use super::ClusterImage;
 use crate::features::METADATA_VERSION;
 
 impl ClusterImage {
-    /// The published state as records.
+    /// The published state as records. It excludes the records of a metadata transaction that is still open.
     pub fn to_records(&self) -> Vec<MetadataRecord> {
         self.published().records().collect()
     }
@@ -56,6 +56,8 @@ impl ClusterImage {
             let created = TopicRecord { name: topic.name.clone(), topic_id: topic.id, ..Default::default() };
             let partitions = topic.partitions.iter();
             let partitions = partitions.map(move |(number, partition)| {
+                // Tagged fields carry what the image has derived from earlier records, which the snapshot replaces: the
+                // last unclean elections, and since when all elections were clean.
                 let record = self.with_unclean_elections(partition.to_record(topic.id, *number, version));
                 super::clean_elections::write(partition, record)
             });
@@ -102,6 +104,7 @@ pub fn feature_record(name: &Str, level: i16) -> MetadataRecord {
     MetadataRecord::FeatureLevel(FeatureLevelRecord { name: name.clone(), feature_level: level, ..Default::default() })
 }
 
+/// The image does not keep which broker got the last block of ids, so the record names no broker and no epoch.
 fn producer_ids_record(next_producer_id: i64) -> MetadataRecord {
     let record = ProducerIdsRecord { broker_id: NO_NODE, broker_epoch: -1, next_producer_id, ..Default::default() };
     MetadataRecord::ProducerIds(record)

@@ -119,6 +119,8 @@ impl PartitionRegistration {
         self.directories.get(place).copied()
     }
 
+    /// Reads a partition's record, including Vltava's tagged fields. One field has both the holders and the last
+    /// leader's `min.insync.replicas`.
     pub(super) fn from_record(record: &PartitionRecord) -> PartitionRegistration {
         let (clean_since, has_doubtful_election) = clean_elections::read(record);
         let mut partition = PartitionRegistration {
@@ -139,54 +141,64 @@ impl PartitionRegistration {
             has_doubtful_election,
             balancer_reason: record.balancer_reason(),
         };
+        // A record of an older metadata version has no directories. MIGRATING stands for a directory that is not known
+        // yet.
         partition.directories.resize(partition.replicas.len(), Uuid::DIRECTORY_MIGRATING);
         partition
     }
 
     /// The partition after a change. Fields that the record omits stay unchanged.
     pub fn changed(&self, record: &PartitionChangeRecord) -> PartitionRegistration {
+        // A record that names any leader, even the current one or none, starts a new leader epoch.
         let elected = record.leader != NO_LEADER_CHANGE;
-        let or_else = |new: &Option<Vec<NodeId>>, old: &Vec<NodeId>| new.as_ref().unwrap_or(old).clone();
-        let replicas = or_else(&record.replicas, &self.replicas);
+        let new_or_old = |new: &Option<Vec<NodeId>>, old: &Vec<NodeId>| new.as_ref().unwrap_or(old).clone();
+        let replicas = new_or_old(&record.replicas, &self.replicas);
+        // Without new directories, each replica keeps its own. MIGRATING stands for one that is not known yet.
         let directories = match &record.directories {
             Some(directories) => directories.clone(),
             None => replicas.iter().map(|id| self.directory_of(*id).unwrap_or(Uuid::DIRECTORY_MIGRATING)).collect(),
         };
+        // The holders and `outage_min_in_sync` are the exception: a record without their tagged field clears them.
         let mut changed = PartitionRegistration {
             replicas,
             directories,
-            isr: or_else(&record.isr, &self.isr),
-            removing_replicas: or_else(&record.removing_replicas, &self.removing_replicas),
-            adding_replicas: or_else(&record.adding_replicas, &self.adding_replicas),
+            isr: new_or_old(&record.isr, &self.isr),
+            removing_replicas: new_or_old(&record.removing_replicas, &self.removing_replicas),
+            adding_replicas: new_or_old(&record.adding_replicas, &self.adding_replicas),
             leader: if elected { record.leader } else { self.leader },
             leader_recovery_state: LeaderRecoveryState::from_code(record.leader_recovery_state)
                 .unwrap_or(self.leader_recovery_state),
             leader_epoch: self.leader_epoch.wrapping_add(i32::from(elected)),
             partition_epoch: self.partition_epoch.wrapping_add(1),
-            eligible_leader_replicas: or_else(&record.eligible_leader_replicas, &self.eligible_leader_replicas),
-            last_known_elr: or_else(&record.last_known_elr, &self.last_known_elr),
+            eligible_leader_replicas: new_or_old(&record.eligible_leader_replicas, &self.eligible_leader_replicas),
+            last_known_elr: new_or_old(&record.last_known_elr, &self.last_known_elr),
             ineligible_holders: holders::decode(record.ineligible_holders()),
             outage_min_in_sync: holders::decode_min_in_sync(record.ineligible_holders()),
             clean_since: self.clean_since,
             has_doubtful_election: self.has_doubtful_election,
             balancer_reason: None,
         };
-        // Another client that changes the reassignment takes it over.
+
+        // Another client that changes the reassignment takes it over, so the balancer's reason is then dropped.
         let is_same_move =
             record.replicas.is_none() && record.adding_replicas.is_none() && record.removing_replicas.is_none();
         if changed.is_reassigning() {
             changed.balancer_reason = record.balancer_reason().or(self.balancer_reason.filter(|_| is_same_move));
         }
+
+        // The new leader may lack committed records, so the run of clean elections starts again after its epoch.
         if clean_elections::is_doubtful(self, record) {
             changed.clean_since = changed.leader_epoch;
             changed.has_doubtful_election = true;
         }
+        // Every replica must have an entry, even if the record's lists differ in length.
         changed.directories.resize(changed.replicas.len(), Uuid::DIRECTORY_MIGRATING);
         changed
     }
 
     /// The partition as one record, without the fields that this metadata version lacks.
     pub fn to_record(&self, topic_id: Uuid, number: i32, version: MetadataVersion) -> PartitionRecord {
+        // An empty list is omitted too.
         let eligible =
             |ids: &Vec<NodeId>| (version.has_eligible_leader_replicas() && !ids.is_empty()).then(|| ids.clone());
         let mut record = PartitionRecord {

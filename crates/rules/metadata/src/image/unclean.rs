@@ -15,6 +15,8 @@ impl ClusterImage {
         self.unclean_elections.get(&(topic_id, number)).copied().unwrap_or([NO_EPOCH; 2])
     }
 
+    /// Remembers the change from `old` to `new` if it was an unclean election. Such an election leaves the leader
+    /// recovering.
     pub(super) fn note_election(
         &mut self,
         topic_id: Uuid,
@@ -22,20 +24,23 @@ impl ClusterImage {
         old: &PartitionRegistration,
         new: &PartitionRegistration,
     ) {
+        // The same broker can be elected again, which shows only in that it starts to recover.
         let is_elected = new.has_leader() && (new.leader != old.leader || !is_recovering(old));
         if is_elected && is_recovering(new) {
-            // The older one matters only if another replica can bring back what it has truncated.
+            // The previous unclean election matters only if another replica can bring back what it has truncated.
             let older = if new.replicas.len() > 1 { self.unclean_elections(topic_id, number)[1] } else { NO_EPOCH };
             self.unclean_elections.insert((topic_id, number), [older, new.leader_epoch]);
         }
     }
 
+    /// Restores a partition's unclean elections from its record in a snapshot.
     pub(super) fn read_unclean_elections(&mut self, record: &PartitionRecord) {
         if let Some(UncleanElectionsField { older, last }) = record.unclean_elections() {
             self.unclean_elections.insert((record.topic_id, record.partition_id), [older, last]);
         }
     }
 
+    /// Adds them to the partition's record for a snapshot.
     pub(super) fn with_unclean_elections(&self, mut record: PartitionRecord) -> PartitionRecord {
         if let Some(&[older, last]) = self.unclean_elections.get(&(record.topic_id, record.partition_id)) {
             record.set_unclean_elections(UncleanElectionsField { older, last });

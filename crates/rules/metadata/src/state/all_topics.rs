@@ -2,6 +2,8 @@
 //!
 //! The configs are stored with each topic. So removing the setting changes no topic and deletes nothing, and a node
 //! that does not know the setting treats the topics as all other nodes do.
+//!
+//! The backup is the cluster's copy in an object store. A topic gets there by being diskless.
 
 use types::Str;
 
@@ -22,6 +24,7 @@ const WHOLE_LOG: &str = "-2";
 pub fn is_undecided(name: &str, configs: &Configs) -> bool {
     let is_internal = types::is_internal(name) || name == "__remote_log_metadata";
     let declines_tiering = configs.contains_key(REMOTE) && !is_true(configs, REMOTE);
+    // Any value of `diskless.enable` is a decision, even `false`.
     let has_decided = configs.contains_key(DISKLESS) || declines_tiering || is_true(configs, "remote.log.copy.disable");
     !is_internal && !has_decided
 }
@@ -35,19 +38,23 @@ pub fn added_configs(name: &str, configs: &Configs, brokers_limit_local_time: bo
         return Vec::new();
     }
 
+    // With `always`, the leader acknowledges a write without waiting for the store.
     let mut added = vec![(DISKLESS, "true"), (DIRECT, "always")];
     if !is_true(configs, REMOTE) {
-        // The brokers' local retention has not applied to a classic topic.
+        // The brokers' local retention has not applied to a classic topic, which is neither tiered nor diskless. So its
+        // disks keep the whole log.
         added.extend([(LOCAL_RETENTION_MS, WHOLE_LOG), (LOCAL_RETENTION_BYTES, WHOLE_LOG)]);
     } else if !brokers_limit_local_time {
-        // A diskless topic's default is five minutes.
+        // A diskless topic's default is five minutes, which would shorten what this tiered topic keeps on the disks.
         added.push((LOCAL_RETENTION_MS, WHOLE_LOG));
     }
+    // The topic's own values win.
     added.retain(|(key, _)| !configs.contains_key(*key));
     added.into_iter().map(|(key, value)| (Str::from_static(key), Str::from_static(value))).collect()
 }
 
 /// The configs that keep a topic in the backup when a change omits them, as a replacement of all its configs does.
+/// `present` are its configs before the change, and `configs` those after it.
 pub fn kept_configs(name: &str, present: &Configs, configs: &Configs) -> Vec<(Str, Str)> {
     if !is_true(present, DISKLESS) || !is_undecided(name, configs) {
         return Vec::new();

@@ -1,5 +1,8 @@
 //! A topic's history of restores and mirrors, for the clients that depend on it. DescribeConfigs shows it as read-only
 //! entries, and a mirror inherits those of its source.
+//!
+//! A restore creates a cluster from a backup. A mirror copies topics from another cluster, until a *promotion* makes
+//! the complete copy writable, or a *failover* does so without waiting for the source.
 
 use std::sync::OnceLock;
 
@@ -47,6 +50,7 @@ impl Failovers {
         for (topic, stored) in image.mirrored_topics() {
             let time_ms = stored.number(FAILED_OVER_MS);
             last.any_ms = last.any_ms.max(time_ms);
+            // The topic's own id is among the former ids of its source, so the source had copied it from here.
             if stored.text(FORMER_IDS).split(',').any(|id| id.parse::<Uuid>().ok() == Some(topic.id)) {
                 last.returned_ms = last.returned_ms.max(time_ms);
             }
@@ -56,10 +60,12 @@ impl Failovers {
 
     /// The last one that concerns a topic. `stored` is its state if it is or was mirrored.
     fn concerning(self, stored: Option<&MirroredTopic>) -> i64 {
+        // The time is -1 for a mirrored topic that has not failed over.
         match stored.map(|topic| topic.number(FAILED_OVER_MS)) {
             // A promoted topic is complete, so it may be ahead of any topic that fails over, also later.
             Some(..0) => self.any_ms,
             Some(own_ms) => own_ms.max(self.returned_ms),
+            // A topic that was never mirrored has always been written here.
             None => self.returned_ms,
         }
     }
@@ -67,6 +73,7 @@ impl Failovers {
 
 impl Lineage {
     /// The entries that have a value.
+    /// Each is a key and its value, for this topic.
     pub fn entries(&self, image: &ClusterImage, cluster_id: &str, topic: &str) -> Vec<(&'static str, String)> {
         let mut entries = vec![(FORMER_IDS, former_ids(image, topic))];
         if has_loss_id(image, topic) {
@@ -88,6 +95,8 @@ impl Lineage {
     }
 }
 
+/// The value of `FORMER_IDS`: the topic's id at the source, then the source's own former ids. It omits unknown ids,
+/// repetitions and the topic's current id.
 fn former_ids(image: &ClusterImage, topic: &str) -> String {
     let stored = image.mirrored_topic(topic).unwrap_or_default();
     let inherited = stored.text(FORMER_IDS).split(',').filter_map(|id| id.parse::<Uuid>().ok());
@@ -100,6 +109,8 @@ fn former_ids(image: &ClusterImage, topic: &str) -> String {
     ids.iter().map(Uuid::to_string).collect::<Vec<_>>().join(",")
 }
 
+/// Whether the topic could be a Schema Registry's log, which is compacted and has one partition, or is a Streams
+/// changelog or repartition topic.
 fn has_loss_id(image: &ClusterImage, topic: &str) -> bool {
     let policy = image.config(&ConfigResource::topic(topic), "cleanup.policy");
     let has_one_partition = image.topic(topic).is_some_and(|topic| topic.partitions.len() == 1);
@@ -107,8 +118,12 @@ fn has_loss_id(image: &ClusterImage, topic: &str) -> bool {
     may_hold_schemas || super::StateTopic::named(topic).is_some_and(super::StateTopic::is_of_streams)
 }
 
-/// `failed_over_ms` is the time of the last failover that counts.
+/// A hash of the possible losses in a topic's history: those of its source (`inherited`), a restore of this cluster,
+/// and a failover. It is empty if there was none.
+///
+/// `failed_over_ms` is the time of the last failover that counts, or -1.
 fn loss_id(image: &ClusterImage, cluster_id: &str, inherited: &str, failed_over_ms: i64) -> String {
+    // Only a restore raises the next producer id this far. The new cluster's id tells one restore from another.
     let restored_as = if image.next_producer_id() >= RESTORED_PRODUCER_IDS { cluster_id } else { "" };
     if restored_as.is_empty() && failed_over_ms < 0 {
         return inherited.to_owned();

@@ -257,6 +257,7 @@ pub static KINDS: &[StateKind] = &[
 
 impl StateKind {
     /// A line for each kind that is lost in this column.
+    /// `column` selects a kind's fate in one situation, such as after a restore.
     pub fn losses(column: fn(&StateKind) -> Fate) -> Vec<String> {
         let lost = KINDS.iter().filter_map(|kind| match column(kind) {
             Lost(effect) => Some(format!("{}: {effect}", kind.name)),

@@ -50,6 +50,7 @@ impl StateTopic {
         if is_true(configs, "errors.deadletterqueue.group.enable") {
             return Some(StateTopic::DeadLetters);
         }
+        // The name alone could be a coincidence. All of these topics are compacted, except repartition topics.
         let is_compacted = configs.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"));
         StateTopic::named(name).filter(|kind| is_compacted || *kind == StateTopic::Repartition)
     }
@@ -96,21 +97,28 @@ impl StateTopic {
 
     /// The configs that put a topic into the backup, when it becomes a state topic or a replacement of all its configs
     /// omits them.
+    /// The backup is the cluster's copy in an object store. `present` are the topic's configs before the change, and
+    /// `configs` those after it.
     pub fn backup_configs(name: &str, present: &Configs, configs: &Configs) -> Vec<(Str, Str)> {
         let Some(kind) = StateTopic::of(name, configs) else { return Vec::new() };
         // A repartition topic is recognized by its name alone, so only the lack of configs shows that it is new.
+        // The configs are due for a new topic, for one that becomes a state topic, and for one that was in the backup
+        // before.
         let is_due = present.is_empty() || StateTopic::of(name, present).is_none() || is_true(present, DISKLESS);
         if !is_due || STORAGE_KEYS.iter().any(|key| configs.contains_key(*key)) {
             return Vec::new();
         }
 
-        // Neither writes nor reads wait for the store.
+        // Neither writes nor reads wait for the store: `always` acknowledges a write before its upload, and a local
+        // retention of -2 keeps the whole log on the disks.
         let mut added = vec![
             (DISKLESS, "true"),
             ("vltava.diskless.direct", "always"),
             ("local.retention.ms", "-2"),
             ("local.retention.bytes", "-2"),
         ];
+        // A topic that is only compacted would keep the records older than `retention.ms` only in the store. With -1
+        // they stay on the disks too.
         if kind != StateTopic::DeadLetters
             && configs.get("cleanup.policy").is_some_and(|policy| !policy.contains("delete"))
         {
@@ -125,6 +133,7 @@ impl StateTopic {
 /// The topics that must have all that was written before a group's offsets: a share group's dead letter topic, and the
 /// internal topics of the Streams application with this id.
 pub fn topics_of_group(image: &ClusterImage, id: &str) -> Vec<Str> {
+    // Streams prefixes its internal topics with the application id, which is the group id.
     let prefix = Str::from(format!("{id}-"));
     let named = image.topic_names_from(&prefix).take_while(|name| name.starts_with(prefix.as_str()));
     let of_streams = named.filter(|name| StateTopic::named(name).is_some_and(StateTopic::is_of_streams));
