@@ -53,6 +53,7 @@ struct Summary {
 }
 
 impl Unlogged {
+    /// Adds an accepted change to the summary of its reason, and sets the time at which the summaries are logged.
     fn add(&mut self, reason: IsrReason, topic: &str, partition: i32, isr: &[NodeId], now: Duration) {
         let known = self.summaries.iter().position(|summary| summary.reason == reason);
         let index = known.unwrap_or_else(|| {
@@ -94,6 +95,8 @@ impl IsrManager {
     pub async fn check_lag(self: Arc<Self>, max_lag: Duration) {
         loop {
             tasks::sleep((max_lag / CHECKS_PER_LAG_TIME).max(Duration::from_millis(10))).await;
+            // A sole broker has no followers. The `lag` flag is raised when a follower may be behind, so an idle broker
+            // skips the visit of all partitions.
             if self.cluster.image().brokers().len() > 1 && self.partitions.activity().lag.take() {
                 let now = self.clock.monotonic();
                 for partition in self.partitions.all().iter() {
@@ -105,6 +108,7 @@ impl IsrManager {
 
     /// A follower closed a fetch connection. Unless it fetches again within the grace period, it leaves the ISRs.
     pub fn follower_closed(self: Arc<Self>, follower: NodeId, connection: u64, grace: Duration) {
+        // A broker that is fenced or shutting down is removed from the ISRs by the controller.
         if !self.cluster.image().is_active(follower) {
             return;
         }
@@ -119,6 +123,7 @@ impl IsrManager {
     /// A follower took these partitions out of its fetch session, as it does when it cannot write them. Unless it
     /// fetches them again within the grace period, it leaves their ISRs, so that producers do not wait for it.
     pub fn follower_withdrew(&self, follower: NodeId, mut partitions: Vec<Arc<Partition>>) {
+        // Only partitions that this broker leads, and whose high watermark waits for this follower, are affected.
         partitions.retain(|partition| partition.as_leader(|leader| leader.awaits(follower)) == Some(true));
         if partitions.is_empty() {
             return;
@@ -141,6 +146,7 @@ impl IsrManager {
             let free_capacity = MAX_PARTITIONS.saturating_sub(due.len());
             due.extend(std::iter::from_fn(|| proposals.try_recv().ok()).take(free_capacity));
 
+            // The change is read only now, because the leader may have resigned or withdrawn it since it was proposed.
             let pending = due.drain(..).filter_map(|partition| {
                 let change = partition.as_leader(|leader| leader.pending_change().cloned())??;
                 Some(((partition.topic_id(), partition.number()), (partition, change)))
@@ -150,11 +156,15 @@ impl IsrManager {
             self.log(unlogged.take_due(self.clock.monotonic()));
 
             match result {
+                // The controller has accepted every change.
                 Ok(true) => retry.succeeded(),
+                // The controller works, so its failure condition ends. It has rejected a change, so `expected` gives a
+                // pause without raising a condition.
                 Ok(false) => {
                     retry.succeeded();
                     tasks::sleep(retry.expected()).await;
                 }
+                // The whole request failed. `passing` returns the pause, and raises the condition if the failures last.
                 Err(code) => tasks::sleep(retry.passing(CONTROLLER_FAILING.because(code).key("AlterPartition"))).await,
             }
             due.extend(changes.into_values().map(|(partition, _)| partition));
@@ -215,6 +225,7 @@ impl IsrManager {
 
                 self.metrics.failed_isr_updates.add(1);
                 match code {
+                    // The controller has certainly not applied the change, so the leader drops it.
                     ErrorCode::IneligibleReplica | ErrorCode::OperationNotAttempted => {
                         partition.update_isr_and_high_watermark(|leader| leader.change_rejected(&change));
                     }
@@ -225,6 +236,7 @@ impl IsrManager {
                     | ErrorCode::InvalidRequest
                     | ErrorCode::UnknownTopicId
                     | ErrorCode::UnknownTopicOrPartition => {}
+                    // After any other error the change is sent again.
                     _ => drop(changes.insert(key, (partition, change))),
                 }
             }
@@ -232,6 +244,8 @@ impl IsrManager {
         Ok(accepted == asked)
     }
 
+    /// Applies a change that the controller has accepted, counts it, and queues it for the log. `state` is what the
+    /// controller has stored.
     fn accept(&self, partition: &Arc<Partition>, change: &IsrChange, state: &PartitionState, unlogged: &mut Unlogged) {
         // If the change completed a reassignment, the registration differs from the proposal, and the metadata says
         // how.
@@ -246,6 +260,7 @@ impl IsrManager {
         let counter = match change.reason {
             IsrReason::CaughtUp(_) => &self.metrics.isr_expands,
             IsrReason::Lagging(_) | IsrReason::Disconnected(_) | IsrReason::Withdrawn(_) => &self.metrics.isr_shrinks,
+            // The leader has only reported its recovery from an unclean election. The members are the same.
             IsrReason::Recovered => return,
         };
         counter.add(1);
@@ -254,10 +269,12 @@ impl IsrManager {
         unlogged.add(change.reason, partition.topic_name(), partition.number(), &state.isr, self.clock.monotonic());
     }
 
+    /// One request for all changes, grouped by topic.
     fn command(&self, changes: &Changes) -> AlterPartition {
         let broker_epoch = self.cluster.broker_epoch();
         let mut topics: Vec<AlterPartitionTopic> = Vec::new();
         for (&(topic_id, partition), (_, change)) in changes {
+            // The leader's own entry takes the broker's current epoch.
             let members = change.isr.iter().map(|&(broker_id, epoch)| IsrMember {
                 broker_id,
                 broker_epoch: if broker_id == self.node { broker_epoch } else { epoch },
@@ -269,6 +286,7 @@ impl IsrManager {
                 isr: members.collect(),
                 leader_recovery_state: LeaderRecoveryState::Recovered.code(),
             };
+            // The map is ordered by topic id, so the partitions of a topic are adjacent.
             match topics.last_mut().filter(|topic| topic.topic_id == topic_id) {
                 Some(topic) => topic.partitions.push(state),
                 None => topics.push(AlterPartitionTopic { topic_id, partitions: vec![state] }),

@@ -28,6 +28,7 @@ impl LiveConfig {
     }
 
     /// The settings of a group with these overrides, if it has any.
+    /// The broker's effective configuration supplies the keys that `set` lacks.
     pub fn group_options(&self, settings: &Settings, set: Option<&BTreeMap<String, String>>) -> GroupOptions {
         let layers = self.layers(settings);
         let nothing = BTreeMap::new();
@@ -80,11 +81,12 @@ pub fn in_file(settings: &Settings, name: &str) -> Option<String> {
 
 /// The dynamic configs of a resource, by name.
 pub fn set_for(image: &ClusterImage, resource: &ConfigResource) -> BTreeMap<String, String> {
-    let set = image.configs_of(resource);
-    set.map(|configs| {
-        configs.iter().map(|(name, value)| (String::from(name.clone()), String::from(value.clone()))).collect()
-    })
-    .unwrap_or_default()
+    let overrides = image.configs_of(resource);
+    overrides
+        .map(|configs| {
+            configs.iter().map(|(name, value)| (String::from(name.clone()), String::from(value.clone()))).collect()
+        })
+        .unwrap_or_default()
 }
 
 /// Whether this boolean key of a node is true now. It copies nothing, so the request path can call it.
@@ -100,6 +102,7 @@ pub fn cluster_value(image: &ClusterImage, settings: &Settings, key: &str) -> Op
 }
 
 /// The same for a positive number. Apache Kafka's controller stores any text under a key that it does not know.
+/// So an invalid value falls back to the file, and then to 1, the smallest positive number.
 pub fn cluster_long(image: &ClusterImage, settings: &Settings, key: &str) -> i64 {
     let valid =
         cluster_value(image, settings, key).filter(|value| config::validate(config::Scope::Broker, key, value).is_ok());

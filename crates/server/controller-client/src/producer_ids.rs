@@ -31,6 +31,7 @@ impl ProducerIds {
         Box::pin(self.take_next(cluster))
     }
 
+    /// Takes an id from the block, and first requests a new block if it is used up.
     async fn take_next(&self, cluster: &MetadataCache) -> Result<i64, ErrorCode> {
         let mut block = self.block.lock().await;
         if block.is_empty() {

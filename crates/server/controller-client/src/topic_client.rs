@@ -50,11 +50,13 @@ impl TopicClient {
         configs: &[(&str, &str)],
     ) -> Result<(), ErrorCode> {
         let configs = configs.iter().map(|&(key, value)| (Str::from(key), Some(Str::from(value)))).collect();
+        // Without assignments, the controller places the replicas.
         let topic =
             NewTopic { name: name.into(), num_partitions, replication_factor, assignments: Vec::new(), configs };
         tasks::timeout(TIMEOUT, self.create(topic)).await.unwrap_or(Err(ErrorCode::RequestTimedOut))
     }
 
+    /// Submits the creation to the active controller, and waits without a time limit until this broker knows the topic.
     async fn create(&self, new: NewTopic) -> Result<(), ErrorCode> {
         let config = |(name, value)| create_topics_request::Config { name, value, ..Default::default() };
         let topic = create_topics_request::Topic {
@@ -73,9 +75,12 @@ impl TopicClient {
         let name = new.name.clone();
         let code = match self.controller.send(&request, is_not_controller).await? {
             Routed::Response(response) => response.topics.first().map(|topic| ErrorCode::from_code(topic.error_code)),
+            // This node is the active controller, so the command needs no request.
             Routed::Here => {
+                // The controller's state machine has no randomness of its own.
                 let seed = u128::from_le_bytes(self.random.next_16());
                 let command = Command::CreateTopics(CreateTopics { topics: vec![new], validate_only: false, seed });
+                // `None` means that the command is not charged to the memory budget of client requests.
                 match self.controller.ask_here(command, None).await?.0 {
                     Answer::CreateTopics(mut results) => {
                         results.pop().and_then(|result| result.result.err()).map(|refusal| refusal.code)
@@ -108,15 +113,18 @@ impl TopicClient {
         check(ErrorCode::from_code(result.error_code)).map(|()| result.base_offset)
     }
 
+    /// Writes a batch to a partition that this broker leads, and waits for it as for a producer with `acks=all`.
     async fn append(&self, topic_id: Uuid, number: i32, batch: &Bytes) -> Result<Offset, ErrorCode> {
         let topic = self.partitions.topic_by_id(topic_id).ok_or(ErrorCode::NotLeaderOrFollower)?;
         let partition = topic.partition(number).ok_or(ErrorCode::NotLeaderOrFollower)?;
         let from = ProduceFrom { acks: -1, allows_zstd: true, now_ms: self.clock.now_ms() };
 
-        // A dead letter topic can have schema validation.
+        // A dead letter topic can have schema validation. If the batch names a schema that is not cached, it is looked
+        // up in the registry, and the batch is queued again.
+        let no_transaction_guard = None;
         let mut lookups = RequestLookups::until(tasks::now() + MAX_WAIT);
         let queued = loop {
-            match partition.queue(batch, &from, &self.work, None) {
+            match partition.queue(batch, &from, &self.work, no_transaction_guard) {
                 Err(AppendError::Schema(SchemaError::Unknown(unknown))) => {
                     lookups.look_up(&unknown).await.map_err(|error| error.code())?;
                 }
@@ -124,11 +132,13 @@ impl TopicClient {
             }
         };
 
+        // A `Precedence` counts the fetches that a connection's append has woken. No connection is involved here.
         partition.write_queued(&Precedence::default());
         let appended = queued.written().map_err(|error| error.code())?;
         topic.counts().messages_in.add(appended.records as u64);
         topic.counts().bytes_in.add(batch.len() as u64);
 
+        // `flush.messages` or `flush.ms` can require an fsync, whatever the size of the ISR is.
         let needs_disk = partition.log().needs_sync(from.now_ms);
         let records = Unacknowledged { term: appended.term, end: appended.end_offset, needs_isr: true, needs_disk };
         check(partition.wait_for_isr_and_disk(records, tasks::now() + TIMEOUT).await).map(|()| appended.base_offset)

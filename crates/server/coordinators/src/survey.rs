@@ -38,10 +38,12 @@ impl Survey<'_> {
     }
 
     /// The node's other periodic work wakes up at the same moments.
+    /// So the pause ends at a multiple of the interval, and an idle node wakes up less often.
     async fn pause(&self) {
         tasks::sleep(tasks::until_multiple(self.shares.parts.clock.now_ms(), INTERVAL)).await;
     }
 
+    /// Loads the share partitions that have work, such as dead letters, but no consumer that would load them.
     async fn load_unattended(&self) -> Infallible {
         loop {
             self.pause().await;
@@ -49,6 +51,7 @@ impl Survey<'_> {
         }
     }
 
+    /// Collects the conditions, which are the problems that `vltava cluster health` shows.
     async fn raise_conditions(&self) -> Infallible {
         let parts = &self.shares.parts;
         let raiser = parts.client.conditions.raiser();
@@ -61,11 +64,13 @@ impl Survey<'_> {
             found.extend(self.transactions.conditions());
             found.extend(self.markers.conditions());
             found.extend(self.groups.unassigned().iter().map(|group| unassigned(group, &parts.settings)));
+            // This replaces the previous round's conditions, so those that are gone end.
             raiser.set(found);
         }
     }
 }
 
+/// The condition of a group whose assignment does not fit into memory. Its remedy doubles both limits.
 fn unassigned(group: &str, settings: &Settings) -> Condition {
     let doubled = |key: &str| format!("--set {key}={}", settings.get_long(key).saturating_mul(2));
     let flags = ["vltava.group.memory.bytes", "vltava.memory.bytes"].map(doubled).join(" ");

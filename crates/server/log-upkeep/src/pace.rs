@@ -37,7 +37,7 @@ impl Pace {
     /// Takes these bytes, and returns how long the earlier ones must still wait.
     pub fn reserve(&self, bytes: u64, bytes_per_second: f64, now: Duration) -> Duration {
         let seconds = bytes as f64 / bytes_per_second.max(1.0);
-        // A cost below a microsecond needs no wait. That is always the case without a limit.
+        // A cost that no `Duration` can hold is not charged. Without a limit the cost rounds to zero, so nothing waits.
         let Ok(cost) = Duration::try_from_secs_f64(seconds) else { return Duration::ZERO };
         let mut paid = self.0.lock();
         let mut wait = paid.at.saturating_sub(now);

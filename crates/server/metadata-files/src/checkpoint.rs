@@ -108,11 +108,13 @@ impl MetadataSnapshot {
         MetadataSnapshot::scan(&mut batches, visit).map_err(invalid)
     }
 
+    /// Checks the batches of a snapshot, and passes its metadata records to `visit`. The result has the rest.
     fn scan(
         batches: &mut dyn Iterator<Item = Result<Bytes, String>>,
         visit: Visitor<'_>,
     ) -> Result<MetadataSnapshot, String> {
         let mut checkpoint = MetadataSnapshot::default();
+        // `Framing` checks the order of the parts: header, quorum records, data, footer.
         let mut framing = Framing::default();
         for bytes in batches {
             let bytes = bytes?;
@@ -131,10 +133,12 @@ impl MetadataSnapshot {
                 }
             }
         }
+        // A file without its footer is incomplete.
         framing.finish().map_err(|error| error.to_string())?;
         Ok(checkpoint)
     }
 
+    /// Stores a control record, and returns which part of the snapshot it is; `None` for an unknown type.
     fn take_control(&mut self, record: batch::Record) -> Result<Option<Part>, String> {
         let key = record.key.unwrap_or_default();
         let read = ControlRecord::read(&key, record.value.unwrap_or_default()).map_err(|error| error.to_string())?;
@@ -160,6 +164,7 @@ impl MetadataSnapshot {
     }
 
     /// Writes a file durably, in one step.
+    /// Returns its size in bytes.
     pub fn write(
         &self,
         disk: &Disk,
@@ -180,6 +185,7 @@ pub fn decode_record(value: Option<Bytes>) -> Result<MetadataRecord, String> {
     internal_records::metadata::decode(value).map(|(record, _)| record).map_err(|error| error.to_string())
 }
 
+/// Appends one batch of control records, and returns the offset after it.
 fn push_control(
     file: &mut Vec<u8>,
     offset: i64,

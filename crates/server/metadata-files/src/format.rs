@@ -95,8 +95,8 @@ impl Format {
             ));
         }
 
-        let chosen = self.standalone || self.initial_controllers.is_some() || self.no_initial_controllers;
-        if settings.quorum_voters().is_empty() && settings.is_controller() && !chosen {
+        let has_quorum_option = self.standalone || self.initial_controllers.is_some() || self.no_initial_controllers;
+        if settings.quorum_voters().is_empty() && settings.is_controller() && !has_quorum_option {
             return Err(argument(
                 "controller.quorum.voters is not set, so the initial voters must be specified: add --standalone for \
                  a single node, --initial-controllers, or --no-initial-controllers",
@@ -115,6 +115,8 @@ impl Format {
         }
 
         let metadata_dir = PathBuf::from(settings.metadata_log_dir());
+        // A voter is identified by its node id and its directory id. This one is used unless the list of initial
+        // controllers has one for this node.
         let own_id = Uuid::from_random(runtime::random_bytes());
         let voters = self.voters(settings, own_id)?;
 
@@ -155,7 +157,7 @@ impl Format {
             })?,
         };
 
-        let mut asked = Vec::new();
+        let mut overrides = Vec::new();
         for text in &self.features {
             let (name, level) =
                 text.split_once('=').ok_or_else(|| argument(format!("'{text}' is not FEATURE=LEVEL")))?;
@@ -166,6 +168,8 @@ impl Format {
                     version = MetadataVersion::from_level(level)
                         .ok_or_else(|| argument(format!("metadata.version has no level {level}")))?;
                 }
+                // The quorum options determine `kraft.version`, so the argument is accepted only if it agrees with
+                // them.
                 KRAFT_VERSION if level == i16::from(self.standalone || self.initial_controllers.is_some()) => {}
                 KRAFT_VERSION if level == 1 && self.no_initial_controllers => {}
                 KRAFT_VERSION => {
@@ -180,14 +184,15 @@ impl Format {
                     if !(0..=feature.maximum).contains(&level) {
                         return Err(argument(format!("{name} supports levels 0 to {}", feature.maximum)));
                     }
-                    asked.push((name, level));
+                    overrides.push((name, level));
                 }
             }
         }
 
         let mut bootstrap = Bootstrap::of_version(version);
-        for (name, level) in asked {
+        for (name, level) in overrides {
             bootstrap.features.retain(|(other, _)| *other != name);
+            // Level 0 turns a feature off, and needs no record.
             if level > 0 {
                 bootstrap.features.push((Str::from(name), level));
             }
@@ -203,6 +208,8 @@ impl Format {
         Ok(bootstrap)
     }
 
+    /// The initial voters of a dynamic quorum; `None` if the arguments name none. `own_id` is the directory id of a
+    /// standalone voter.
     fn voters(&self, settings: &Settings, own_id: Uuid) -> Result<Option<VoterSet>, FormatError> {
         if let Some(list) = &self.initial_controllers {
             let voters =
@@ -243,6 +250,7 @@ fn metadata_version(name: &str) -> Option<MetadataVersion> {
 pub fn names_other_controllers(settings: &Settings) -> bool {
     let listeners = settings.listeners();
     let own = || listeners.all.iter().chain(&listeners.advertised).chain(&listeners.advertised_controllers);
+    // A server is this node if it has one of its host names and the port of one of its controller listeners.
     let is_own = |server: &String| {
         let Some((host, port)) = server.rsplit_once(':') else { return false };
         let host = host.trim_matches(['[', ']']);
@@ -258,9 +266,9 @@ pub fn names_other_controllers(settings: &Settings) -> bool {
 /// Where this node's controller listens, as others reach it.
 pub fn controller_endpoints(settings: &Settings) -> Endpoints {
     let listeners = settings.listeners();
-    let told =
+    let candidates =
         if listeners.advertised_controllers.is_empty() { &listeners.all } else { &listeners.advertised_controllers };
-    let own = told.iter().filter(|listener| listeners.is_controller(&listener.name));
+    let own = candidates.iter().filter(|listener| listeners.is_controller(&listener.name));
     Endpoints::new(own.map(|listener| {
         quorum::Endpoint::new(listener.name.as_str(), controller_host(settings, &listener.host), listener.port)
     }))
@@ -295,6 +303,7 @@ fn initial_controller(entry: &str, settings: &Settings) -> Result<Voter, FormatE
 pub fn directories(settings: &Settings) -> Vec<PathBuf> {
     let mut paths: Vec<PathBuf> = Vec::new();
     let metadata = std::iter::once(settings.metadata_log_dir());
+    // A node that is only a controller does not use `log.dirs`.
     let all = settings.log_dirs().iter().map(String::as_str).filter(|_| settings.is_broker()).chain(metadata);
     for path in all.map(PathBuf::from) {
         if !paths.contains(&path) {
@@ -304,6 +313,7 @@ pub fn directories(settings: &Settings) -> Vec<PathBuf> {
     paths
 }
 
+/// Writes `bootstrap.checkpoint` and, if there are initial voters, the snapshot at offset 0 that lists them.
 fn write_bootstrap(
     disk: &Disk,
     directory: &Path,
@@ -331,6 +341,7 @@ fn write_bootstrap(
     if let Some(voters) = voters {
         let log = directory.join(format!("{CLUSTER_METADATA}-0"));
         create(&log)?;
+        // Level 1 of `kraft.version` is the dynamic quorum.
         let quorum = vec![ControlRecord::KRaftVersion(1), ControlRecord::Voters(voters.clone())];
         let checkpoint = MetadataSnapshot { quorum, records: Vec::new(), last_contained_ms: now_ms };
         write(&log.join(SnapshotId::BOOTSTRAP.file_name()), &checkpoint)?;

@@ -18,6 +18,7 @@ use super::report_tag;
 /// Sends a command. `None` means that the node is not the active controller.
 pub(super) async fn call(pool: &Pool, address: &Address, command: &Command) -> Result<Option<Answer>, PeerError> {
     let mut lease = pool.lease(address).await?;
+    // After a failed exchange the connection may have a request in flight, so it does not return to the pool.
     let (code, answer) = exchange(&mut lease.connection, command).await?;
     pool.release(lease);
     Ok((code != ErrorCode::NotController.code()).then_some(answer))
@@ -26,6 +27,8 @@ pub(super) async fn call(pool: &Pool, address: &Address, command: &Command) -> R
 /// The response's top-level error code, and the decoded result.
 async fn exchange(peer: &mut Connection, command: &Command) -> Result<(i16, Answer), PeerError> {
     Ok(match command {
+        // The broker registers in place of its registration with `known_epoch`, and says so in a tagged field. "Intact"
+        // means that its logs are intact although its last process did not shut down cleanly.
         Command::ReplaceBroker(registration, known_epoch) | Command::ReplaceIntactBroker(registration, known_epoch) => {
             let mut request = broker_registration(registration);
             let is_intact = Some(i8::from(matches!(command, Command::ReplaceIntactBroker(..))));
@@ -39,6 +42,7 @@ async fn exchange(peer: &mut Connection, command: &Command) -> Result<(i16, Answ
         }
         Command::BrokerHeartbeat(beat) | Command::HeartbeatWithLogs(beat, _) => {
             let mut request = heartbeat(beat);
+            // The report describes the broker's replicas that have no leader, so that the controller can elect one.
             if let Command::HeartbeatWithLogs(_, report) = command {
                 report_tag::attach(report, &mut request);
             }
@@ -59,17 +63,21 @@ async fn exchange(peer: &mut Connection, command: &Command) -> Result<(i16, Answ
             let block = ProducerIdBlock { first: response.producer_id_start, length: response.producer_id_len };
             (response.error_code, Answer::AllocateProducerIds(result(response.error_code, block)))
         }
+        // Kafka has no API for this command or the next. Each travels in a tagged field of AllocateProducerIds, with a
+        // broker id that no broker has.
         Command::UpdateMirror(update) => {
             let mut request = wire::AllocateProducerIdsRequest { broker_id: -1, ..Default::default() };
             request.set_mirror_update(update);
             let response = peer.ask(&request).await?;
             let report = response.mirror_report();
+            // A response without the report comes from a controller that does not know mirrors.
             let message = report.map_err(|_| PeerError::Unsupported(Api::AllocateProducerIds))?.error_message;
             (
                 response.error_code,
                 Answer::NoOp(result(response.error_code, ()).map_err(|error| Refusal::new(error.code, message))),
             )
         }
+        // The claim records which object store the cluster uses.
         Command::RememberStore(claim) => {
             // A controller that does not know the tag rejects the broker id.
             let mut request = wire::AllocateProducerIdsRequest { broker_id: -1, ..Default::default() };
@@ -90,6 +98,7 @@ async fn exchange(peer: &mut Connection, command: &Command) -> Result<(i16, Answ
     })
 }
 
+/// `value` if the response's error code is NONE, and otherwise that error.
 fn result<T>(code: i16, value: T) -> Result<T, Refusal> {
     match ErrorCode::from_code(code) {
         ErrorCode::None => Ok(value),
@@ -169,6 +178,7 @@ fn alter_partition(command: &AlterPartition, version: i16) -> wire::AlterPartiti
                 broker_epoch: member.broker_epoch,
                 ..Default::default()
             });
+            // From version 3 on, each member of the ISR comes with its broker epoch (KIP-903).
             let (new_isr, new_isr_with_epochs) = match version {
                 3.. => (Vec::new(), members.collect()),
                 _ => (members.map(|member| member.broker_id).collect(), Vec::new()),
@@ -190,6 +200,7 @@ fn alter_partition(command: &AlterPartition, version: i16) -> wire::AlterPartiti
     wire::AlterPartitionRequest { broker_id, broker_epoch, topics: topics.collect(), ..Default::default() }
 }
 
+/// The result for each partition: the state that the controller has stored, or why it rejected the change.
 fn altered_topics(response: wire::AlterPartitionResponse) -> Vec<AlteredTopic> {
     let topics = response.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.into_iter().map(|partition| {

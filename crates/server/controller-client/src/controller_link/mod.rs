@@ -71,8 +71,11 @@ impl ControllerLink {
 
     /// Submits a command to this node's own controller. It returns when this node has published its effect, so
     /// a new topic is usable when its creator learns of it.
+    /// "Published" means that the node's metadata cache shows it. `memory` is the request's share of the memory budget,
+    /// which is held until the controller has decided. The offset is that of the metadata that includes the effect.
     pub async fn ask_here(&self, command: Command, memory: Option<Arc<Permit>>) -> Result<(Answer, Offset), ErrorCode> {
         let (answer, offset) = self.kraft.ask_controller(command, memory).await?;
+        // Once the quorum's driver has stopped, nothing more is published.
         tokio::select! {
             biased;
             () = self.cluster.reached(offset) => {}
@@ -102,7 +105,9 @@ impl ControllerLink {
                     .await?
                 {
                     Routed::Response(answer) => return Ok(answer),
+                    // `None`: the node's own commands are not charged to the memory budget of client requests.
                     Routed::Here => match self.kraft.ask_controller(command.clone(), None).await {
+                        // This node has resigned meanwhile. The next iteration finds its successor.
                         Err(ErrorCode::NotController) => tasks::sleep(FIRST_BACKOFF).await,
                         decided => return decided.map(|(answer, _)| answer),
                     },
@@ -113,6 +118,7 @@ impl ControllerLink {
     }
 
     /// Sends a request to the active controller, unless that is this node, within `request.timeout.ms`.
+    /// `is_not_controller` recognizes a response with NOT_CONTROLLER, after which the request is sent again.
     pub async fn send<R: Request>(
         &self,
         request: &R,
@@ -138,6 +144,7 @@ impl ControllerLink {
     }
 
     /// Repeats an attempt until the active controller responds, or this node is the active controller.
+    /// Fails with BROKER_NOT_AVAILABLE if this node's quorum has stopped. The caller limits the time.
     async fn route<'a, T>(&self, attempt: impl Fn(Address) -> Attempt<'a, T>) -> Result<Routed<T>, ErrorCode> {
         let mut backoff = Backoff::new(FIRST_BACKOFF, MAX_BACKOFF);
         loop {
@@ -155,10 +162,12 @@ impl ControllerLink {
             };
             match result {
                 Ok(Some(response)) => return Ok(Routed::Response(response)),
+                // The node is not the active controller any more, or not yet.
                 Ok(None) => {}
                 Err(PeerError::Unsupported(_)) => return Err(ErrorCode::UnsupportedVersion),
                 Err(error) => tracing::debug!(%error, "a request to the active controller failed"),
             }
+            // The backoff ends early if another controller is elected, and starts again for that one.
             if tasks::timeout(backoff.next_delay(self.random.next_u64()), replaced()).await.is_some() {
                 backoff.reset();
             }

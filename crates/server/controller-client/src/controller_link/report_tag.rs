@@ -18,6 +18,8 @@ const COMPLETENESS: [Completeness; 6] = [
 /// In the order of their codes.
 const MISSING: [Missing; 2] = [Missing::Start, Missing::Middle];
 
+/// Adds the report to a heartbeat. It describes the broker's replicas that have no leader, so that the controller can
+/// compare the logs before it elects one.
 pub fn attach(report: &LogReport, request: &mut BrokerHeartbeatRequest) {
     let logs = report.logs.iter().map(|(&(topic_id, partition), log)| {
         let mut entry = Log {
@@ -33,11 +35,13 @@ pub fn attach(report: &LogReport, request: &mut BrokerHeartbeatRequest) {
                 as i8,
             ..Default::default()
         };
+        // If DeleteRecords has moved the log's start, this is the highest leader epoch that it deleted.
         entry.set_deletion_epoch(report.deletions.get(&(topic_id, partition)).copied());
         let missing = report.incomplete.get(&(topic_id, partition));
         entry.set_missing_records(MISSING.iter().position(|known| Some(known) == missing).map(|code| code as i8));
         entry
     });
+    // These are fenced brokers whose committed records this broker has fsynced.
     let covered = report.covered.iter().map(|&(id, epoch)| CoveredBroker { id, epoch, ..Default::default() });
     let mut data = LogReportData { logs: logs.collect(), covered_brokers: covered.collect(), ..Default::default() };
     data.set_has_rebooted(report.has_rebooted);
@@ -48,6 +52,7 @@ pub fn attach(report: &LogReport, request: &mut BrokerHeartbeatRequest) {
 pub fn read(request: &BrokerHeartbeatRequest) -> Option<LogReport> {
     let data = request.log_report().ok()?;
     let mut report = LogReport::default();
+    // The limit bounds the memory that one request can take.
     let covered = data.covered_brokers.iter().take(metadata::controller::MAX_BROKERS);
     report.covered = covered.map(|broker| (broker.id, broker.epoch)).collect();
     report.has_rebooted = data.has_rebooted();

@@ -14,6 +14,8 @@ const REDIAL: u32 = 2;
 const BACKOFF: u32 = 3;
 
 impl FailureDetector {
+    /// Probes a target once per tick of the detector, and passes the responses to its state machine (`step`). The
+    /// machine infers a failure from their absence. `UNREACHABLE` and `TIMEOUT` count probe intervals.
     pub(super) async fn probe_forever(&self, target: Target) {
         let mut connection_kept = None;
         let mut failures = 0u32;
@@ -30,13 +32,17 @@ impl FailureDetector {
                 Ok((connection, response)) => {
                     connection_kept = Some(connection);
                     failures = 0;
+                    // The response can renew this broker's lease, without which it may not acknowledge writes. The
+                    // grant names a metadata offset, which is compared with the one that this node has applied.
                     let published = self.cluster.published_offset();
                     self.renew_ack_lease(|grants| grants.responded(target, sent, &response, published));
                     self.step(Input::Responded { target, sent, response });
                 }
+                // The peer runs Apache Kafka or has the detector turned off, so its silence will mean nothing.
                 Err(PeerError::Unsupported(_)) => {
                     self.renew_ack_lease(|grants| grants.unsupported(target));
                     self.step(Input::Unsupported(target));
+                    // A starting broker waits until each other broker has probed it or has turned out to take no part.
                     self.contacted.notify_one();
                 }
                 // Each attempt would cost the peer a failed login or a line in its audit log.
@@ -57,16 +63,19 @@ impl FailureDetector {
         }
     }
 
+    /// Sends one probe, on the connection of the previous one if possible. Returns the connection that has responded.
     async fn probe(&self, target: Target, kept: Option<Connection>) -> Result<(Connection, ProbeResponse), PeerError> {
         let on_new = async {
             let connection = self.peers.connect(target.role, &self.address_of(target)?).await?;
             self.exchange(target, connection).await
         };
+        // A connection whose SASL session is about to end is replaced.
         let Some(connection) = kept.filter(|connection| !connection.is_expiring()) else { return on_new.await };
         let redial = async {
             self.after_intervals(REDIAL).await;
             on_new.await
         };
+        // A failed second connection does not end the wait on the first.
         tokio::select! {
             biased;
             result = self.exchange(target, connection) => result,
@@ -74,8 +83,11 @@ impl FailureDetector {
         }
     }
 
+    /// One probe and its response. Both travel in a tagged field of ApiVersions.
     async fn exchange(&self, target: Target, mut peer: Connection) -> Result<(Connection, ProbeResponse), PeerError> {
         let follows = matches!(self.kraft.active().get(), ActiveController::At { .. });
+        // A voter returns the stamp of the controller's last response. A majority of such stamps confirms to the
+        // controller that it is still active and may grant leases.
         let stamp = self.grants.lock().probe_stamp(self.clock.monotonic(), target, follows);
         let mut probe = ProbeRequest { cluster_id: self.cluster_id.clone(), ..self.machine.lock().request(target) };
         probe.set_lease_stamp_ms(stamp);
@@ -89,6 +101,7 @@ impl FailureDetector {
         if !peer.is_vltava() {
             return Err(unsupported);
         }
+        // A peer that does not know the tagged field responds without it.
         let Ok(response) = peer.ask(&request).await?.probe() else {
             return Err(unsupported);
         };
@@ -99,6 +112,7 @@ impl FailureDetector {
         }
     }
 
+    /// The address of the target's inter-broker listener or controller listener, depending on its role.
     fn address_of(&self, Target { role, node, .. }: Target) -> Result<Address, PeerError> {
         let image = self.cluster.image();
         let listeners = self.settings.listeners();

@@ -40,13 +40,18 @@ pub struct Judge {
 }
 
 impl Judge {
+    /// `timeout` is how long a symptom must last until it is confirmed (`vltava.fitness.timeout.ms`).
     pub fn new(timeout: Duration) -> Judge {
         Judge { timeout, problems: BTreeMap::new(), hold: FIRST_HOLD, last_unfit: None }
     }
 
     /// Returns the problems, the established ones first.
+    /// A problem is established if it is confirmed or recovering, and so more than a suspicion. `symptoms` are all that
+    /// the node has at this moment.
     pub fn judge(&mut self, now: Duration, symptoms: &[Symptom]) -> Vec<Problem> {
         let was_confirmed = self.problems.values().any(|(problem, _)| problem.stage == Stage::Confirmed);
+        // An established problem stays as recovering until `hold` has passed. The loop below confirms it again if its
+        // symptom has lasted long enough, and adds the suspicions anew.
         self.problems.retain(|(cause, path), (problem, confirmed_at)| {
             let is_present = symptoms.iter().any(|symptom| symptom.cause == *cause && symptom.path == *path);
             let stays = problem.is_established() && (is_present || now < *confirmed_at + self.hold);
@@ -60,11 +65,13 @@ impl Judge {
             if age >= self.timeout_of(cause) {
                 self.problems.insert(key, (problem, now));
             } else if age >= SUSPECTED_AFTER {
+                // A short symptom does not turn a recovering problem into a suspicion.
                 self.problems.entry(key).or_insert((Problem { stage: Stage::Suspected, ..problem }, now));
             }
         }
 
         let mut problems: Vec<Problem> = self.problems.values().map(|(problem, _)| problem.clone()).collect();
+        // The node has just become unfit, so the time for which it will be held back is chosen now.
         if !was_confirmed && problems.iter().any(|problem| problem.stage == Stage::Confirmed) {
             let is_relapse = self.last_unfit.is_some_and(|at| now < at + RELAPSE_WITHIN);
             self.hold = if is_relapse { (self.hold * 2).min(MAX_HOLD) } else { FIRST_HOLD };
@@ -73,11 +80,13 @@ impl Judge {
             self.last_unfit = Some(now);
         }
 
+        // A report has a limited size, and the suspicions are dropped first.
         problems.shared_sort_by_key(|problem| !problem.is_established());
         problems.truncate(MAX_PROBLEMS);
         problems
     }
 
+    /// How long a symptom of this cause must last until it is confirmed.
     fn timeout_of(&self, cause: Cause) -> Duration {
         match cause {
             Cause::HungDisk | Cause::DeniedStore => self.timeout,

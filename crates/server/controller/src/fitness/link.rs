@@ -22,12 +22,15 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1_250);
 const REJECTED_BACKOFF: Duration = Duration::from_secs(10);
 
 impl Fitness {
+    /// Keeps one sender task for each controller that needs the report. Dropping a task's guard stops it.
     pub(super) async fn report_forever(self: Arc<Self>) {
         let mut senders = BTreeMap::<(NodeId, Address), DropGuard>::new();
         loop {
+            // `checked` is notified after each self-check, which produces this node's report.
             let checked = self.checked.notified();
             let active = self.kraft.active().get();
             if matches!(active, ActiveController::Here(_)) {
+                // This node is the active controller, so it handles its own report without a connection.
                 self.learn(self.id, &self.receive(self.id, (**self.own.load()).clone()));
             }
             let targets = self.targets(&active);
@@ -43,9 +46,13 @@ impl Fitness {
         }
     }
 
+    /// The controllers that get the report. The verdict is the last response of the active controller, and `LIFETIME`
+    /// is how long such a response counts.
     fn targets(&self, active: &ActiveController) -> BTreeMap<NodeId, Address> {
         let verdict = self.verdict.load();
         let mut targets = self.controllers();
+        // While the node is fit and gets responses, their sender is enough. Otherwise it tries all controllers, early
+        // enough to find the active one before the verdict expires.
         if self.own.load().problems.is_empty() && verdict.is_younger(LIFETIME / 2, self.clock.monotonic()) {
             targets.retain(|id, _| verdict.source.is_some_and(|(source, ..)| source == *id));
         }
@@ -64,16 +71,20 @@ impl Fitness {
         }
         let listener = self.settings.listeners().controller_names.first();
         for (&id, controller) in self.cluster.image().controllers().iter() {
-            if let Some(it) =
+            if let Some(endpoint_of_listener) =
                 controller.endpoints.iter().find(|endpoint| listener.is_some_and(|name| endpoint.listener == **name))
             {
-                all.entry(id).or_insert_with(|| Address { host: it.host.clone(), port: it.port });
+                all.entry(id).or_insert_with(|| Address {
+                    host: endpoint_of_listener.host.clone(),
+                    port: endpoint_of_listener.port,
+                });
             }
         }
         all.remove(&self.id);
         all
     }
 
+    /// Starts the task that reports to one controller. It ends when the guard is dropped.
     fn spawn_sender(self: Arc<Self>, (controller, address): (NodeId, Address)) -> DropGuard {
         let stop = CancellationToken::new();
         let guard = stop.clone().drop_guard();
@@ -87,6 +98,7 @@ impl Fitness {
         guard
     }
 
+    /// Sends the report to one controller after each self-check.
     async fn send_forever(&self, controller: NodeId, address: &Address) {
         let mut kept = None;
         let mut backoff = Backoff::constant(REJECTED_BACKOFF);
@@ -100,13 +112,16 @@ impl Fitness {
                 Err(PeerError::Unsupported(_) | PeerError::Misconfigured(_)) => {
                     tasks::sleep(backoff.next_delay(self.peers.random.next_u64())).await
                 }
+                // The next report opens a new connection.
                 Err(_) => {}
             }
             checked.await;
         }
     }
 
+    /// Sends the report in a tagged field of ApiVersions. Returns the connection for the next one, and the response.
     async fn send(&self, address: &Address, kept: Option<Connection>) -> Result<(Connection, FitnessData), PeerError> {
+        // A connection whose SASL session is about to end is replaced.
         let mut peer = match kept.filter(|peer| !peer.is_expiring()) {
             Some(peer) => peer,
             None => {
@@ -134,6 +149,7 @@ impl Fitness {
         }
     }
 
+    /// Stores a controller's response as the verdict, unless it is an error or comes from a deposed controller.
     fn learn(&self, controller: NodeId, response: &FitnessData) {
         let known = self.verdict.load();
         let now = self.clock.monotonic();
@@ -143,7 +159,7 @@ impl Fitness {
         if response.error_code != ErrorCode::None.code() || is_deposed {
             return;
         }
-        // The same thread may be unable to announce its resignation.
+        // The same thread may be unable to announce the resignation, so this voter starts the election itself.
         if response.is_resigning && controller != self.id && self.kraft.status().report().is_voter {
             self.kraft.leader_lost(controller, epoch);
         }

@@ -26,11 +26,12 @@ impl Fitness {
     /// The failures of the last test. It is empty unless this node is the active controller.
     pub fn unreachable_controllers(&self) -> Vec<UnreachableController> {
         let mut all = self.unreachable.lock().clone();
-        // One that has stopped is reported as down.
+        // A controller without a recent fitness report has stopped, and is reported as down instead.
         all.retain(|controller| self.table.has_recent_report(controller.id, self.clock.monotonic()));
         all
     }
 
+    /// Runs the tests whenever this node is the active controller, and discards their result when it resigns.
     pub(super) async fn test_listeners(&self) {
         loop {
             self.kraft.active().wait_for(|active| matches!(active, ActiveController::Here(_))).await;
@@ -43,6 +44,7 @@ impl Fitness {
         }
     }
 
+    /// Periodically connects to each other controller that runs, which its recent fitness report shows.
     async fn keep_testing(&self) {
         let mut pause = SHORT_INTERVAL;
         loop {

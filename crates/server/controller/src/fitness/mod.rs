@@ -69,6 +69,7 @@ struct Verdict {
 }
 
 impl Verdict {
+    /// Whether a response has arrived, and less than `age` ago.
     fn is_younger(&self, age: Duration, now: Duration) -> bool {
         self.source.is_some_and(|(.., at)| now < at + age)
     }
@@ -110,6 +111,7 @@ impl Fitness {
     }
 
     /// Stores the result of a self-check, and sends it.
+    /// `passed` are the causes of other nodes' problems for which this node has tested itself with success.
     pub fn publish(&self, problems: Vec<Problem>, passed: Vec<Cause>, metadata_disk_hangs: bool) {
         self.own.store(Arc::new(Report { broker_epoch: self.cluster.broker_epoch(), problems, passed }));
         self.table.set_metadata_disk_hangs(metadata_disk_hangs);
@@ -132,6 +134,8 @@ impl Fitness {
     }
 
     /// Have other brokers taken over, while this one's metadata still sends clients here?
+    /// That needs a confirmed problem that stops all of its replicas, a broker that can take over, and committed
+    /// metadata that this one has not applied.
     pub fn misleads_clients(&self) -> bool {
         self.own.load().problems.iter().any(|problem| problem.stage == Stage::Confirmed && problem.cause.stops_node())
             && self.has_fit_peer()
@@ -147,6 +151,7 @@ impl Fitness {
     }
 
     /// Must this node test itself, because another one has or suspects this cause?
+    /// The controller moves work only to nodes that do not share the cause.
     pub fn is_in_question(&self, cause: Cause) -> bool {
         // A disk that is only nearly full has no path. It is reported in response to a full one.
         let counts =

@@ -36,9 +36,11 @@ impl Table {
         self.metadata_disk_hangs.store(hangs, Ordering::Relaxed);
     }
 
+    /// Stores a node's report, and wakes `inform_controller` if it differs from the last one.
     fn store(&self, node: NodeId, report: Report, now: Duration) {
         let mut reports = self.reports.lock();
         let is_new = reports.get(&node).is_none_or(|(known, _)| *known != report);
+        // The limit bounds the memory that senders with arbitrary node ids can take.
         if reports.len() < MAX_BROKERS || reports.contains_key(&node) {
             reports.insert(node, (report, now));
         }
@@ -71,10 +73,13 @@ impl Fitness {
         if request.cluster_id != self.cluster_id {
             return Err(ErrorCode::InconsistentClusterId);
         }
+        // A request holds one report, under its sender's id.
         let sender = request.reports().pop_first().filter(|(node, _)| *node != self.id);
         sender.map(|(node, report)| self.receive(node, report)).ok_or(ErrorCode::InvalidRequest)
     }
 
+    /// Stores a report, and returns the response. Only the active controller responds with the nodes' problems, and it
+    /// resigns here if its own disk hangs.
     pub(super) fn receive(&self, node: NodeId, report: Report) -> FitnessData {
         let now = self.clock.monotonic();
         self.table.store(node, report, now);
@@ -83,6 +88,7 @@ impl Fitness {
             return FitnessData { error_code: ErrorCode::NotController.code(), ..FitnessData::default() };
         };
         let is_resigning = self.must_resign(&reports.0);
+        // Reports keep arriving, and the resignation is submitted once for each epoch.
         if is_resigning && self.table.resigned.lock().replace(controller_epoch) != Some(controller_epoch) {
             self.kraft.resign(controller_epoch);
         }
@@ -97,7 +103,9 @@ impl Fitness {
 
     /// Does a disk of this controller hang, while enough others work to elect a successor?
     fn must_resign(&self, reports: &Reports) -> bool {
+        // `passed` lists the causes for which a node has tested itself with success.
         let works = |id: &&NodeId| reports.get(*id).is_some_and(|report| report.passed.contains(&Cause::HungDisk));
+        // The others must be a majority without this node. With fewer than two voters, `max(2)` still requires two.
         self.own
             .load()
             .problems
@@ -120,6 +128,8 @@ impl Fitness {
                 () = tasks::sleep(REPEAT_INTERVAL), if !known_reports.is_empty() => {}
             }
 
+            // A broker's problem makes the others test themselves for its cause. Wait up to `TEST_SKEW` for their
+            // results.
             while are_tests_incomplete(&self.table.recent(self.clock.monotonic())) {
                 let due = *tests_due.get_or_insert_with(|| tasks::now() + TEST_SKEW);
                 if tasks::now() >= due || tasks::timeout_at(due, self.table.changed.notified()).await.is_none() {
@@ -129,15 +139,18 @@ impl Fitness {
 
             let active = self.kraft.active().get();
             let mut reports = self.table.recent(self.clock.monotonic());
+            // The deadline stays while the tests are incomplete, so that the same tests are not awaited again.
             tests_due = tests_due.filter(|_| are_tests_incomplete(&reports));
             if self.table.metadata_disk_hangs.load(Ordering::Relaxed) {
-                // A decision would block the metadata thread in its write, and the controller could not resign.
+                // A decision would block the metadata thread in its write, and the controller could not resign. A mere
+                // suspicion leads to no decision.
                 let problems = reports.values_mut().flat_map(|report| &mut report.problems);
                 for problem in problems.filter(|problem| problem.stage == Stage::Confirmed) {
                     problem.stage = Stage::Suspected;
                 }
             }
 
+            // An empty table is submitted only to withdraw earlier reports.
             if matches!(active, ActiveController::Here(_)) && !(reports.is_empty() && known_reports.is_empty()) {
                 let command = Command::SetFitness(FitnessReports(Arc::new(reports.clone())));
                 if self.kraft.ask_controller(command, None).await.is_err() {
@@ -156,6 +169,7 @@ impl Fitness {
 
 /// Is there a confirmed cause for which one broker has passed its test, and another has no result?
 fn are_tests_incomplete(reports: &Reports) -> bool {
+    // A node without a broker has the epoch -1.
     let brokers = || reports.values().filter(|report| report.broker_epoch >= 0);
     Cause::ALL.into_iter().any(|cause| {
         brokers()

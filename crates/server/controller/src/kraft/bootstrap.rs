@@ -29,10 +29,12 @@ pub fn read(disk: &Disk, directory: &Path) -> Result<Bootstrap, String> {
         }
         records = MetadataSnapshot::read(disk, &path).map_err(|error| error.to_string())?.records;
     }
+    // The formatted features replace the defaults.
     bootstrap.features.clear();
     for record in records {
         match record {
             MetadataRecord::FeatureLevel(feature) if feature.name == METADATA_VERSION => {
+                // This rejects a level that this version of Vltava does not support.
                 check_level(directory, METADATA_VERSION, feature.feature_level)?;
                 bootstrap.metadata_version = MetadataVersion::from_level(feature.feature_level).expect("checked above");
             }
@@ -44,6 +46,7 @@ pub fn read(disk: &Disk, directory: &Path) -> Result<Bootstrap, String> {
 }
 
 /// Whether formatting may have listed the initial voters in this directory.
+/// An unreadable snapshot counts as one that lists them.
 pub fn may_list_voters(disk: &Disk, directory: &Path) -> bool {
     initial_snapshot(disk, directory)
         .is_none_or(|snapshot| snapshot.quorum.iter().any(|record| matches!(record, ControlRecord::Voters(_))))

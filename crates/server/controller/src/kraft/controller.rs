@@ -30,6 +30,8 @@ pub(super) struct Active {
 }
 
 impl Active {
+    /// Starts from the committed image. `ledger` is the controller's replicated state machine, and `soft` is its state
+    /// that is only in memory, such as the brokers' sessions.
     pub(super) fn new(epoch: LeaderEpoch, options: ControllerOptions, image: ClusterImage) -> Active {
         let ledger = Controller::from_image(options, image);
         let soft = Soft::default();
@@ -54,6 +56,7 @@ impl Active {
     }
 
     /// Decides a command. `log_end` is the end of the log without the drafts.
+    /// `reply` gets the response once the records are committed. It is `None` for the driver's own commands.
     pub(super) fn decide(
         &mut self,
         mut command: Command,
@@ -61,6 +64,7 @@ impl Active {
         log_end: Offset,
         now: Now,
     ) {
+        // These commands need the offset that their first record will get, which only the driver knows.
         let next_offset = log_end + self.drafted_records as Offset;
         match &mut command {
             Command::RegisterBroker(register)
@@ -72,9 +76,12 @@ impl Active {
             _ => {}
         }
         let cause = Cause::of(&command);
-        let Decision { records, mut answers } = self.ledger.decide(&mut self.soft, now, 0, command);
+        // A ticket assigns responses to requests. The controller responds at once and only once, so any ticket will do.
+        let ticket = 0;
+        let Decision { records, mut answers } = self.ledger.decide(&mut self.soft, now, ticket, command);
         self.draft(records, cause, now);
         if let Some(((_, answer), reply)) = answers.pop().zip(reply) {
+            // A response without records waits too, because it may depend on uncommitted decisions.
             self.waiting.push_back((log_end + self.drafted_records as Offset, answer, reply));
         }
     }
@@ -85,6 +92,7 @@ impl Active {
         self.draft(decision.records, Cause::Timer, now);
     }
 
+    /// Applies a decision's records to the controller's image, logs what they change, and queues them for the append.
     fn draft(&mut self, records: Vec<MetadataRecord>, cause: Cause, now: Now) {
         if records.is_empty() {
             return;
@@ -92,6 +100,8 @@ impl Active {
         let before = self.ledger.image().clone();
         let mut draft = Vec::with_capacity(records.len());
         for record in records {
+            // The version is chosen for each record, because an earlier one of the decision can change
+            // `metadata.version`.
             let version = record.highest_version(self.ledger.image().metadata_version().level());
             self.ledger.apply(&record);
             draft.push((record, version));
@@ -108,6 +118,7 @@ impl Active {
     }
 
     /// The disk is full, so the decisions past `log_end` did not happen. `image` is what the log holds.
+    /// Their commands fail with KAFKA_STORAGE_ERROR.
     pub(super) fn roll_back(&mut self, image: ClusterImage, log_end: Offset) {
         self.ledger = Controller::from_image(self.ledger.options().clone(), image);
         while let Some((_, answer, reply)) = self.waiting.pop_back_if(|(end, ..)| *end > log_end) {
@@ -127,6 +138,7 @@ impl Active {
     pub(super) fn committed(&mut self, high_watermark: Offset) {
         while let Some((end, answer, reply)) = self.waiting.pop_front_if(|(end, ..)| *end <= high_watermark) {
             // The client may have disconnected.
+            // The response names the last metadata offset that includes the command's effect.
             let _ = reply.send(Ok((answer, end - 1)));
         }
     }

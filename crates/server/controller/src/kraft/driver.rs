@@ -107,8 +107,10 @@ impl Driver {
     /// Replays the log, and starts the quorum's state machine.
     pub fn open(parts: DriverParts) -> Result<Driver, String> {
         let log = MetadataLog::new(parts.disk.clone(), parts.directory.clone(), parts.log.clone());
+        // An earlier run leaves a marker if this node has met the leader of another quorum with the same cluster id.
         foreign::check_no_foreign_quorum(&log.disk, &log.path)?;
         let mut committed = ClusterImage::new();
+        // Only the snapshot is applied here. The records after it are applied once they are known to be committed.
         let replayed = log.replay(&mut |record| committed.apply(&record).map_err(|error| error.to_string()))?;
         let mut out = Vec::new();
         let now = Now { monotonic: parts.clock.monotonic(), wall_ms: parts.clock.now_ms() };
@@ -138,8 +140,10 @@ impl Driver {
             stop_by: None,
             parts,
         };
+
         driver.read_checksums();
         driver.carry_out(out)?;
+        // A blocked driver has not carried out all outputs, so the machine's state may not be on disk.
         if !driver.disk.is_blocked {
             driver.notes.publish_status(&driver.machine, driver.parts.kraft.status());
         }
@@ -164,6 +168,7 @@ impl Driver {
     /// Runs one round, which is one iteration of the event loop. Returns the time until the next timer, or `None` when
     /// the driver has ended.
     fn step(&mut self) -> Option<Duration> {
+        // A driver that is ending takes no more messages, and only waits for its disk workers.
         let result = if self.is_ending() { self.poll_disk() } else { self.round() };
         if let Err(error) = result {
             tracing::error!(%error, "the metadata log failed; shutting down this node");
@@ -184,10 +189,12 @@ impl Driver {
         Some(timers.into_iter().flatten().min().map_or(MAX_WAIT, |next| next.saturating_sub(now)).min(MAX_WAIT))
     }
 
+    /// Whether a shutdown was requested, and the handover of the leadership is complete or out of time.
     fn is_ending(&self) -> bool {
         self.stop_by.is_some_and(|stop_by| stop_by <= self.parts.clock.monotonic() || self.machine.may_stop())
     }
 
+    /// The next timer of the quorum's state machine. It has none while a full disk blocks the driver.
     fn machine_deadline(&self) -> Option<Duration> {
         self.machine.deadline().filter(|_| !self.disk.is_blocked)
     }
@@ -196,6 +203,8 @@ impl Driver {
         Now { monotonic: self.parts.clock.monotonic(), wall_ms: self.parts.clock.now_ms() }
     }
 
+    /// Feeds the quorum its messages and timers, lets the controller decide and write, and then publishes what is
+    /// committed.
     fn round(&mut self) -> Result<(), String> {
         self.poll_disk()?;
         let messages = std::mem::take(&mut self.parts.kraft.0.inbox.lock().quorum);
@@ -212,6 +221,7 @@ impl Driver {
         self.decide_queued();
         self.expire_if_due();
         self.write()?;
+        // The driver is blocked while a write that the quorum needs fails on a full disk. It publishes nothing then.
         if self.disk.is_blocked {
             return Ok(());
         }
@@ -221,6 +231,7 @@ impl Driver {
         self.notes.publish_status(&self.machine, self.parts.kraft.status());
         if let Some(active) = &mut self.active {
             active.committed(self.committed_end);
+            // Without uncommitted records both images are equal, so one copy in memory is enough.
             if self.uncommitted.is_empty() {
                 active.share_image(&self.committed);
             }
@@ -229,7 +240,10 @@ impl Driver {
         self.snapshot_if_due()
     }
 
+    /// Turns a message into an input of the quorum's state machine. `sender` is the summary of its own log that a peer
+    /// attaches to its messages.
     fn take_message(&mut self, message: QuorumMessage) -> Result<(), String> {
+        // A driver that a full disk has blocked acts like a paused process. A dropped request fails for its caller.
         if self.disk.is_blocked && !matches!(message, QuorumMessage::Input(Input::Shutdown)) {
             return Ok(());
         }
@@ -249,8 +263,11 @@ impl Driver {
             QuorumMessage::Input(input) => (input, None),
         };
 
+        // The driver notes what it needs of the input for itself.
         match &input {
             Input::Response { result: Ok(Response::Fetch(fetch)), .. } if fetch.error.is_none() => {
+                // A high watermark counts as the goal for catching up only if it refers to this node's log: the
+                // leader's log has the same origin, and does not diverge.
                 let is_related = !sender.as_ref().is_some_and(|sender| self.machine.is_unrelated(sender));
                 let is_usable = is_related && fetch.diverging.is_none();
                 self.catch_up_to = self.catch_up_to.or(fetch.high_watermark.filter(|_| is_usable));
@@ -283,6 +300,8 @@ impl Driver {
         self.input_from(None, input)
     }
 
+    /// Runs one step of the quorum's state machine and carries out its outputs. While a full disk blocks the driver,
+    /// the input is queued instead.
     fn input_from(&mut self, sender: Option<&LogSummary>, input: Input) -> Result<(), String> {
         if self.disk.is_blocked {
             self.results.push_back(input);
@@ -290,6 +309,7 @@ impl Driver {
         }
         let mut out = Vec::new();
         let now = self.now();
+        // `Step` remembers the role, so that a change can be logged with its reason.
         let step = Step::before(&self.machine, &input);
         self.machine.step_from(now, sender, input, &mut out);
         step.log(&self.machine, &out, &self.role_lines, now.monotonic);
@@ -301,9 +321,11 @@ impl Driver {
         self.outputs.extend(out);
         match self.drain_outputs() {
             Ok(()) => self.disk.is_blocked = false,
+            // Another voter can lead, so this node waits for disk space. A sole voter stops with an error instead.
             Err(AppendFailure::Full(_)) if !self.is_sole_voter() => {
                 self.disk.is_blocked = true;
                 self.deactivate();
+                // Dropping the senders fails the requests that wait.
                 self.requests.clear();
                 return self.disk_is_full();
             }
@@ -314,7 +336,9 @@ impl Driver {
 
     /// Stops at the first write that fails, which stays in the queue.
     fn drain_outputs(&mut self) -> Result<(), AppendFailure> {
-        // A sole voter is always complete, and its log shows the origin.
+        // The identity holds the log's origin (the checksum of its first batch) and whether the log has all records
+        // that this node has acknowledged. A sole voter needs no file for it: it is always complete, and its log shows
+        // the origin.
         if !self.is_sole_voter() {
             self.store_identity()?;
         }
@@ -335,15 +359,18 @@ impl Driver {
         Ok(())
     }
 
+    /// Publishes the summary of this node's log, which the network tasks attach to its messages.
     fn share_summary(&mut self) {
         *self.parts.kraft.0.summary.lock() = self.machine.log_summary();
     }
 
+    /// Gives the quorum the checksums of the first batches of committed epochs, by which it recognizes unrelated logs.
     fn read_checksums(&mut self) {
         self.machine.read_checksums(|offset| self.log.epoch_checksum(offset));
         self.share_summary();
     }
 
+    /// Carries out one output. Returns the input that reports its result, if it has one at once.
     fn carry_out_one(&mut self, output: Output) -> Result<Option<Input>, AppendFailure> {
         match output {
             Output::Persist(state) => self.persist(&state)?,
@@ -369,6 +396,7 @@ impl Driver {
             Output::BecameLeader { epoch, epoch_start_offset } => {
                 tracing::info!(target: "quorum", epoch, "became the leader of the metadata quorum");
                 self.leading = Some((epoch, epoch_start_offset));
+                // A leader has caught up when the first record of its own epoch is committed.
                 self.catch_up_to.get_or_insert(epoch_start_offset + 1);
             }
             Output::LostLeadership { epoch } => {
@@ -385,6 +413,7 @@ impl Driver {
                     tracing::info!(target: "quorum", epoch, leader, "following the leader of the metadata quorum");
                 }
             }
+            // A download starts by deleting what an earlier attempt has left.
             Output::BeginSnapshot(id) => self.log.abandon_snapshot(id),
             Output::AppendSnapshot { id, position, bytes } => {
                 // The check at the end of the download rejects a file with a missing piece.
@@ -400,11 +429,14 @@ impl Driver {
     }
 
     /// Logs an alarm. An error means that the node must stop.
+    /// An alarm is an abnormal condition that the quorum reports. `left_out` counts the lines that the rate limit has
+    /// suppressed.
     fn report(&self, alarm: &Alarm) -> Result<(), String> {
         static FOREIGN: RateLimitedLog = RateLimitedLog::new();
         static UNEXPECTED: RateLimitedLog = RateLimitedLog::new();
         let now = self.parts.clock.monotonic();
         match alarm {
+            // This sole voter was meant to join the other quorum. The marker file prevents further starts.
             Alarm::ForeignLeader { .. } if self.parts.names_other_controllers => {
                 return Err(self.log.mark_foreign_quorum(alarm));
             }
@@ -423,6 +455,7 @@ impl Driver {
         Ok(())
     }
 
+    /// Appends the leader's batches. Their records are read from the disk again when they are committed.
     fn append_fetched(&mut self, batches: &Batches) -> Result<(), AppendFailure> {
         let fetched = fetched::decode(&batches.bytes)?;
         self.log.append_fetched(&batches.bytes)?;
@@ -430,6 +463,7 @@ impl Driver {
         self.parts.kraft.status().fetched_records.add(fetched.records);
         self.notes.fetched(self.log.end(), fetched.last_ms, self.parts.clock.monotonic());
         self.on_disk_end = self.log.end();
+        // `on_disk_end` covers the whole log, including the records that this node wrote as the controller.
         self.uncommitted.clear();
         Ok(())
     }
@@ -444,6 +478,7 @@ impl Driver {
             Response::Fetch(fetch) => {
                 if let FetchedRecords::ReadFrom { offset, max_bytes } = fetch.records {
                     let bytes = self.log.read(offset, max_bytes).map_err(unreadable)?;
+                    // Only the bytes are sent, so the batches need no description.
                     fetch.records = FetchedRecords::Received(Batches { bytes, batches: Vec::new() });
                 }
             }
@@ -458,6 +493,8 @@ impl Driver {
         Ok(response)
     }
 
+    /// Applies the records below the high watermark to the committed image: first those that are only on the disk, then
+    /// those that this node has decided.
     fn commit(&mut self, high_watermark: Offset) -> Result<(), String> {
         self.log.committed(high_watermark);
         self.read_checksums();
@@ -484,6 +521,7 @@ impl Driver {
     }
 
     /// Hands the committed image to the publisher. An image that it has not taken yet is replaced.
+    /// The publisher is the thread that applies metadata to the broker's replicas and caches.
     fn offer_committed(&mut self) {
         if self.catch_up_to.is_none_or(|end| self.committed_end < end) || self.offered_end == self.committed_end {
             return;
@@ -492,10 +530,12 @@ impl Driver {
         self.notes.caught_up();
         let shared = &self.parts.kraft.0;
         let mut slot = shared.committed.lock();
+        // The deletions of a replaced image must still reach the publisher.
         let mut deleted_topics = slot.take().map(|earlier| earlier.deleted_topics).unwrap_or_default();
         deleted_topics.append(&mut self.deleted_topics);
         *slot = Some(Committed {
             origin: self.machine.log_identity().origin,
+            // `published` leaves out the records of a metadata transaction that is still open.
             image: Arc::new(self.committed.published().clone()),
             offset: self.committed_end - 1,
             kraft_version: self.machine.kraft_version(),
@@ -504,6 +544,8 @@ impl Driver {
         shared.publisher.wake();
     }
 
+    /// Replaces the log and the committed image with a downloaded snapshot. Returns the input that tells the quorum
+    /// whether it was installed or rejected.
     fn install_snapshot(&mut self, id: SnapshotId) -> Result<Input, String> {
         let downloaded = match self.log.check_download(id, &self.committed) {
             Ok(downloaded) => downloaded,
@@ -513,10 +555,11 @@ impl Driver {
                 return Ok(Input::SnapshotRejected { id });
             }
         };
-        let mut logged = Vec::new();
+        // These topics were created in the part of the log that is not applied yet.
+        let mut unapplied_topics = Vec::new();
         let read = self.log.read_records(self.committed_end..self.log.end(), &mut |_, record| {
             if let MetadataRecord::Topic(topic) = record {
-                logged.push(topic.topic_id);
+                unapplied_topics.push(topic.topic_id);
             }
             Ok(())
         });
@@ -527,7 +570,7 @@ impl Driver {
         self.write_blocking(|log| log.install_snapshot(id))?;
         tracing::info!(end_offset = id.end_offset, "installed the leader's metadata snapshot");
         // This node never sees the records that deleted the topics which the snapshot lacks.
-        let known = self.committed.topics().map(|topic| topic.id).chain(logged);
+        let known = self.committed.topics().map(|topic| topic.id).chain(unapplied_topics);
         self.deleted_topics.extend(known.filter(|&id| downloaded.image.topic_by_id(id).is_none()));
         self.committed = downloaded.image;
         self.committed_end = id.end_offset;
@@ -543,6 +586,7 @@ impl Drop for Driver {
     /// Fails everything that waits for the driver.
     fn drop(&mut self) {
         let shared = &self.parts.kraft.0;
+        // The commands are dropped after the lock is released.
         let unanswered = std::mem::replace(&mut *shared.inbox.lock(), Inbox { is_closed: true, ..Inbox::default() });
         drop(unanswered);
         shared.active.set(ActiveController::Stopped);

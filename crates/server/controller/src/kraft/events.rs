@@ -44,6 +44,8 @@ enum Kind {
 }
 
 impl Kind {
+    /// Classifies a partition's change; `None` if its leader and ISR are the same. `last_unclean` is the leader epoch
+    /// of its last unclean election.
     fn of(
         old: &PartitionRegistration,
         new: &PartitionRegistration,
@@ -78,6 +80,7 @@ pub(super) enum Cause {
 }
 
 impl Cause {
+    /// The cause to log for the changes that this command makes.
     pub(super) fn of(command: &Command) -> Cause {
         match command {
             Command::RegisterBroker(registration)
@@ -87,6 +90,7 @@ impl Cause {
             Command::BrokerHeartbeat(request) | Command::HeartbeatWithLogs(request, _) => {
                 Cause::Heartbeat(request.broker_id)
             }
+            // The failure detection submits this command. No broker sends it.
             Command::FenceBroker(request) => Cause::Disconnect(request.broker_id),
             Command::SetBrokenLinks(_) => Cause::Unreachable,
             Command::SetFitness(_) => Cause::Unfit,
@@ -140,6 +144,7 @@ impl EventLog {
                 }
                 Kind::Offline => (&self.elections, "a partition has no leader", is_small),
                 Kind::Isr => (&self.isr_changes, "changed an ISR", is_small),
+                // The leader logs its own expansions, so this line is never at INFO.
                 Kind::CatchUp => (&self.isr_changes, "changed an ISR", false),
             };
 
@@ -156,6 +161,7 @@ impl EventLog {
 
     /// Logs one line for each kind of change.
     fn log_summaries(&self, changes: &[Change<'_>], reason: &str, now: Duration) {
+        // A catch-up gets no summary, because the leader logs one.
         for kind in [Kind::Election, Kind::Isr, Kind::UncleanElection, Kind::Offline] {
             let of_kind = || changes.iter().filter(move |change| change.kind == kind);
             let Some(smallest_isr) = of_kind().map(|change| &change.new.isr).min_by_key(|isr| isr.len()) else {
@@ -185,6 +191,7 @@ impl EventLog {
                 Kind::Isr if changes.len() > MAX_PARTITION_LINES => {
                     info_up_to!(self.isr_changes, MAX_LINES_PER_MINUTE, now, target: "metadata", partitions, reason, ?smallest_isr, names, "changed ISRs");
                 }
+                // A small decision already has a line for each partition.
                 Kind::Election | Kind::Isr | Kind::CatchUp => {}
             }
         }
@@ -203,6 +210,7 @@ fn changed_partitions<'a>(
         let Some((old, new)) = before.topic_by_id(topic.id).zip(after.topic_by_id(topic.id)) else { continue };
         for &number in &topic.partitions {
             let Some((old, new)) = old.partitions.get(&number).zip(new.partitions.get(&number)) else { continue };
+            // The image keeps the leader epochs of the last two unclean elections, the older one first.
             let [_, last_unclean] = after.unclean_elections(topic.id, number);
             if let Some(kind) = Kind::of(old, new, last_unclean, cause) {
                 changed.push(Change { kind, topic: &topic.name, number, old, new });
@@ -220,9 +228,11 @@ fn log_brokers(changes: &Changes, before: &ClusterImage, after: &ClusterImage, c
             tracing::info!(target: "metadata", broker, reason, "unregistered a broker");
             continue;
         };
+        // A new broker epoch means a new registration.
         match before.broker(broker).filter(|old| old.epoch == new.epoch) {
             None => tracing::info!(target: "metadata", broker, broker_epoch = new.epoch, "registered a broker"),
             Some(old) if new.fenced && !old.fenced => {
+                // The timer fences a broker only when its session expires, which explains the elections better.
                 if matches!(cause, Cause::Timer) {
                     reason = format!("broker {broker} sent no heartbeat within broker.session.timeout.ms");
                 }

@@ -28,9 +28,10 @@ pub(super) fn decode(bytes: &Bytes) -> Result<Fetched, String> {
 
         let base_offset = batch.base_offset();
         let delta = batch.last_offset_delta();
+        // The offset after the batch must be representable too.
         let last_offset = base_offset.checked_add(delta.into()).filter(|&last| last < Offset::MAX);
         let last_offset = last_offset.ok_or("a batch's offsets overflow")?;
-        let mut facts = BatchInfo { base_offset, last_offset, epoch: batch.leader_epoch(), control: Vec::new() };
+        let mut info = BatchInfo { base_offset, last_offset, epoch: batch.leader_epoch(), control: Vec::new() };
 
         for record in Records::new(&bytes.slice_ref(batch.bytes())).map_err(|error| error.to_string())? {
             let record = record.map_err(|error| error.to_string())?;
@@ -42,8 +43,10 @@ pub(super) fn decode(bytes: &Bytes) -> Result<Fetched, String> {
             }
             if batch.is_control() {
                 let key = record.key.unwrap_or_default();
-                facts.control.extend(ControlRecord::read(&key, value).map_err(|error| invalid(&error))?);
+                // A control record of an unknown type is skipped.
+                info.control.extend(ControlRecord::read(&key, value).map_err(|error| invalid(&error))?);
             } else {
+                // The record is decoded only as a check. The driver reads it from the disk when it is committed.
                 internal_records::metadata::decode(value).map_err(|error| invalid(&error))?;
                 fetched.records += 1;
             }
@@ -51,7 +54,7 @@ pub(super) fn decode(bytes: &Bytes) -> Result<Fetched, String> {
 
         length += batch.bytes().len();
         fetched.last_ms = batch.max_timestamp();
-        fetched.batches.batches.push(facts);
+        fetched.batches.batches.push(info);
     }
 
     fetched.batches.bytes = bytes.slice(..length);

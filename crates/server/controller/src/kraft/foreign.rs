@@ -29,10 +29,12 @@ pub(super) const ABSTENTION_REMEDY: &str = "If no leader is elected, start all v
 
 impl MetadataLog {
     /// Writes the marker file, and returns the message with which the node stops.
+    /// `alarm` is the quorum's report of the foreign leader.
     pub(super) fn mark_foreign_quorum(&self, alarm: &Alarm) -> String {
         let cause = alarm.to_string();
         match self.write_file(MARKER_FILE, cause.as_bytes()).map_err(String::from) {
             Ok(()) => foreign_quorum_message(&self.path, &cause),
+            // Without the marker nothing prevents a restart, so the message must.
             Err(error) => format!("{cause}. {REMEDY}. Do not restart it before that: {error}"),
         }
     }

@@ -23,12 +23,15 @@ const MAX_FILE_BYTES: usize = 256;
 
 impl MetadataLog {
     /// Adds the identity and the committed positions to the facts of a replayed log.
+    /// The origin in the identity is the checksum of the log's first batch. Its completeness says whether the log has
+    /// every record that this node has acknowledged.
     pub(super) fn read_identity(&self, replayed: &mut Replayed) -> Result<(), String> {
         let facts = &mut replayed.facts;
         facts.identity = read_identity_file(&self.disk, &self.path)?;
         let stored = self.disk.read_at_most(&self.path.join(COMMITTED_FILE), MAX_FILE_BYTES);
         facts.committed.extend(stored.ok().and_then(|bytes| decode_committed(&bytes)));
-        // A controller, also Apache Kafka's, writes records only when the start of its epoch is committed.
+        // A controller, also Apache Kafka's, writes records only when the start of its epoch is committed. So the last
+        // record proves that the LeaderChange record of its epoch is committed.
         let last = replayed.last_record;
         let start = facts.epochs.iter().rfind(|epoch| Some(epoch.start_offset) < last);
         let start = start.filter(|start| self.epoch_checksum(start.start_offset).is_some());
@@ -45,9 +48,11 @@ impl MetadataLog {
         self.write_file(IDENTITY_FILE, format!("0 {:x} {completeness}\n", identity.origin.unwrap_or(0)).as_bytes())
     }
 
+    /// Overwrites `vltava-committed`, and ignores errors.
     pub(super) fn store_committed(&self, end: EpochEnd) {
         let file = self.disk.open(&self.path.join(COMMITTED_FILE), Open::Create);
         let content = encode_committed(end);
+        // The file has 12 bytes and their inverse.
         let mut stored = [0; 24];
         // A start that changes nothing leaves the file's modification time alone.
         if file.as_ref().is_ok_and(|file| file.read_exact_at(&mut stored, 0).is_ok()) && content == stored {
@@ -58,7 +63,10 @@ impl MetadataLog {
     }
 
     /// The timestamp and CRC of the batch at `offset`, if an epoch starts with it.
+    /// Such a batch begins with a LeaderChange record. Nodes compare these values to find out whether their logs are
+    /// related.
     pub(super) fn epoch_checksum(&self, offset: Offset) -> Option<u64> {
+        // A read returns at least one whole batch, whatever the byte limit is.
         let bytes = self.read(offset, 1).ok()?;
         let batch = batch::Batches::new(&bytes).next()?.ok()?;
         if !batch.is_control() || batch.base_offset() != offset || batch.check_crc().is_err() {
@@ -71,6 +79,7 @@ impl MetadataLog {
     }
 }
 
+/// The stored identity; `None` if the file does not exist.
 pub(super) fn read_identity_file(disk: &Disk, directory: &Path) -> Result<Option<LogIdentity>, String> {
     let path = directory.join(IDENTITY_FILE);
     if !disk.exists(&path) {
@@ -101,6 +110,7 @@ fn encode_committed(EpochEnd { epoch, end_offset }: EpochEnd) -> Vec<u8> {
         .concat()
 }
 
+/// `None` unless the second half is the inverse of the first, which detects a torn write.
 fn decode_committed(bytes: &[u8]) -> Option<EpochEnd> {
     let (epoch, rest) = bytes.split_first_chunk()?;
     let end = EpochEnd { epoch: i32::from_be_bytes(*epoch), end_offset: i64::from_be_bytes(*rest.first_chunk()?) };

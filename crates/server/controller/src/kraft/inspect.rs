@@ -28,6 +28,7 @@ struct Inspected {
 }
 
 impl Inspected {
+    /// Keeps a record if it is a broker config or a feature level.
     fn take(&mut self, record: MetadataRecord) -> Result<(), String> {
         if matches!(&record, MetadataRecord::Config(config) if config.resource_type == ConfigResourceType::BROKER.0) {
             return self.configs.apply(&record).map_err(|error| error.to_string());
@@ -62,6 +63,7 @@ pub fn inspect_configs(disk: &Disk, directory: &Path) -> Result<(Bootstrap, Clus
     read.map(|()| (bootstrap, found.configs))
 }
 
+/// Fails if this version of Vltava does not support this level of a feature.
 pub(super) fn check_level(directory: &Path, name: &str, level: i16) -> Result<(), String> {
     let supported = supported_levels(name);
     if supported.contains(&level) {
@@ -76,6 +78,7 @@ pub(super) fn check_level(directory: &Path, name: &str, level: i16) -> Result<()
     ))
 }
 
+/// Reads the quorum's files, the latest snapshot and the log after it, and collects the records in `found`.
 fn read_metadata(disk: &Disk, directory: &Path, found: &mut Inspected) -> Result<(), String> {
     let partition = TopicPartition::new(CLUSTER_METADATA, 0);
     let path = directory.join(partition.to_string());
@@ -83,6 +86,7 @@ fn read_metadata(disk: &Disk, directory: &Path, found: &mut Inspected) -> Result
         return Ok(());
     }
 
+    // These files are read only to find errors that would stop the start.
     foreign::check_no_foreign_quorum(disk, &path)?;
     identity::read_identity_file(disk, &path)?;
     read_quorum_state(disk, &path)?;
@@ -96,10 +100,13 @@ fn read_metadata(disk: &Disk, directory: &Path, found: &mut Inspected) -> Result
 
     let files = entries.iter().filter(|entry| entry.name.ends_with(".log")).map(|entry| path.join(&entry.name));
     let segments: BTreeMap<_, _> = files.filter_map(|file| Some((base_offset(&file)?, file))).collect();
+    // The snapshot must reach the start of the log, or records would be missing.
     check_start(&path, segments.keys().next().copied().unwrap_or(0), found.snapshot_end)?;
 
-    // Without a readable checkpoint, recovery trusts nothing.
+    // Below `flushed`, recovery trusts the log and repairs nothing. A clean shutdown can make it `Offset::MAX`. Without
+    // a readable checkpoint, recovery trusts nothing.
     let flushed = trusted_end(disk, directory, &partition).unwrap_or(0);
+    // The read starts in the segment in which the snapshot ends.
     let first = segments.range(..=found.snapshot_end).next_back().map_or(0, |(base, _)| *base);
     for (&base, segment) in segments.range(first..) {
         if !read_segment(disk, segment, base, flushed, found)? {
@@ -110,6 +117,7 @@ fn read_metadata(disk: &Disk, directory: &Path, found: &mut Inspected) -> Result
 }
 
 /// Decodes the records after the snapshot. Returns false at corruption that log recovery may repair.
+/// Corruption between the snapshot's end and `flushed` is an error, because recovery trusts that part.
 fn read_segment(
     disk: &Disk,
     path: &Path,
@@ -151,6 +159,7 @@ fn open_near(disk: &Disk, path: &Path, offset: Offset) -> io::Result<BatchFile> 
         && let Some(&(_, position)) = entries.iter().filter(|entry| entry.0 < offset).max()
     {
         file.seek(position.into());
+        // The index entry is right only if it points to a batch that ends at or before `offset`.
         let is_before = |bytes: &[u8]| BatchView::parse_stored(bytes).is_ok_and(|batch| batch.next_offset() <= offset);
         let is_valid = matches!(file.next_found()?, Some(Found::Batch { bytes, .. }) if is_before(&bytes));
         file.seek(if is_valid { position.into() } else { 0 });

@@ -62,6 +62,7 @@ impl Liveness {
         }
     }
 
+    /// Asks the controller to fence this registration of a broker, unless the broker is this node or has a connection.
     async fn fence_if_absent(&self, broker_id: NodeId, broker_epoch: i64) {
         if broker_id != self.node && !self.open.lock().contains_key(&broker_id) {
             // If this fails, the broker's session timeout applies.
@@ -86,10 +87,13 @@ impl Kraft {
 
 impl Presence {
     /// The broker closed the connection.
+    /// If it has no connection after `grace`, the active controller fences it.
     pub fn closed(self, grace: Duration) {
         let liveness = self.liveness.clone();
         let broker = self.broker;
+        // Dropping the presence removes this connection from the count.
         drop(self);
+        // The epoch is taken now, so that the hint cannot fence a process that registers during the grace period.
         let epoch = liveness
             .cluster
             .image()

@@ -142,6 +142,7 @@ impl MetadataLog {
     }
 
     /// Appends the controller's records, all or none, and returns the new log end offset.
+    /// Each draft holds the records of one decision.
     pub(super) fn append_records(
         &self,
         drafts: &[Draft],
@@ -150,12 +151,15 @@ impl MetadataLog {
     ) -> Result<Offset, AppendFailure> {
         let base = self.end();
         let appended = self.append_batches(drafts, epoch, now_ms);
+        // The disk can fill up between two batches.
         if matches!(appended, Err(AppendFailure::Full(_))) && self.end() > base {
             self.truncate(base)?;
         }
         appended
     }
 
+    /// Packs the decisions into batches of up to `BATCH_BYTES`, and appends them. A failure can leave the first ones in
+    /// the log.
     fn append_batches(
         &self,
         drafts: &[Draft],
@@ -175,6 +179,8 @@ impl MetadataLog {
                     builder = BatchBuilder::new(self.end()).leader_epoch(epoch);
                 }
                 builder.append(now_ms, None, Some(&value), &[]);
+                // Only a decision's first record needs space for all of them. A larger decision is split where a batch
+                // is full.
                 needed = 0;
             }
         }
@@ -199,20 +205,30 @@ impl MetadataLog {
     /// Reads whole batches for a follower, at least one.
     pub(super) fn read(&self, offset: Offset, max_bytes: i32) -> Result<Bytes, String> {
         let max_bytes = (max_bytes.max(0) as u32).min(MAX_READ_BYTES);
-        let read =
-            self.log.read(offset, max_bytes, true, storage::Isolation::LogEnd).map_err(|error| error.to_string())?;
+        let at_least_one_batch = true;
+        let read = self
+            .log
+            .read(offset, max_bytes, at_least_one_batch, storage::Isolation::LogEnd)
+            .map_err(|error| error.to_string())?;
         read.slice.map_or(Ok(Bytes::new()), |slice| slice.read().map_err(|error| error.to_string()))
     }
 
     /// Empties the log so that it starts where this snapshot ends, and deletes older snapshots.
     pub(super) fn restart_at(&self, snapshot: SnapshotId) -> Result<(), String> {
         self.log.truncate_fully_and_start_at(snapshot.end_offset).map_err(|error| error.to_string())?;
+        // Recovery never truncates below the stored recovery point, so that must be lowered before the next append.
         self.directory.lower_recovery_points(std::slice::from_ref(&self.log)).map_err(|error| error.to_string())?;
         self.remove_snapshots_before(snapshot)
     }
 
+    /// Deletes the older snapshots, except the one at offset 0, which formatting has written.
     fn remove_snapshots_before(&self, snapshot: SnapshotId) -> Result<(), String> {
-        for older in self.snapshots(false)?.into_iter().filter(|older| older.id < snapshot && older.id.end_offset > 0) {
+        let removes_incomplete = false;
+        for older in self
+            .snapshots(removes_incomplete)?
+            .into_iter()
+            .filter(|older| older.id < snapshot && older.id.end_offset > 0)
+        {
             // A leftover snapshot is harmless, and is deleted with the next one.
             let _ = self.disk.remove_file(&self.path.join(older.id.file_name()));
         }
@@ -221,6 +237,7 @@ impl MetadataLog {
 
     /// A crash can leave the log behind its latest snapshot: during the install of a download, or on a broker, which
     /// does not fsync what it fetches.
+    /// The log then restarts at the snapshot's end.
     fn catch_up_with(&self, snapshot: SnapshotId) -> Result<(), String> {
         let is_empty = self.log.log_start_offset() == self.end();
         let is_of_older_epoch = !is_empty && self.log.latest_epoch().is_some_and(|epoch| epoch < snapshot.epoch);
@@ -231,6 +248,7 @@ impl MetadataLog {
     }
 
     fn append(&self, batches: &Bytes, epoch: LeaderEpoch) -> Result<(), AppendFailure> {
+        // On a full disk, the directory deletes the file that it keeps as a reserve, and the append is retried.
         let appended = self.directory.with_reserve_retry(|| self.log.append_metadata(batches, epoch));
         Ok(appended.map(drop)?)
     }
@@ -243,6 +261,7 @@ impl MetadataLog {
     pub(super) fn truncate(&self, end: Offset) -> Result<(), String> {
         let truncated = self.log.truncate_to(end).map_err(|error| error.to_string())?;
         if truncated.changed {
+            // Recovery never truncates below the stored recovery point, so that must be lowered before the next append.
             self.directory.lower_recovery_points(std::slice::from_ref(&self.log)).map_err(|error| error.to_string())?;
         }
         Ok(())
@@ -270,6 +289,7 @@ impl MetadataLog {
 
     /// If the log is larger than `keep_bytes`, deletes the records and snapshots before this one. Returns the new
     /// start.
+    /// It is `None` if nothing was deleted.
     pub(super) fn trim_to(&self, id: SnapshotId, keep_bytes: u64) -> Result<Option<Offset>, String> {
         let mut start = None;
         if self.log.size() > keep_bytes {
@@ -280,6 +300,7 @@ impl MetadataLog {
         Ok(start)
     }
 
+    /// Lists the complete snapshots. With `removes_incomplete`, it also deletes the files of unfinished ones.
     fn snapshots(&self, removes_incomplete: bool) -> Result<Vec<SnapshotInfo>, String> {
         if !self.disk.exists(&self.path) {
             return Ok(Vec::new());
@@ -305,6 +326,7 @@ impl MetadataLog {
     /// Passes the records of the latest snapshot to `visit`, and checks the log after it. The log's records stay on the
     /// disk until they are known to be committed: see [`MetadataLog::read_records`].
     pub(super) fn replay(&self, visit: Visitor<'_>) -> Result<Replayed, String> {
+        // No snapshot is being written at the start, so `true` deletes the incomplete files.
         if let Some(latest) = self.snapshots(true)?.iter().map(|snapshot| snapshot.id).max() {
             self.catch_up_with(latest)?;
         }
@@ -321,6 +343,7 @@ impl MetadataLog {
             .into_iter()
             .map(|start| EpochStart { epoch: start.epoch, start_offset: start.start_offset })
             .collect();
+        // The list is read again, because catching up may have deleted older snapshots.
         facts.snapshots = self.snapshots(false)?;
 
         let latest = facts.snapshots.iter().map(|snapshot| snapshot.id).max();
@@ -335,7 +358,8 @@ impl MetadataLog {
         Ok(replayed)
     }
 
-    /// Follows the scan of the log.
+    /// Passes a snapshot's records to `visit`, and adds its voters and `kraft.version` to `replayed`. The scan of the
+    /// log must come first, because it finds out whether the log has the bootstrap records.
     fn read_snapshot(&self, id: SnapshotId, replayed: &mut Replayed, visit: Visitor<'_>) -> Result<(), String> {
         // Records in the snapshot at offset 0 are not committed: see `bootstrap.rs`. Earlier builds applied them
         // without appending them, so a log that does not start with bootstrap records still needs them.
@@ -344,6 +368,7 @@ impl MetadataLog {
         let checkpoint =
             stream_checkpoint(&self.disk, &path, &mut |found| if applies { visit(found) } else { Ok(()) })?;
 
+        // The quorum places a snapshot's control records at its last offset, before those of the log.
         let offset = if id == SnapshotId::BOOTSTRAP { -1 } else { id.end_offset - 1 };
         let mut earlier = RecoveredLog::default();
         for record in checkpoint.quorum {
@@ -351,6 +376,7 @@ impl MetadataLog {
         }
         replayed.facts.kraft_versions.splice(..0, earlier.kraft_versions);
         replayed.facts.voters.splice(..0, earlier.voters);
+        // Without batches after the snapshot, its own timestamp is that of the last record.
         if replayed.bytes == 0 {
             replayed.last_ms = checkpoint.last_contained_ms;
         }
@@ -362,6 +388,8 @@ impl MetadataLog {
         self.read_batches(offsets.clone(), &mut |batch| decode_batch(batch, &offsets, visit))
     }
 
+    /// Visits the batches with these offsets. After a failure, it searches the files for the corrupt position to
+    /// report.
     fn read_batches(&self, offsets: Range<Offset>, visit: BatchVisitor<'_>) -> Result<(), String> {
         let mut unread = offsets;
         // KAFKA-14104: a corrupt metadata log must not be trusted.
@@ -373,9 +401,11 @@ impl MetadataLog {
         })
     }
 
+    /// Visits batches and advances `unread`, which therefore starts at the failed batch after an error.
     fn read_from(&self, unread: &mut Range<Offset>, visit: BatchVisitor<'_>) -> Result<(), String> {
+        let at_least_one_batch = true;
         while !unread.is_empty() {
-            let read = self.log.read(unread.start, REPLAY_CHUNK, true, storage::Isolation::LogEnd);
+            let read = self.log.read(unread.start, REPLAY_CHUNK, at_least_one_batch, storage::Isolation::LogEnd);
             let slice = read.map_err(|error| error.to_string())?.slice;
             let slice = slice.ok_or_else(|| format!("the log has no batch at offset {}", unread.start))?;
             let bytes = slice.read().map_err(|error| error.to_string())?;
@@ -413,6 +443,8 @@ impl Replayed {
                     note_control(read, record.offset, &mut self.facts);
                 }
             } else if self.last_record.replace(record.offset).is_none() {
+                // This is the first metadata record. Bootstrap records begin with a transaction or with a feature
+                // level.
                 let first = decode_at(record.offset, record.value)?;
                 self.lacks_bootstrap =
                     !matches!(first, MetadataRecord::BeginTransaction(_) | MetadataRecord::FeatureLevel(_));
@@ -433,6 +465,7 @@ pub(super) fn read_quorum_state(disk: &Disk, directory: &Path) -> Result<Option<
 }
 
 /// The snapshot must cover what precedes the log's start. Otherwise topics would be missing, and their logs deleted.
+/// `start` is the log start offset, and `known` is where the latest snapshot ends.
 pub(super) fn check_start(directory: &Path, start: Offset, known: Offset) -> Result<(), String> {
     if start <= known {
         return Ok(());
@@ -479,6 +512,7 @@ fn decode_at(offset: Offset, value: Option<Bytes>) -> Result<MetadataRecord, Str
     decode_record(value).map_err(|error| format!("record {offset} of the metadata log cannot be read: {error}"))
 }
 
+/// Keeps the control records that the quorum needs at its start: `kraft.version` and the voters.
 fn note_control(record: ControlRecord, offset: Offset, facts: &mut RecoveredLog) {
     match record {
         ControlRecord::KRaftVersion(level) => facts.kraft_versions.push((offset, level)),

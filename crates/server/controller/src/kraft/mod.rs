@@ -148,6 +148,8 @@ impl Kraft {
     }
 
     /// The summary of its metadata log that this node sends to other nodes.
+    /// It also names a voter with slow fsyncs: this node, or else, on the active controller, a follower that has
+    /// reported them.
     pub fn log_summary(&self) -> LogSummary {
         let now = self.0.clock.monotonic();
         let summary = self.0.summary.lock().clone();
@@ -205,6 +207,7 @@ impl Kraft {
 
     /// Submits a command to this node's controller, and waits until its records are committed. Fails with
     /// NOT_CONTROLLER if the controller is not active or resigns first; the records may still commit in that case.
+    /// `memory` is the request's part of the memory budget, which is held until the controller has decided.
     pub async fn ask_controller(&self, command: Command, memory: Option<Arc<Permit>>) -> Decided {
         let (reply, decided) = oneshot::channel();
         self.enqueue(QueuedCommand {
@@ -213,9 +216,11 @@ impl Kraft {
             _memory: memory,
             reply,
         })?;
+        // The driver drops the sender if it is not, or stops being, the active controller.
         decided.await.unwrap_or(Err(ErrorCode::NotController))
     }
 
+    /// Queues a command for the driver. A full queue fails with REQUEST_TIMED_OUT, which clients retry.
     fn enqueue(&self, queued: QueuedCommand) -> Result<(), ErrorCode> {
         let mut inbox = self.0.inbox.lock();
         if inbox.is_closed {
@@ -265,9 +270,11 @@ impl Kraft {
         self.post(QuorumMessage::Input(Input::Shutdown));
     }
 
+    /// Queues a message for the quorum. A message that is dropped fails the caller that waits for its response.
     fn post(&self, message: QuorumMessage) {
         let mut inbox = self.0.inbox.lock();
-        // Inputs come from this node, and their number follows its own requests.
+        // Inputs and responses are exempt from the limit: they come from this node, and their number follows its own
+        // requests.
         if !inbox.is_closed
             && (inbox.quorum.len() < MAX_QUEUED
                 || matches!(message, QuorumMessage::Input(_) | QuorumMessage::Response(..)))

@@ -62,10 +62,12 @@ impl Network {
         Network { kraft, pool: Pool::new(peers, Role::Controller, MAX_IN_FLIGHT), lost, timeout }
     }
 
+    /// Sends a request in the background. The quorum always gets a result, which it matches by `correlation`.
     pub(super) fn send(self: &Arc<Network>, correlation: u64, to: Destination, request: Request) {
         let network = self.clone();
         tasks::spawn(async move {
             let address = Address { host: to.host, port: to.port };
+            // `ask` stores here the summary of its log that the peer attaches to its response.
             let mut sender = None;
             let asked = tasks::timeout(network.timeout, network.ask(&address, &request, &mut sender)).await;
             let result = asked.unwrap_or(Err(PeerError::TimedOut));
@@ -85,6 +87,8 @@ impl Network {
         });
     }
 
+    /// One request on a pooled connection. The outer error is the connection's, and the inner one is the response's
+    /// top-level error. `received` gets the peer's log summary.
     async fn ask(
         &self,
         address: &Address,
@@ -98,12 +102,15 @@ impl Network {
         let transferred = lease.connection.take_transferred();
         self.kraft.status().bytes_sent.add(transferred.sent);
         self.kraft.status().bytes_received.add(transferred.received);
+        // After a failure the connection may have a request in flight, so it does not return to the pool.
         let response = response?;
         self.kraft.status().responses_received.add(1);
         self.pool.release(lease);
         Ok(response)
     }
 
+    /// Stores the result of a request, warns of a new serious problem, and checks whether a closed connection means
+    /// that the leader is dead.
     async fn note(&self, contact: Contact, is_misconfigured: bool) {
         let previous = self.kraft.0.contacts.lock().insert(contact.id, contact.clone());
         let is_serious = is_misconfigured || matches!(contact.problem, Some(PeerError::Malformed(_)));
@@ -112,6 +119,7 @@ impl Network {
             tracing::warn!("cannot use {contact}");
         }
         match contact.problem {
+            // `lost` is the set of brokers whose process seems to have ended. This one has responded.
             None => self.lost.found(contact.id),
             Some(problem @ (PeerError::Closed | PeerError::Refused)) => self.probe_leader(contact.id, problem).await,
             Some(_) => {}
@@ -125,6 +133,7 @@ impl Network {
         if id != node {
             return;
         }
+        // The leader may be a broker too. `false` notes only a closed connection, and `true` below a refused one.
         self.lost.lost(id, false);
         for attempt in 0..PROBES {
             if problem == PeerError::Refused {
@@ -134,6 +143,7 @@ impl Network {
             match tasks::timeout(self.timeout, self.pool.lease(&address)).await {
                 Some(Ok(lease)) => return self.pool.release(lease),
                 Some(Err(error)) => problem = error,
+                // A timeout does not show that the process has ended.
                 None => return,
             }
         }
@@ -144,6 +154,8 @@ impl Network {
     }
 }
 
+/// What an operator should know about a failed request; `None` after a success or an error that is part of the
+/// protocol.
 fn problem_of(result: &Result<Result<Response, ErrorCode>, PeerError>) -> Option<PeerError> {
     let code = match result {
         Err(error) => return Some(error.clone()),
@@ -176,6 +188,7 @@ async fn exchange(
     request: &Request,
 ) -> Result<Result<Response, ErrorCode>, PeerError> {
     Ok(match request {
+        // Pre-vote needs version 2. An older peer would take the request for a real vote.
         Request::Vote(vote) if vote.pre_vote && peer.version(Api::Vote)? < 2 => Err(ErrorCode::UnsupportedVersion),
         Request::Vote(body) => message::VoteResponse::from_wire(&peer.ask(body.to_wire()).await?).map(Response::Vote),
         Request::BeginQuorumEpoch(body) => {
@@ -209,10 +222,12 @@ async fn exchange(
             };
             message::ApiVersionsResponse::from_wire(&peer.plain.ask(&request).await?).map(Response::ApiVersions)
         }
+        // Only clients send this request. The quorum never does.
         Request::DescribeQuorum => Err(ErrorCode::InvalidRequest),
     })
 }
 
+/// Fetches from the leader. The batches are checked here, so that corrupt ones never reach the driver.
 async fn fetch(
     peer: &mut TaggedConnection<'_>,
     request: &message::FetchRequest,

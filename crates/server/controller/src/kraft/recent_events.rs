@@ -63,6 +63,7 @@ impl RecentEvents {
     }
 
     /// The quorum has this leader. The first leader that a node learns of may have been elected long ago.
+    /// So only a change of the epoch after that becomes an event.
     pub(super) fn quorum_leader(&self, leader: NodeId, epoch: LeaderEpoch, now_ms: TimestampMs) {
         let mut state = self.0.lock();
         let Some((former, _)) = state.quorum_leader.replace((leader, epoch)).filter(|(_, earlier)| *earlier != epoch)
@@ -85,6 +86,7 @@ impl RecentEvents {
             let Some((old, new)) = before.topic_by_id(topic.id).zip(after.topic_by_id(topic.id)) else { continue };
             for &number in &topic.partitions {
                 let Some((old, new)) = old.partitions.get(&number).zip(new.partitions.get(&number)) else { continue };
+                // The image keeps the leader epochs of the last two unclean elections, the older one first.
                 let [_, last_unclean] = after.unclean_elections(topic.id, number);
                 for change in (Step { before, after, old, new, last_unclean }).changes() {
                     let event = partitions.entry(change).or_insert_with(|| change.event());
@@ -99,6 +101,7 @@ impl RecentEvents {
         }
 
         let mut state = self.0.lock();
+        // The list is newest first, so the reverse order puts the gravest change, an offline partition, on top.
         for event in brokers.chain(partitions.into_values().rev()) {
             state.push(event, now_ms);
         }
@@ -106,8 +109,10 @@ impl RecentEvents {
 }
 
 impl State {
+    /// Adds an event, or merges it into a recent one with the same summary and cause.
     fn push(&mut self, event: Event, now_ms: TimestampMs) {
-        // A change of a broker separates what happened before it from what follows.
+        // The search stops at an event without partitions: a change of a broker separates what happened before it from
+        // what follows.
         let is_recent = |earlier: &&mut Event| earlier.partition_count > 0 && now_ms - earlier.at_ms <= MERGE_WINDOW_MS;
         let mut recent = self.events.iter_mut().take_while(is_recent);
         if let Some(same) = recent.find(|earlier| earlier.summary == event.summary && earlier.cause == event.cause) {
@@ -125,6 +130,7 @@ fn event(kind: &'static str, node_id: NodeId, summary: String, cause: String) ->
     Event { kind: Str::from_static(kind), node_id, summary: summary.into(), cause: cause.into(), ..Event::default() }
 }
 
+/// The event for a broker whose registration has changed; `None` if the change is of no interest.
 fn broker_event(id: NodeId, before: &ClusterImage, after: &ClusterImage) -> Option<Event> {
     let old = before.broker(id);
     let (what, cause) = match after.broker(id) {
@@ -156,6 +162,7 @@ struct Step<'a> {
 }
 
 impl Step<'_> {
+    /// The partition's election, if it has one, and each replica that left or joined its ISR.
     fn changes(&self) -> impl Iterator<Item = Change> {
         let old = &self.old.isr;
         let new = &self.new.isr;
@@ -166,6 +173,7 @@ impl Step<'_> {
         self.election().into_iter().chain(shrinks).chain(expansions.map(|&replica| Change::Expansion { replica }))
     }
 
+    /// The change of the leader. The images hold no reasons, so the cause is inferred from the former leader's state.
     fn election(&self) -> Option<Change> {
         let from = self.old.leader;
         let to = self.new.leader;
@@ -178,6 +186,7 @@ impl Step<'_> {
         } else if !self.old.has_leader() {
             Some(Change::Online { to })
         } else {
+            // A healthy leader that stays in the ISR is replaced only by a preferred election.
             let otherwise = if self.new.isr.contains(&from) { Cause::Preferred } else { Cause::Resigned };
             Some(Change::Election { from, to, cause: self.absence(from, otherwise) })
         }

@@ -39,6 +39,7 @@ pub(super) struct Step {
 }
 
 impl Step {
+    /// Remembers the state before the machine takes this input.
     pub(super) fn before(machine: &Quorum, input: &Input) -> Step {
         let trigger = match input {
             Input::Tick => Trigger::Timer,
@@ -63,6 +64,8 @@ impl Step {
         }
 
         // A follower that is a few records behind at a failover is no cause for a warning.
+        // A prospective voter asks for pre-votes. If it leaves that role in the same epoch, it has not become a
+        // candidate.
         if self.role == RoleName::Prospective && role != self.role && epoch == self.epoch {
             log_abstention(machine, now);
         }
@@ -81,15 +84,20 @@ impl Step {
     }
 
     /// INFO is for why an election starts or fails, and why a leader steps down. The driver logs the result.
+    /// Returns true for the other steps, which are logged at DEBUG. `self` has the state before the step, and the
+    /// arguments have the one after it.
     fn is_routine(&self, role: RoleName, epoch: LeaderEpoch, leader: Option<NodeId>) -> bool {
         match role {
             _ if self.role == RoleName::Leader => false,
             RoleName::Candidate | RoleName::Leader => true,
+            // A follower that returns to the same leader in the same epoch has ended a failed election.
             RoleName::Follower => (epoch, leader) != (self.epoch, self.leader),
             _ => matches!(self.trigger, Trigger::Vote),
         }
     }
 
+    /// The reason for a change to `role` and `epoch`. The first pattern that matches wins, so the specific ones come
+    /// first.
     fn reason(&self, role: RoleName, epoch: LeaderEpoch, has_lost_quorum: bool) -> String {
         use RoleName::{Candidate, Follower, Leader, Prospective, Resigned};
         let reason = match (self.role, role, self.trigger) {
@@ -127,11 +135,14 @@ impl Step {
     }
 }
 
+/// Warns if this voter abstains, which means that it may not become a candidate. An unwritable log is left out, because
+/// the driver reports that.
 fn log_abstention(machine: &Quorum, now: Duration) {
     static LINE: RateLimitedLog = RateLimitedLog::new();
     static BEHIND: RateLimitedLog = RateLimitedLog::new();
     if let Some(reason) = machine.abstention().filter(|reason| *reason != Abstention::Unwritable) {
         // After a pause, a voter is behind until it finds the leader. That needs no repair.
+        // `BEHIND` logs nothing. It only counts, and returns true for the first attempts of each minute.
         if matches!(reason, Abstention::Behind { .. }) && BEHIND.log_up_to(ROUTINE_ABSTENTIONS, now, |_| {}) {
             return;
         }

@@ -55,6 +55,7 @@ impl Slow {
 }
 
 impl State {
+    /// The time per fsync that a write in progress has taken, if that counts as slow.
     fn slow_so_far(&self, write: Write, now: Duration) -> Option<Duration> {
         let elapsed = now.saturating_sub(self.began[write as usize]?);
         Some(elapsed / write.fsyncs()).filter(|took| *took >= SLOW)
@@ -94,6 +95,7 @@ impl SlowFsyncs {
         }
     }
 
+    /// The other voter that was recently reported as slow, and how long its fsync took.
     pub(super) fn of_other_voter(&self, now: Duration) -> Option<(NodeId, Duration)> {
         let (voter, slow) = self.0.lock().other?;
         Some((voter, slow.if_recent(now)?))

@@ -21,6 +21,7 @@ pub(super) struct Downloaded {
 }
 
 impl MetadataLog {
+    /// The path of a snapshot while it is downloaded.
     fn partial(&self, id: SnapshotId) -> PathBuf {
         self.path.join(id.file_name().replace(quorum::SUFFIX, PARTIAL_SUFFIX))
     }
@@ -40,6 +41,7 @@ impl MetadataLog {
         self.disk.create_dir_all_durably(&self.path)?;
         let file = self.disk.open(&self.partial(id), Open::Create)?;
         let position = position.max(0) as u64;
+        // This drops whatever an earlier attempt has written from this position on.
         file.set_len(position)?;
         file.write_all_at(&[IoSlice::new(piece)], position)
     }
@@ -51,6 +53,7 @@ impl MetadataLog {
     }
 
     /// Decodes a complete download and applies it to an empty image. This changes nothing.
+    /// `current` is the image that the snapshot would replace.
     pub(super) fn check_download(&self, id: SnapshotId, current: &ClusterImage) -> Result<Downloaded, String> {
         let path = self.partial(id);
         let length =
@@ -63,6 +66,7 @@ impl MetadataLog {
         if image.finalized_metadata_version().is_none() && current.finalized_metadata_version().is_some() {
             return Err("it has no metadata.version".to_owned());
         }
+        // The snapshot of a static quorum has neither control record.
         let mut kraft_version = 0;
         let mut voters = None;
         for record in checkpoint.quorum {

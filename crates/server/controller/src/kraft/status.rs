@@ -120,6 +120,7 @@ impl Status {
                     continue;
                 }
                 self.eligible_elections.add(old.eligible_leader_replicas.contains(&new.leader).into());
+                // The image keeps the leader epochs of the last two unclean elections, the older one first.
                 let [_, last_unclean] = image.unclean_elections(change.id, *number);
                 self.unclean_elections.add(super::events::is_unclean_election(old, new, last_unclean).into());
             }
@@ -178,10 +179,12 @@ impl Notes {
         self.written.push_back((end, Now { monotonic: now, wall_ms: written_ms }));
     }
 
+    /// Forgets the writes that a truncation to `end` has removed.
     pub(super) fn truncated(&mut self, end: Offset) {
         self.written.retain(|(written_end, _)| *written_end <= end);
     }
 
+    /// Measures an election: the time from the loss of a leader until the next one is known.
     pub(super) fn leader_changed(&mut self, leader: Option<NodeId>, now: Duration, status: &Status) {
         if leader.is_none() {
             self.leaderless_since.get_or_insert(now);

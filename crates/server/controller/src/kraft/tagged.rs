@@ -50,6 +50,8 @@ impl TaggedConnection<'_> {
     }
 
     /// Sends a request in the highest common version.
+    /// The summary describes this node's metadata log, so that the peer can tell whether both logs are related. A
+    /// version without tagged fields carries none.
     pub(super) async fn ask<R>(&mut self, mut request: R) -> Result<R::Response, PeerError>
     where
         R: Request<Response: Tagged> + Tagged,

@@ -30,6 +30,7 @@ impl LastRegistration {
         };
 
         let log = MetadataLog::new(directory.disk().clone(), directory.clone(), log.clone());
+        // The replay visits only the snapshot, so the records after it are read separately.
         let replayed = log.replay(&mut visit)?;
         log.read_records(replayed.snapshot_end..log.end(), &mut |_, record| visit(record))?;
         Ok(last)
@@ -56,6 +57,7 @@ impl LastRegistration {
                 }
                 self.log_dirs = registration.log_dirs;
             }
+            // An empty list means that the change leaves the directories as they are.
             MetadataRecord::BrokerRegistrationChange(change)
                 if change.broker_id == broker && !change.log_dirs.is_empty() =>
             {

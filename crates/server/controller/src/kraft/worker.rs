@@ -53,6 +53,7 @@ impl<T: Send + 'static> Worker<T> {
             return Ok(());
         }
 
+        // The thread holds the slot weakly. Once the worker is dropped, `step` returns `None`, which ends its loop.
         let slot = Arc::downgrade(&self.slot);
         let driver = self.driver.clone();
         let wakeup = Arc::<Wakeup>::default();
@@ -63,6 +64,7 @@ impl<T: Send + 'static> Worker<T> {
                 slot.lock().result = Some(result);
                 driver.wake();
             }
+            // The thread sleeps until `start` wakes it.
             Some(MAX_WAIT)
         };
 

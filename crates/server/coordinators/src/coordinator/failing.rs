@@ -16,6 +16,7 @@ pub(super) struct Failing {
 
 impl Failing {
     /// Adds an attempt that ran from `began` to `now`. `next_within` is the longest time to the next one.
+    /// It continues the `earlier` run unless that was over when the attempt began.
     pub(super) fn after(
         earlier: Option<&Failing>,
         began: Duration,
@@ -31,6 +32,7 @@ impl Failing {
         now > self.until
     }
 
+    /// Whether the run is long enough to report.
     pub(super) fn is_lasting(&self) -> bool {
         self.last >= self.since + MIN_DURATION
     }

@@ -19,8 +19,10 @@ pub struct GroupLog {
 }
 
 impl GroupLog {
+    /// Logs an event of a group, and keeps it if it is a rebalance.
     pub(super) fn event(&self, event: &GroupEvent, now: Duration) {
         self.rebalances.add(event, now);
+        // Clients choose these ids, so their length is limited.
         let group = shortened(&event.group_id);
         let member = event.member_id.as_deref().map(shortened);
         match event.kind {

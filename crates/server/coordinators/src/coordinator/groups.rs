@@ -36,10 +36,13 @@ impl Hosted for GroupCoordinator {
     const HOLDS: &'static str = "groups";
     const BATCH_LIMIT: &'static Limit = &limits::GROUP_RECORDS;
 
+    /// Every command is decided. One that writes records fails at its append.
     fn takes_below_min_isr(_: &Command) -> bool {
         true
     }
 
+    /// A response waits only for the uncommitted records of the parts that it reads. A transaction's end belongs to no
+    /// single group, so its part has no name.
     fn writes(record: &GroupRecord) -> Option<Part> {
         match record {
             GroupRecord::OffsetCommit { key, .. } | GroupRecord::TransactionalOffsetCommit { key, .. } => {
@@ -50,6 +53,7 @@ impl Hosted for GroupCoordinator {
         }
     }
 
+    /// Only heartbeats and offset fetches name their parts. With `None`, the other commands wait for the whole log.
     fn reads(command: &Command) -> Option<Vec<Part>> {
         let group = match command {
             Command::Heartbeat(heartbeat) => &heartbeat.group_id,
@@ -72,6 +76,7 @@ impl Hosted for GroupCoordinator {
         Answer::Done(ErrorCode::NotCoordinator)
     }
 
+    /// The soft state is what a coordinator keeps only in memory, such as timers and waiting requests.
     fn resume(&self, options: GroupOptions, world: &Arc<ClusterTopics>, rejections: &Rejections, now: Now) -> Soft {
         let soft = GroupCoordinator::resume(self, options, now).with_topics(Topics::new(world.clone()));
         soft.with_usage(world.usage().clone()).with_rejections(rejections.clone())
@@ -121,6 +126,7 @@ impl Hosted for GroupCoordinator {
     }
 
     fn count(&self, soft: &mut Soft, counts: &GroupCounts) {
+        // The memory limits apply to all coordinators of the node together, so each publishes its use.
         self.share_usage(soft);
         let tally = soft.take_tally();
         if tally != Tally::default() {
@@ -134,6 +140,8 @@ impl Hosted for GroupCoordinator {
         }
     }
 
+    /// The only orders are those of share groups: to initialize or delete state in the share coordinators, which the
+    /// persister calls.
     fn carry_out(host: &Arc<Host<GroupCoordinator>>, order: Answer) {
         let persister = host.world().persister.get().and_then(Weak::upgrade);
         if let (Answer::Share(ShareAnswer::Order(order)), Some(persister)) = (order, persister) {
@@ -180,6 +188,7 @@ impl GroupCounts {
     }
 }
 
+/// Builds one batch: a transaction marker, the offsets of one transaction, or records outside any transaction.
 fn encode(records: &[GroupRecord], compression: Compression, now_ms: i64) -> Result<Bytes, String> {
     if let [GroupRecord::EndTransaction { producer, coordinator_epoch, committed }] = records {
         let marker = EndTransactionMarker { committed: *committed, coordinator_epoch: *coordinator_epoch };
@@ -187,6 +196,7 @@ fn encode(records: &[GroupRecord], compression: Compression, now_ms: i64) -> Res
         return builder.build().map_err(|error| error.to_string());
     }
 
+    // The log assigns the base offset at the append.
     let mut builder = BatchBuilder::new(0).compression(compression);
     let producer = producer_of(records.first());
     if let Some(producer) = producer {
@@ -205,6 +215,7 @@ fn encode(records: &[GroupRecord], compression: Compression, now_ms: i64) -> Res
     builder.build().map_err(|error| error.to_string())
 }
 
+/// The producer whose transaction a record belongs to, if any.
 fn producer_of(record: Option<&GroupRecord>) -> Option<Producer> {
     match record {
         Some(GroupRecord::TransactionalOffsetCommit { producer, .. }) => Some(*producer),
@@ -237,6 +248,7 @@ fn decode(batch: &Bytes) -> Result<Vec<GroupRecord>, BatchError> {
     Ok(decoded)
 }
 
+/// The end of a transaction; `None` for a control record that is no transaction marker.
 fn control(record: &Record, producer: Producer) -> Result<Option<GroupRecord>, String> {
     let marker = EndTransactionMarker::parse(record.key.as_deref(), record.value.as_deref());
     Ok(marker.map_err(|error| error.to_string())?.map(|marker| GroupRecord::EndTransaction {

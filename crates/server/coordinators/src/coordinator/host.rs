@@ -150,6 +150,8 @@ impl<L: Hosted> Host<L> {
         let state = State {
             phase: Phase::Loading,
             options,
+            // A ticket identifies a request to the ledger. `DRIVER` is reserved: a response to it is an order, a side
+            // effect that the host runs once the records before it are committed.
             next_ticket: DRIVER + 1,
             waiting: HashMap::default(),
             uncommitted: Uncommitted::default(),
@@ -179,7 +181,9 @@ impl<L: Hosted> Host<L> {
     }
 
     /// The coordinator epoch, which is the partition's leader epoch; `None` once this host's term has ended.
+    /// A term is an unbroken period in which this broker leads the partition. It can span several leader epochs.
     pub(super) fn epoch(&self) -> Option<LeaderEpoch> {
+        // A planted canary is a deliberate bug that only tests turn on.
         if types::canary::planted("deposed-coordinator-uses-new-epoch") {
             return Some(self.partition.leader_epoch());
         }
@@ -221,6 +225,8 @@ impl<L: Hosted> Host<L> {
     }
 
     /// Like [`Host::ask`], with terms for the log.
+    /// These are parameters of the append, such as the proof that a transaction is open. They are unrelated to the
+    /// `term` of the leadership.
     pub(super) fn ask_with(self: &Arc<Host<L>>, command: L::Command, terms: &Terms) -> Result<Asked<L>, ErrorCode> {
         let mut state = self.lock_state();
         match &state.phase {
@@ -233,6 +239,8 @@ impl<L: Hosted> Host<L> {
             |error| match error.code() {
                 ErrorCode::NotLeaderOrFollower => ErrorCode::NotCoordinator,
                 code => {
+                    // The ISR is too small. That is noted for the health condition, and the client gets an error that
+                    // it retries.
                     self.note_failure(
                         Duration::ZERO,
                         self.partition.log_end(),
@@ -286,6 +294,7 @@ impl<L: Hosted> Host<L> {
             state.armed = None;
             return None;
         };
+        // `ready` holds the ledger and its soft state, which is the part that exists only in memory.
         let Some(deadline) = ready.0.deadline(&ready.1) else {
             state.armed = None;
             return None;
@@ -294,12 +303,15 @@ impl<L: Hosted> Host<L> {
             let now = self.now();
             self.decide(&mut state, &Terms::default(), |ledger, soft| ledger.expire(soft, now));
         }
+        // A failed append in that decision pauses the coordinator.
         let Phase::Ready(ready) = &state.phase else { return None };
         let next = ready.0.deadline(&ready.1);
         state.armed = next;
         next
     }
 
+    /// Runs one decision of the ledger and appends its records. Only if the log accepts them are they applied, and the
+    /// responses queued until they are committed.
     fn decide(
         self: &Arc<Host<L>>,
         state: &mut State<L>,
@@ -309,8 +321,8 @@ impl<L: Hosted> Host<L> {
         let Phase::Ready(ready) = &mut state.phase else { return };
         let (ledger, soft) = &mut **ready;
         // The topic's configuration can change at any time, and the decision must fit into one of its batches.
-        let (max_batch_bytes, of_topic) = self.partition.batch_rules();
-        let compression = L::follow_topic(soft, max_batch_bytes, of_topic);
+        let (max_batch_bytes, topic_compression) = self.partition.batch_rules();
+        let compression = L::follow_topic(soft, max_batch_bytes, topic_compression);
 
         let decision = decide(ledger, soft);
         let base_offset = self.partition.log_end();
@@ -330,6 +342,7 @@ impl<L: Hosted> Host<L> {
                 self.release(state);
                 self.arm(state);
             }
+            // The decision has not changed the in-memory state, so only its own requests fail.
             Err(code) if L::leaves_soft_alone(&decision.records) => {
                 // Discard the counts of the failed decision.
                 ledger.count(soft, &L::Counts::default());
@@ -354,6 +367,7 @@ impl<L: Hosted> Host<L> {
         }
         for (ticket, answer) in decision.answers {
             let reads = state.waiting.get(&ticket).and_then(|waiter| waiter.reads.as_deref());
+            // A command that does not name the parts of the state that it reads depends on all records.
             if reads.is_none_or(|parts| state.uncommitted.end_of(parts) > committed) {
                 state.held_back.push_back((end, ticket, answer));
             } else if let Some(Waiter { sender, .. }) = state.waiting.remove(&ticket) {
@@ -363,6 +377,7 @@ impl<L: Hosted> Host<L> {
         }
     }
 
+    /// Appends the records as one batch. A failure is logged and, if it affects all clients, noted for the condition.
     fn append(&self, records: &[L::Record], terms: &Terms, compression: Compression) -> Result<(), ErrorCode> {
         if records.is_empty() {
             return Ok(());
@@ -379,6 +394,7 @@ impl<L: Hosted> Host<L> {
                 tracing::warn!(%partition, %error, left_out, "cannot write the records of {}", L::HOLDS);
             });
             if error.code() == ErrorCode::RecordListTooLarge {
+                // The rejection is counted for the limit's metric, without the name of a group or transaction.
                 self.counted.rejections.note_for(L::BATCH_LIMIT, "", batch.len());
             }
             // Other errors concern one client's request, and that client gets them.
@@ -395,6 +411,7 @@ impl<L: Hosted> Host<L> {
         let now = self.clock.monotonic();
         let committed = self.safe_end();
         let mut health = self.health.lock();
+        // The earlier run of failures continues only if its record is still not committed.
         let earlier = match &*health {
             Health::Failing(failing, offset, _) if committed <= *offset => Some(failing),
             _ => None,
@@ -407,6 +424,7 @@ impl<L: Hosted> Host<L> {
     pub(super) fn condition(&self) -> Option<Condition> {
         let now = self.clock.monotonic();
         let committed = self.safe_end();
+        // A coordinator whose term has ended is about to be unloaded, and reports nothing.
         self.epoch()?;
         let mut remedy = COORDINATOR_FAILING.remedy;
         let cause = match &*self.health.lock() {
@@ -424,6 +442,7 @@ impl<L: Hosted> Host<L> {
     }
 
     /// The offset before which all records are as durable as `acks=all` promises.
+    /// After the end of the term it is -1, so nothing more counts as committed.
     fn safe_end(&self) -> Offset {
         if types::canary::planted("commit-answered-before-its-record") {
             return Offset::MAX;
@@ -432,6 +451,7 @@ impl<L: Hosted> Host<L> {
     }
 
     /// Sends the responses whose records are durable.
+    /// It also carries out the orders among them, and starts a task that waits for the next one.
     fn release(self: &Arc<Host<L>>, state: &mut State<L>) {
         let committed = self.safe_end();
         while state.held_back.front().is_some_and(|(end, ..)| *end <= committed) {
@@ -454,9 +474,11 @@ impl<L: Hosted> Host<L> {
     /// Waits until the records before `end` are durable, and then sends the responses.
     async fn release_at(self: Arc<Host<L>>, end: Offset) {
         let committed = self.partition.wait_for_commit(self.term, end, tasks::now() + self.commit_timeout).await;
+        // The high watermark may not be enough: the durability mode or the topic can also require an fsync.
         let records = Unacknowledged { term: self.term, end, needs_isr: false, needs_disk: true };
         let is_unsynced = committed != Err(ErrorCode::RequestTimedOut) && self.safe_end() < end;
         // The term is over, or the directory is offline, so nothing more is acknowledged.
+        // `is_none` on the error code means success, so the second condition is a failed wait for the fsync.
         if self.epoch().is_none()
             || is_unsynced
                 && !self.partition.wait_for_isr_and_disk(records, tasks::now() + SYNC_TIMEOUT).await.is_none()
@@ -465,6 +487,7 @@ impl<L: Hosted> Host<L> {
         }
 
         if committed == Err(ErrorCode::RequestTimedOut) {
+            // The followers in the ISR that lack the records are named in the condition.
             let lagging = self.partition.as_leader(|leader| {
                 let is_awaited = |node| leader.in_sync().contains(&node);
                 let behind = leader.followers().iter().filter(|follower| follower.log_end < end);
@@ -500,10 +523,12 @@ impl<L: Hosted> Host<L> {
         decision: Decision<L::Record, L::Answer>,
         code: ErrorCode,
     ) {
+        // `Loading` only stands in while the ledger is moved out.
         let Phase::Ready(ready) = std::mem::replace(&mut state.phase, Phase::Loading) else { return };
         let (ledger, mut soft) = *ready;
         state.phase = Phase::Pausing(Box::new(ledger));
         state.armed = None;
+        // Work that no client would request again is repeated after the pause.
         state.pending_commands.extend(L::unfinished(&mut soft));
 
         let abandoned = L::abandon(&mut soft, code);
@@ -533,6 +558,7 @@ impl<L: Hosted> Host<L> {
         });
     }
 
+    /// Ends a backoff: resumes the ledger after a failed append, or loads it again after a failed read.
     fn go_on(self: &Arc<Host<L>>) {
         let mut state = self.lock_state();
         let phase = std::mem::replace(&mut state.phase, Phase::Loading);
@@ -556,6 +582,7 @@ impl<L: Hosted> Host<L> {
                 }
             }
         }
+        // The remaining requests lose their senders, and respond with NOT_COORDINATOR.
         state.waiting.clear();
         state.held_back.clear();
     }
@@ -589,12 +616,12 @@ impl<L: Hosted> Host<L> {
     fn arm(&self, state: &mut State<L>) {
         let Phase::Ready(ready) = &state.phase else { return };
         let deadline = ready.0.deadline(&ready.1);
-        let nearer = match (deadline, state.armed) {
+        let is_earlier = match (deadline, state.armed) {
             (Some(deadline), Some(armed)) => deadline < armed,
             (Some(_), None) => true,
             (None, _) => false,
         };
-        if nearer {
+        if is_earlier {
             state.armed = deadline;
             self.sooner.notify_one();
         }

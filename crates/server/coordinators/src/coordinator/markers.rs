@@ -96,6 +96,7 @@ pub struct MarkerWriter {
 
 /// The condition of a marker that the coordinator on `node` cannot write. A lower `min.insync.replicas` costs
 /// durability, so it is offered only for the errors that it ends.
+/// `leader` is the broker that leads the partition, if it has one.
 pub(super) fn failure((topic, number): &Place, code: ErrorCode, node: NodeId, leader: Option<NodeId>) -> Condition {
     const UNREACHABLE: &str = "check that broker {node} runs, and correct the network to it from the other brokers; \
         `vltava cluster describe` shows its address";
@@ -194,6 +195,7 @@ impl MarkerWriter {
         let now = self.clock.monotonic();
         let failing = self.failing.lock();
         let slow = failing.values().filter(|(began, ..)| now >= *began + SLOW_MARKERS);
+        // Several transactions can wait for the same partition, which gets one condition.
         let codes: BTreeMap<_, _> = slow.map(|(_, place, code)| (place, code)).collect();
         let image = self.cluster.image();
         let condition = |(place, code): (&Place, &ErrorCode)| {
@@ -205,9 +207,11 @@ impl MarkerWriter {
 
     /// Accepts an order, unless one for the same transactional id is in progress.
     pub(super) fn accept(&self, host: &Arc<Host<TransactionCoordinator>>, order: MarkerOrder) {
+        // A coordinator that has lost its partition leaves the markers to its successor.
         let Some(epoch) = host.epoch() else { return };
         let name = (host.number(), epoch, order.transactional_id.clone());
         match self.in_work.lock().entry(name) {
+            // `true` notes the skipped order, so that the coordinator is asked for it again when this one ends.
             Entry::Occupied(mut in_work) => *in_work.get_mut() = true,
             Entry::Vacant(free) => {
                 free.insert(false);
@@ -219,6 +223,7 @@ impl MarkerWriter {
 
     /// Carries out orders until the node stops. The coordinators repeat the unfinished ones at the next start.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
+        // Only the first call gets the receiver.
         let Some(mut orders) = self.waiting.lock().take() else { return };
         let work = TaskTracker::new();
         loop {
@@ -242,6 +247,7 @@ impl MarkerWriter {
         work.wait().await;
     }
 
+    /// Writes the markers of one order, and reports that to its coordinator, which then completes the transaction.
     async fn carry_out(&self, host: &Arc<Host<TransactionCoordinator>>, epoch: LeaderEpoch, order: MarkerOrder) {
         if order.ending == Ending::TimedOut {
             let id = &order.transactional_id;
@@ -251,6 +257,7 @@ impl MarkerWriter {
 
         let name = (host.number(), epoch, order.transactional_id.clone());
         // A coordinator that is backing off returns the default here, and repeats its orders when it resumes.
+        // `is_due` rejects a repeated order whose transaction is already complete.
         let is_marked = host.look(|ledger, _| order.is_due(ledger)) && self.mark(host, epoch, &order).await;
         self.failing.lock().remove(&name);
         if is_marked {
@@ -262,8 +269,8 @@ impl MarkerWriter {
         // A coordinator that still leads in a newer epoch was not reloaded, and so has not repeated its orders.
         if was_skipped || (!is_marked && host.epoch() != Some(epoch)) {
             // The coordinator rejects commands while its ISR is too small, and nothing else would order them again.
-            let again = || host.try_tell(Command::OrderMarkers(order.transactional_id.clone()));
-            while again() == Err(ErrorCode::CoordinatorNotAvailable) {
+            let order_again = || host.try_tell(Command::OrderMarkers(order.transactional_id.clone()));
+            while order_again() == Err(ErrorCode::CoordinatorNotAvailable) {
                 tasks::sleep(MAX_RETRY_BACKOFF).await;
             }
         }
@@ -281,11 +288,13 @@ impl MarkerWriter {
         let all = order.partitions.iter();
         let mut unmarked: Vec<Place> =
             all.flat_map(|(topic, numbers)| numbers.iter().map(|&number| (topic.clone(), number))).collect();
+        // A planted canary is a deliberate bug that only tests turn on.
         if types::canary::planted("marker-lost") {
             unmarked.pop();
         }
 
         let mut backoff = Backoff::new(FIRST_RETRY_BACKOFF, MAX_RETRY_BACKOFF);
+        // From the first retry on, this guard counts the order in the metric of unwritten markers.
         let mut unplaced = None;
         let began = self.clock.monotonic();
         loop {
@@ -294,6 +303,7 @@ impl MarkerWriter {
             for (place, code) in self.write(&marker, unmarked).await {
                 match code {
                     ErrorCode::None => {}
+                    // A deleted partition needs no marker.
                     ErrorCode::UnknownTopicOrPartition if self.is_gone(&place) => {}
                     // A newer producer epoch has written there, so this epoch has no open transaction in the partition.
                     ErrorCode::InvalidProducerEpoch => {
@@ -304,6 +314,7 @@ impl MarkerWriter {
                     code => {
                         let id = &order.transactional_id;
                         tracing::debug!(target: "transactions", transactional_id = %id, topic = %place.0, partition = place.1, %code, "a transaction marker is not written yet");
+                        // The first partition that fails stands for the order in the health condition.
                         if to_retry.is_empty() {
                             self.failing
                                 .lock()
@@ -323,7 +334,7 @@ impl MarkerWriter {
 
             unmarked = to_retry;
             unplaced.get_or_insert_with(|| Counted::up(&self.unplaced));
-            // New metadata may name a new leader.
+            // New metadata may name a new leader, so it ends the backoff early.
             tasks::timeout(backoff.next_delay(self.brokers.random.next_u64()), self.cluster.reached(published + 1))
                 .await;
         }
@@ -333,6 +344,8 @@ impl MarkerWriter {
     async fn write(&self, marker: &Marker, places: Vec<Place>) -> Vec<(Place, ErrorCode)> {
         let mut by_leader: BTreeMap<NodeId, Vec<Place>> = BTreeMap::new();
         let image = Arc::clone(&self.cluster.image());
+        // A diskless topic keeps its records in the object store, so its markers are slow and get their own
+        // connections.
         let has_diskless =
             places.chunk_by(|a, b| a.0 == b.0).any(|of_topic| is_enabled(&image, &of_topic[0].0, "diskless.enable"));
         let brokers = if has_diskless { &self.diskless_brokers } else { &self.brokers };
@@ -356,11 +369,13 @@ impl MarkerWriter {
     /// lost or the ledger is reloaded, the coordinator orders the markers again.
     async fn report(&self, host: &Arc<Host<TransactionCoordinator>>, order: &MarkerOrder) {
         let mut backoff = Backoff::new(FIRST_RETRY_BACKOFF, MAX_RETRY_BACKOFF);
+        // From the first retry on, this guard counts the order in the metric of unreported markers.
         let mut unreported = None;
         loop {
             let transactional_id = order.transactional_id.clone();
             let written = MarkersWritten { transactional_id, producer: order.producer };
             match host.ask(Command::MarkersWritten(written)) {
+                // The coordinator's ISR is too small. Only this error is retried.
                 Err(ErrorCode::CoordinatorNotAvailable) => {}
                 _ => return,
             }
@@ -391,6 +406,7 @@ impl MarkerWriter {
             codes.push(match written {
                 Written::Refused(code) => code,
                 Written::Appended(partition, records) => partition.wait_for_isr_and_disk(records, deadline).await,
+                // A group coordinator writes this marker, and responds when it is committed.
                 Written::Asked(asked) => match asked.answer().await {
                     GroupAnswer::Done(code) => code,
                     _ => ErrorCode::UnknownServerError,
@@ -415,14 +431,18 @@ impl MarkerWriter {
             if topic.as_str() == CONSUMER_OFFSETS {
                 return self.end_offsets(*number, marker);
             }
+            // The two `None` mean that a marker may go into any term of the leadership, and needs no proof of an open
+            // transaction.
             match partition.append_own(None, &batch, origin, None) {
                 Ok(appended) => {
+                    // `true` asks for the durability of `acks=all`.
                     let needs_disk = partition.awaits_disk(true, self.clock.now_ms());
                     let records =
                         Unacknowledged { term: appended.term, end: appended.end_offset, needs_isr: true, needs_disk };
                     Written::Appended(partition, records)
                 }
-                // The partition has rejected the transaction's records too, so there is nothing to end.
+                // The partition is a mirror's read-only copy. It has rejected the transaction's records too, so there
+                // is nothing to end, and the marker counts as written.
                 Err(replica_manager::partition::AppendError::Mirrored(_)) => Written::Refused(ErrorCode::None),
                 Err(error) => Written::Refused(error.code()),
             }

@@ -83,6 +83,8 @@ impl<L: Hosted> Coordinators<L> {
 
     /// Loads the ledger of a partition that this node now leads. The coordinator is "loading" until that is done, which
     /// is immediate for an empty log.
+    /// A ledger is a coordinator's replicated state machine, and its host is the runtime around it. `term` is the
+    /// unbroken period of this broker's leadership in which the host may write.
     pub fn lead(&self, partition: Arc<Partition>, term: Term) {
         let number = partition.number();
         let options = self.options.read().clone();
@@ -116,6 +118,7 @@ impl<L: Hosted> Coordinators<L> {
     }
 
     /// Submits a command to the coordinator of a key. `partitions` is the topic's partition count.
+    /// It is `None` while the topic does not exist.
     pub fn ask(&self, key: &str, partitions: Option<usize>, command: L::Command) -> Result<Asked<L>, ErrorCode> {
         let partitions = partitions.ok_or(ErrorCode::CoordinatorNotAvailable)?;
         self.ask_at(partition_of(key, partitions), command, &Terms::default())
@@ -133,6 +136,7 @@ impl<L: Hosted> Coordinators<L> {
         let hosts = self.all();
         let mut answers = Vec::new();
         let mut loading = false;
+        // All commands are submitted before the first wait, so that the coordinators commit concurrently.
         for asked in hosts.iter().map(|host| host.ask(command.clone())).collect::<Vec<_>>() {
             match asked {
                 Ok(pending) => answers.push(pending.answer().await),
@@ -175,6 +179,7 @@ impl<L: Hosted> Coordinators<L> {
         /// The wait without any deadline. Nothing changes then until a request arrives.
         const FAR: Duration = Duration::from_secs(3_600);
         loop {
+            // The notification is requested first, so that a deadline that is set during the loop is not missed.
             let sooner = self.sooner.notified();
             let hosts = self.all();
             let now = self.clock.monotonic();

@@ -18,28 +18,30 @@ const MIN_INITIAL_DELAY_MS: i32 = 3;
 
 /// The settings of group coordinators, with the overrides of individual groups.
 pub fn group_options(settings: &Settings, live: &LiveConfig, image: &ClusterImage) -> GroupOptions {
-    let of_node = live.group_options(settings, None);
+    // `None` means no overrides, which gives the values for groups without configs of their own.
+    let defaults = live.group_options(settings, None);
     let of_group =
         |name: &Str| live.group_options(settings, Some(&set_for(image, &ConfigResource::group(name.clone()))));
+    // Each `_of_group` map below has an entry only for the groups that have configs.
     let configured: Vec<_> = image.configured_groups().map(|name| (name, of_group(name))).collect();
     GroupOptions {
         min_session_timeout_ms: settings.get_int("group.min.session.timeout.ms"),
         max_session_timeout_ms: settings.get_int("group.max.session.timeout.ms"),
         initial_rebalance_delay_ms: settings.get_int("group.initial.rebalance.delay.ms").max(MIN_INITIAL_DELAY_MS),
         max_group_size: settings.get_int("group.max.size").min(settings.get_int("vltava.max.group.members")) as usize,
-        consumer: consumer_options(settings, &of_node),
+        consumer: consumer_options(settings, &defaults),
         consumer_of_group: Arc::new(
             configured.iter().map(|(name, own)| (Str::clone(name), consumer_options(settings, own))).collect(),
         ),
-        streams: streams_options(settings, &of_node),
+        streams: streams_options(settings, &defaults),
         streams_of_group: Arc::new(
             configured.iter().map(|(name, own)| (Str::clone(name), streams_options(settings, own))).collect(),
         ),
-        share: share_options(settings, &of_node),
+        share: share_options(settings, &defaults),
         share_of_group: Arc::new(
             configured.iter().map(|(name, own)| (Str::clone(name), share_options(settings, own))).collect(),
         ),
-        heartbeat_hold_ms: of_node.vltava_heartbeat_hold_ms,
+        heartbeat_hold_ms: defaults.vltava_heartbeat_hold_ms,
         heartbeat_hold_ms_of_group: Arc::new(
             configured.iter().map(|(name, own)| (Str::clone(name), own.vltava_heartbeat_hold_ms)).collect(),
         ),
@@ -68,6 +70,7 @@ pub(super) fn update_group(
     let shares = Arc::make_mut(&mut options.share_of_group);
     let holds = Arc::make_mut(&mut options.heartbeat_hold_ms_of_group);
     let set = set_for(image, &ConfigResource::group(name.clone()));
+    // A group without configs uses the broker's values.
     if set.is_empty() {
         consumers.remove(name);
         streams.remove(name);
@@ -85,6 +88,8 @@ pub(super) fn update_group(
 
 /// The settings of a group of the consumer protocol: the broker's, with the group's overrides.
 fn consumer_options(settings: &Settings, own: &config::GroupOptions) -> ConsumerOptions {
+    // A group's value is limited to the broker's `min` and `max` keys. `clamp` panics if they cross, so the minimum
+    // wins.
     let within = |value: i32, key: &str| {
         let bound = |end: &str| settings.get_int(&format!("group.consumer.{end}.{key}"));
         value.clamp(bound("min"), bound("max").max(bound("min")))
@@ -105,6 +110,7 @@ fn consumer_options(settings: &Settings, own: &config::GroupOptions) -> Consumer
 
 /// The settings of a streams group, within the broker's bounds.
 fn streams_options(settings: &Settings, own: &config::GroupOptions) -> StreamsOptions {
+    // The minimum wins if the bounds cross, because `clamp` would panic.
     let within = |value: i32, key: &str| {
         let bound = |end: &str| settings.get_int(&format!("group.streams.{end}.{key}"));
         value.clamp(bound("min"), bound("max").max(bound("min")))
@@ -123,6 +129,7 @@ fn streams_options(settings: &Settings, own: &config::GroupOptions) -> StreamsOp
 
 /// The settings of a share group, within the broker's bounds.
 fn share_options(settings: &Settings, own: &config::GroupOptions) -> ShareOptions {
+    // The minimum wins if the bounds cross, because `clamp` would panic.
     let within = |value: i32, key: &str| {
         let bound = |end: &str| settings.get_int(&format!("group.share.{end}.{key}"));
         value.clamp(bound("min"), bound("max").max(bound("min")))

@@ -42,6 +42,8 @@ struct Entry {
 }
 
 impl Entry {
+    /// `repeats` is the report about a group that keeps rebalancing. `now` and `now_ms` are the same moment, on the
+    /// monotonic clock and the wall clock.
     fn to_response(&self, repeats: Option<Value>, now: Duration, now_ms: TimestampMs) -> Rebalance {
         let reason = match &self.client_reason {
             Some(client_reason) => format!("{}: {client_reason}", self.reason),
@@ -56,6 +58,7 @@ impl Entry {
         };
 
         let client_id = self.client.as_ref().map(|client| client.id.as_str());
+        // As in Kafka, a member's host has the form `/10.0.0.1`.
         let host = self.client.as_ref().map(|client| client.host.trim_start_matches('/'));
         let details = json!({ "client_id": client_id, "host": host, "repeats": repeats });
         rebalance.set_details(details.to_string());
@@ -64,20 +67,24 @@ impl Entry {
 }
 
 impl Rebalances {
+    /// Stores an event if it starts a rebalance.
     pub(super) fn add(&self, event: &GroupEvent, now: Duration) {
         let (epoch, reason) = match event.kind {
+            // The event has the generation that ends. The entry gets the one that the rebalance leads to.
             EventKind::ClassicRebalance { generation, reason } => (generation.saturating_add(1), reason),
             EventKind::ConsumerRebalance { epoch, reason }
             | EventKind::StreamsRebalance { epoch, reason }
             | EventKind::ShareRebalance { epoch, reason } => (epoch, reason),
             EventKind::NewGeneration { .. } | EventKind::MemberTimedOut(_) => return,
         };
+        // Clients choose these ids, so their length is limited.
         let group_id = Str::from(shortened(&event.group_id));
         let member_id = event.member_id.as_deref().map(|id| shortened(id).into());
         let client =
             event.client.as_ref().map(|client| MemberClient { id: shortened(&client.id).into(), ..client.clone() });
 
         let mut recent = self.0.lock();
+        // A streak counts the group's rounds of rebalancing that have followed each other without a calm time.
         let streak = Streak::after(recent.iter().find(|entry| entry.group_id == group_id), reason, now);
         let of_group = recent.iter().enumerate().filter(|(_, entry)| entry.group_id == group_id);
         if let Some(oldest) = of_group.map(|(index, _)| index).nth(MAX_PER_GROUP - 1) {
@@ -102,6 +109,7 @@ impl Rebalances {
         });
     }
 
+    /// Changes the group's latest rebalance, but only if this member's LeaveGroup has started it.
     fn amend_leave(&self, group_id: &str, member_id: &str, amend: &mut dyn FnMut(&mut Entry)) {
         let mut recent = self.0.lock();
         let latest = recent.iter_mut().find(|entry| entry.group_id == shortened(group_id));
@@ -123,6 +131,7 @@ impl Rebalances {
 
         let respond = |entries: &Vec<&Entry>| {
             let mut repeats = repeats::report(entries, now);
+            // `take` gives the report to the newest entry only.
             entries.iter().map(|entry| entry.to_response(repeats.take(), now, now_ms)).collect()
         };
         found.iter().map(respond).collect()

@@ -11,6 +11,7 @@ use super::markers::{Marker, Place};
 
 /// Sends one request to one leader. Returns an error code for each partition, in their order.
 pub(super) async fn write(brokers: &BrokerClient, leader: NodeId, marker: &Marker, places: &[Place]) -> Vec<ErrorCode> {
+    // A place is a topic name and a partition number. The partitions of a topic are adjacent.
     let topics = places.chunk_by(|a, b| a.0 == b.0).map(|of_topic| Topic {
         name: of_topic[0].0.clone(),
         partition_indexes: of_topic.iter().map(|place| place.1).collect(),
@@ -35,6 +36,7 @@ pub(super) async fn write(brokers: &BrokerClient, leader: NodeId, marker: &Marke
                 .map(|partition| ((topic.name.clone(), partition.partition_index), partition.error_code)),
         );
     }
+    // If the request has failed, there are no codes, and each partition gets NETWORK_EXCEPTION.
     places
         .iter()
         .map(|place| codes.get(place).map_or(ErrorCode::NetworkException, |&code| ErrorCode::from_code(code)))

@@ -36,6 +36,7 @@ impl Hosted for ShareCoordinator {
         ShareCoordinator::is_complete_from(self, offset)
     }
 
+    /// A summary only reads. A full read can write, because it fences earlier leaders.
     fn takes_below_min_isr(command: &Command) -> bool {
         matches!(command, Command::State(_, Operation::Summary))
     }
@@ -51,11 +52,13 @@ impl Hosted for ShareCoordinator {
         rejections: &Rejections,
         now: Now,
     ) -> Soft {
+        // The share state counts against the same memory limit as the groups' committed offsets.
         let mut soft = ShareCoordinator::resume(self, options, world.clone(), world.usage().offset_total(), now);
         soft.rejections = rejections.clone();
         soft
     }
 
+    /// No request waits in this ledger: it responds to each command in the same decision.
     fn abandon(_: &mut Soft, _: ErrorCode) -> Vec<(Ticket, Answer)> {
         Vec::new()
     }
@@ -79,14 +82,17 @@ impl Hosted for ShareCoordinator {
         compression: Compression,
         now_ms: i64,
     ) -> Result<(Bytes, Origin), String> {
+        // The log assigns the base offset at the append.
         let mut builder = BatchBuilder::new(0).compression(compression);
         for record in records {
             let (key, value) = record.to_bytes().map_err(|error| error.to_string())?;
             builder.append(now_ms, Some(&key), value.as_deref(), &[]);
         }
+        // The transaction version matters only for markers, which this topic does not have.
         Ok((builder.build().map_err(|error| error.to_string())?, Origin::Coordinator { transaction_version: 0 }))
     }
 
+    /// An unreadable record is logged and skipped, so that the rest of the partition stays usable.
     fn decode(batch: &Bytes) -> Result<Vec<ShareStateRecord>, BatchError> {
         let mut decoded = Vec::new();
         for record in Records::new(batch)? {
@@ -109,14 +115,17 @@ impl Hosted for ShareCoordinator {
         writes.add(soft.take_writes());
     }
 
+    /// The only order is to prune: the records before the offset are redundant, because later snapshots replace them.
     fn carry_out(host: &Arc<Host<ShareCoordinator>>, order: Answer) {
         let (Answer::Prune(offset), partition) = (order, host.partition().clone()) else { return };
         if offset <= partition.log_start() {
             return;
         }
         tasks::spawn_blocking(move || {
+            // The snapshots must be on disk before the records that they replace are deleted.
             let synced = partition.log().sync().map_err(|error| error.code());
             match synced.and_then(|_| partition.delete_records(offset)) {
+                // After a change of the leader, the new coordinator prunes.
                 Ok(_) | Err(ErrorCode::NotLeaderOrFollower) => {}
                 Err(code) => tracing::warn!(%partition, %code, "cannot prune; the topic needs cleanup.policy=delete"),
             }

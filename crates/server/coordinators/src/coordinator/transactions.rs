@@ -22,6 +22,7 @@ impl Hosted for TransactionCoordinator {
     const HOLDS: &'static str = "transactions";
     const BATCH_LIMIT: &'static Limit = &limits::TRANSACTION_RECORDS;
 
+    /// These commands only read, so they need no replicas.
     fn takes_below_min_isr(command: &Command) -> bool {
         matches!(command, Command::Describe(_) | Command::List(_))
     }
@@ -38,6 +39,7 @@ impl Hosted for TransactionCoordinator {
         now: Now,
     ) -> Soft {
         TransactionCoordinator::resume(self, options, now)
+            // All transaction coordinators of the node share one total of their memory use.
             .with_total(world.remembered())
             .with_rejections(rejections.clone())
     }
@@ -67,12 +69,14 @@ impl Hosted for TransactionCoordinator {
         compression: Compression,
         now_ms: i64,
     ) -> Result<(Bytes, Origin), String> {
+        // The log assigns the base offset at the append.
         let mut builder = BatchBuilder::new(0).compression(compression);
         for record in records {
             let (key, value) = record.to_bytes().map_err(|error| error.to_string())?;
             builder.append(now_ms, Some(&key), value.as_deref(), &[]);
         }
         let batch = builder.build().map_err(|error| error.to_string())?;
+        // The transaction version matters only for markers, which this topic does not get.
         Ok((batch, Origin::Coordinator { transaction_version: 0 }))
     }
 
@@ -97,14 +101,17 @@ impl Hosted for TransactionCoordinator {
         Ok(decoded)
     }
 
+    /// Any decision may have changed the state that is only in memory, so a failed append always rebuilds it.
     fn leaves_soft_alone(_: &[TransactionRecord]) -> bool {
         false
     }
 
+    /// There are no counters. This only publishes the coordinator's memory use to the others.
     fn count(&self, soft: &mut Soft, (): &()) {
         self.share_usage(soft);
     }
 
+    /// Hands the order to the node's marker writer, once the transaction's Prepare record is committed.
     fn carry_out(host: &Arc<Host<TransactionCoordinator>>, order: Answer) {
         if let Answer::WriteMarkers(order) = order {
             host.world().accept(host, order);

@@ -42,6 +42,7 @@ impl Uncommitted {
         parts.iter().filter_map(|part| self.parts.get(part).copied()).fold(self.everything, Offset::max)
     }
 
+    /// Forgets the parts whose writes are all committed.
     pub(super) fn committed(&mut self, high_watermark: Offset) {
         self.parts.retain(|_, end| *end > high_watermark);
     }

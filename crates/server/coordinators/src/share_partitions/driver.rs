@@ -26,6 +26,7 @@ const MAX_SLEEP: Duration = Duration::from_secs(3_600);
 pub(super) struct Driver(pub(super) Arc<LedPartition>);
 
 impl Driver {
+    /// Runs the four activities of the share partition, until one of them closes it with an error code for clients.
     pub(super) async fn run(self) {
         let led = &*self.0;
         let code = tokio::select! {
@@ -40,15 +41,18 @@ impl Driver {
 }
 
 impl Drop for Driver {
+    /// Closes the share partition, wakes the requests that wait for it, and removes it from the broker's table.
     fn drop(&mut self) {
         let led = &self.0;
         let mut state = led.state.lock();
         let code = *state.closed.get_or_insert(ErrorCode::NotLeaderOrFollower);
         state.machine = None;
         drop(state);
+        // The number of the last complete write stays, so that the acknowledgements in it still succeed.
         led.progress.set((led.progress.get().0, Some(code)));
         led.waiters.wake();
         let mut all = led.shares.led.lock();
+        // A successor for the same key may already have replaced this entry.
         if all.get(&led.key).is_some_and(|known| Arc::ptr_eq(known, led)) {
             all.remove(&led.key);
         }
@@ -76,11 +80,13 @@ impl LedPartition {
             if self.shares.parts.partitions.topic_by_id(self.key.topic_id).is_none() || !self.partition.is_leader() {
                 return ErrorCode::NotLeaderOrFollower;
             }
+            // Even an empty change applies the group's current settings and the log start offset.
             self.change(|_, _| ());
             cluster.reached(offset + 1).await;
         }
     }
 
+    /// Runs the state machine's timers, such as lock timeouts. `timer` is notified when a deadline becomes earlier.
     async fn keep_time(&self) -> Infallible {
         loop {
             self.change(|machine, now| machine.expire(now));
@@ -96,6 +102,7 @@ impl LedPartition {
 
     /// Loads the state and stores its changes. Returns the code with which the share partition is closed.
     async fn store(&self) -> Result<Infallible, ErrorCode> {
+        // `end` is the offset after the last one that has a stored state.
         let (state_epoch, mut start_offset, mut end) = Box::pin(self.load()).await?;
         let mut has_read = true;
 
@@ -106,6 +113,8 @@ impl LedPartition {
                     has_read = false;
                     end = end.max(end_of(start_offset, &write.batches));
                     Box::pin(self.write(state_epoch, write, deleted, end)).await?;
+                    // A successful write proves that no other leader had fenced this one when it began. That renews the
+                    // lease under which fetches get records, and also shows that the offset was not reset.
                     let is_awaited = {
                         let mut state = self.state.lock();
                         (state.lease_end, state.checked) = (began + LEASE, began.max(state.checked));
@@ -118,6 +127,8 @@ impl LedPartition {
                 }
                 Job::Read(number) => {
                     let stored = Box::pin(self.read()).await?;
+                    // An offset reset has replaced the state. Closing the share partition makes the next fetch load it
+                    // again.
                     if (stored.state_epoch, stored.start_offset) != (state_epoch, start_offset) {
                         return Err(ErrorCode::NotLeaderOrFollower);
                     }
@@ -132,6 +143,8 @@ impl LedPartition {
     }
 
     /// Reads and writes alternate while both are due.
+    /// `has_read` says that the last job was a read. The share partition is unloaded when no session is attached and
+    /// nothing is pending.
     fn next_job(&self, has_read: bool) -> Job {
         let state = &mut *self.state.lock();
         let Some(machine) = &mut state.machine else { return Job::Unload };
@@ -150,11 +163,14 @@ impl LedPartition {
     }
 
     /// Returns the state epoch, and the start and the end of the stored offsets.
+    /// Loading reads the stored state, fences earlier leaders, and removes the state of records that the log has lost.
     async fn load(&self) -> Result<(i32, Offset, Offset), ErrorCode> {
         let began = tasks::now();
-        let read = self.state.lock().reads_requested;
+        let reads_requested = self.state.lock().reads_requested;
+        // The leader epochs of the last two unclean elections, the older one first.
         let unclean = self.unclean_elections().await;
         let has_backoff = self.state.lock().config.options.backoff_ms > 0;
+        // The previous leader matters only for restarting retry back-offs, or after an unclean election.
         let predecessor = if has_backoff || unclean[1] > NO_EPOCH { self.predecessor().await? } else { None };
 
         // Kafka stores no log epoch, but its last leader has finished no record of a later unclean leader.
@@ -180,6 +196,7 @@ impl LedPartition {
         let is_new = stored.start_offset < 0;
         if is_new {
             stored.start_offset = self.initial_offset().await?;
+        // An earlier leader may exist. The read has fenced it, and its lease must end before this one delivers.
         } else if self.leader_epoch > 0 {
             stored.log_epoch = stored.log_epoch.or(superseded);
             tasks::sleep(LEASE).await;
@@ -188,6 +205,8 @@ impl LedPartition {
         let is_truncated = self.follow_truncation(&mut stored, unclean).await?;
         let start_offset = stored.start_offset;
         let end = end_of(stored.start_offset, &stored.batches);
+        // The log epoch identifies the last record that has a state. It is stored, so that a later truncation can be
+        // detected.
         let has_epoch = matches!(stored.log_epoch, Some(LogEpoch::Record { .. }));
         // A first start offset is stored before any delivery: another leader would choose a later one.
         if is_new || is_truncated || (!has_epoch && end > self.partition.log_start()) {
@@ -195,16 +214,18 @@ impl LedPartition {
             let count: i64 = finished.map(|batch| batch.last_offset + 1 - batch.first_offset).sum();
             let complete_count = count.try_into().unwrap_or(i32::MAX);
             let batches = stored.batches.clone();
+            // `None` leaves the stored count of deleted records as it is.
             self.write(stored.state_epoch, StateWrite { start_offset, complete_count, batches }, None, end).await?;
         }
 
         let mut state = self.state.lock();
         state.config.refresh(&self.shares.parts, &self.key.group);
         state.machine = Some(SharePartition::load(state.config.options, stored.start_offset, &stored.batches));
-        state.reads_done = read;
+        state.reads_done = reads_requested;
         state.deleted = stored.deleted;
         self.change_locked(&mut state, |machine, now| {
-            // The same leader unloads a share partition only after its back-offs.
+            // The same leader unloads a share partition only after its back-offs, so only a new leader must restart
+            // them.
             if predecessor.is_some() {
                 machine.restart_backoffs(now);
             }
@@ -216,6 +237,7 @@ impl LedPartition {
     }
 
     /// Waits for the image of this leader's election, which is published after the partition has acted on it.
+    /// Returns the leader epochs of the last two unclean elections, the older one first; -1 for none.
     async fn unclean_elections(&self) -> [LeaderEpoch; 2] {
         let cluster = &self.shares.parts.cluster;
         let key = &self.key;
@@ -257,6 +279,8 @@ impl LedPartition {
     }
 
     /// Returns true if the log has lost records that have a state. The coordinator then has only the start offset.
+    /// The group is moved back to where the logs agree, in `stored` and at the coordinator. `unclean` has the epochs of
+    /// the last two unclean elections.
     async fn follow_truncation(&self, stored: &mut ShareState, unclean: [LeaderEpoch; 2]) -> Result<bool, ErrorCode> {
         let from = end_of(stored.start_offset, &stored.batches);
         let to = truncation::common_end(&self.partition, stored.log_epoch, from, unclean)?;
@@ -294,9 +318,11 @@ impl LedPartition {
         // Share consumers do not retry a partition after a timeout.
         let found = found
             .map_err(|code| if code == ErrorCode::RequestTimedOut { ErrorCode::KafkaStorageError } else { code })?;
+        // If no record is that recent, the group starts at the end.
         Ok(found.map_or(latest, |(offset, ..)| offset.min(latest)))
     }
 
+    /// Reads the stored state with this leader's epoch, which fences earlier leaders.
     async fn read(&self) -> Result<ShareState, ErrorCode> {
         loop {
             match self.shares.parts.persister.read(&self.key, self.leader_epoch).await {
@@ -307,6 +333,7 @@ impl LedPartition {
     }
 
     /// `end` is the offset after the last one that has a stored state, with this write.
+    /// The write is retried until it succeeds, or the share partition must be closed.
     async fn write(
         &self,
         state_epoch: i32,
@@ -328,6 +355,7 @@ impl LedPartition {
     /// Makes the log as durable as the state that refers to it. After a power failure, new records would otherwise get
     /// offsets that the group has finished.
     async fn flush_log(&self, end: Offset) -> Result<(), ErrorCode> {
+        // `true` asks whether a write with `acks=all` would wait for an fsync.
         if !self.partition.awaits_disk(true, self.shares.parts.clock.now_ms()) {
             return Ok(());
         }
@@ -337,17 +365,20 @@ impl LedPartition {
 
     /// Pauses after an error of the share coordinator. Fails with the code for clients if a retry is useless.
     async fn before_retry(&self, code: ErrorCode) -> Result<(), ErrorCode> {
+        // A newer leader or an offset reset has replaced this state. The code makes clients refresh their metadata and
+        // retry.
         if matches!(code, ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch) {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         // The persister raises the condition.
         tracing::debug!(group = %self.key.group, partition = %self.partition, %code, "cannot read or write share state");
-        // Also before a final error, because clients retry that at once.
+        // The pause also comes before a final error, because clients retry that at once.
         tasks::sleep(Backoff::constant(RETRY_BACKOFF).next_delay(self.shares.parts.client.random.next_u64())).await;
         match code {
             // Java clients accept few partition errors, and the condition names the limit.
             ErrorCode::MessageTooLarge => Err(ErrorCode::KafkaStorageError),
             _ if !code.is_retriable() => Err(ErrorCode::UnknownServerError),
+            // No session waits for the state, so the share partition is unloaded.
             _ if self.state.lock().attachments == 0 => Err(ErrorCode::NotLeaderOrFollower),
             _ => Ok(()),
         }

@@ -30,44 +30,50 @@ pub(super) struct GroupConfig {
 }
 
 /// The time up to which an operator has dismissed a group's deleted records.
+/// These are records that retention or DeleteRecords removed before the group finished them. The result is 0 if none
+/// were dismissed.
 pub(super) fn dismissed_ms(image: &ClusterImage, group: &Str) -> TimestampMs {
     let value = image.config(&ConfigResource::group(group.clone()), "vltava.share.deleted.records.dismissed.ms");
     value.and_then(|value| value.trim().parse().ok()).unwrap_or(0)
 }
 
 impl GroupConfig {
+    /// Resolves the group's configs, with the broker's as defaults.
     pub(super) fn of(parts: &ShareParts, group: &Str) -> GroupConfig {
         let offset = parts.cluster.published_offset();
         let image = parts.cluster.image();
         let settings = &parts.settings;
         let resource = ConfigResource::group(group.clone());
         let level = image.feature_level(SHARE_VERSION);
-        let own = LiveConfig::of(&image, settings.node_id()).group_options(settings, Some(&set_for(&image, &resource)));
+        let resolved =
+            LiveConfig::of(&image, settings.node_id()).group_options(settings, Some(&set_for(&image, &resource)));
 
+        // A group's value is limited to the broker's `min` and `max` keys.
         let within = |value: i32, key: &str| {
             let bound = |end: &str| settings.get_int(&format!("group.share.{end}.{key}"));
             value.min(bound("max")).max(bound("min"))
         };
 
         let mut options = Options::default();
-        options.lock_ms = within(own.share_record_lock_duration_ms, "record.lock.duration.ms").into();
-        options.delivery_limit = within(own.share_delivery_count_limit, "delivery.count.limit") as i16;
-        options.max_locks = within(own.share_partition_max_record_locks, "partition.max.record.locks").into();
-        options.allows_renewal = own.share_renew_acknowledge_enable;
-        options.has_dead_letters = level >= DEAD_LETTERS_SINCE && !own.errors_deadletterqueue_topic_name.is_empty();
-        options.backoff_ms = own.vltava_share_retry_backoff_ms;
-        options.max_backoff_ms = own.vltava_share_retry_backoff_max_ms;
-        options.delay_ms = own.vltava_share_delivery_delay_ms;
+        options.lock_ms = within(resolved.share_record_lock_duration_ms, "record.lock.duration.ms").into();
+        options.delivery_limit = within(resolved.share_delivery_count_limit, "delivery.count.limit") as i16;
+        options.max_locks = within(resolved.share_partition_max_record_locks, "partition.max.record.locks").into();
+        options.allows_renewal = resolved.share_renew_acknowledge_enable;
+        options.has_dead_letters =
+            level >= DEAD_LETTERS_SINCE && !resolved.errors_deadletterqueue_topic_name.is_empty();
+        options.backoff_ms = resolved.vltava_share_retry_backoff_ms;
+        options.max_backoff_ms = resolved.vltava_share_retry_backoff_max_ms;
+        options.delay_ms = resolved.vltava_share_delivery_delay_ms;
 
         GroupConfig {
             options,
-            isolation: match own.share_isolation_level {
+            isolation: match resolved.share_isolation_level {
                 IsolationLevel::ReadCommitted => Isolation::Committed,
                 IsolationLevel::ReadUncommitted => Isolation::Uncommitted,
             },
-            reset: own.share_auto_offset_reset,
-            dead_letter_topic: own.errors_deadletterqueue_topic_name.into(),
-            copies_records: own.errors_deadletterqueue_copy_record_enable,
+            reset: resolved.share_auto_offset_reset,
+            dead_letter_topic: resolved.errors_deadletterqueue_topic_name.into(),
+            copies_records: resolved.errors_deadletterqueue_copy_record_enable,
             offset,
             source: (image.configs_of(&resource).cloned(), level),
         }
@@ -76,6 +82,7 @@ impl GroupConfig {
     /// Returns true if the settings have changed.
     pub(super) fn refresh(&mut self, parts: &ShareParts, group: &Str) -> bool {
         let offset = parts.cluster.published_offset();
+        // No new metadata has been published, so nothing can have changed.
         if std::mem::replace(&mut self.offset, offset) == offset {
             return false;
         }

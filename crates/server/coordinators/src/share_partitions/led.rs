@@ -152,6 +152,8 @@ impl LedPartition {
             return None;
         }
         state.attachments += 1;
+        // The driver (woken through `writer`) reads the stored state again, so that the new session sees an offset
+        // reset.
         state.reads_requested += 1;
         self.writer.notify_one();
         Some(Attachment { led: self.clone(), read: state.reads_requested })
@@ -175,6 +177,8 @@ impl LedPartition {
         self.change_locked(&mut self.state.lock(), change)
     }
 
+    /// The same for a caller that holds the lock. It also applies the group's current settings and the log start
+    /// offset.
     pub(super) fn change_locked<T>(
         &self,
         state: &mut State,
@@ -187,12 +191,15 @@ impl LedPartition {
         }
 
         let result = change(machine, now);
+        // These are unfinished records that retention or DeleteRecords has removed.
         let deleted = machine.follow_log_start(self.partition.log_start());
         if deleted > 0 {
             state.deleted = Some(self.add_deleted(state.deleted, deleted));
         }
         state.memory.set(machine.usage().bytes);
 
+        // The driver's loops store the state or unload it (`writer`), run the timeouts (`timer`), and write dead
+        // letters (`archiver`).
         if machine.is_write_due() || state.attachments == 0 {
             self.writer.notify_one();
         }
@@ -205,6 +212,8 @@ impl LedPartition {
 
         let next = machine.next_offset(self.is_memory_low());
         let before = std::mem::replace(&mut state.offered, next);
+        // Parked fetches are woken only if delivery has become possible, or possible from an earlier offset. New
+        // records wake them through the partition.
         if next.is_some_and(|next| before.is_none_or(|before| next < before)) {
             self.waiters.wake();
         }
@@ -214,6 +223,7 @@ impl LedPartition {
     /// Counts records that were deleted before the group had finished them.
     pub(super) fn add_deleted(&self, earlier: Option<DeletedRecords>, count: i64) -> DeletedRecords {
         self.shares.metrics.count_deleted(&self.key.group, count);
+        // The count starts again if an operator has dismissed the earlier deletions.
         let dismissed_ms = dismissed_ms(&self.shares.parts.cluster.image(), &self.key.group);
         DeletedRecords::add(earlier, count, self.shares.now().wall_ms, dismissed_ms)
     }
@@ -225,15 +235,18 @@ impl LedPartition {
     }
 
     /// Waits until the share coordinator has stored a write.
+    /// Returns the error with which the share partition was closed, if that happened first.
     pub async fn stored(&self, write: u64) -> ErrorCode {
         let (stored, closed) = self.progress.wait_for(|(stored, closed)| *stored >= write || closed.is_some()).await;
         closed.filter(|_| stored < write).unwrap_or(ErrorCode::None)
     }
 
     /// Locks the state, and returns the offset from which the log has records to deliver.
+    /// The offset is `None` if there are none. Fails if the share partition is closed.
     fn deliverable(&self) -> Result<(MutexGuard<'_, State>, Option<Offset>), ErrorCode> {
         let mut state = self.state.lock();
         state.closed.map_or(Ok(()), Err)?;
+        // Even an empty change brings `offered` up to date.
         self.change_locked(&mut state, |_, _| ());
         let from = state.offered.filter(|from| *from < self.partition.readable_end(state.config.isolation));
         Ok((state, from))
@@ -245,16 +258,19 @@ impl LedPartition {
         if matches!(found, Ok(Some((from, _))) if self.partition.is_remote(from)) {
             return min_bytes;
         }
+        // `true` returns at least one batch, whatever its size.
         let read = |(from, isolation)| scan::read(&self.partition, from, min_bytes, true, isolation);
         match found.and_then(|found| found.map(read).transpose()) {
             Ok(None) => 0,
             Ok(Some(read)) if !read.is_cut => read.data.map_or(0, |data| data.length()),
+            // After an error, or if the read ended at a limit with more data behind it, the fetch should not wait.
             _ => min_bytes,
         }
     }
 
     /// Whether a fetch that arrived at this time may get records. If not, a write renews the lease.
     fn has_lease(&self, state: &mut State, arrived: Duration) -> bool {
+        // Without another replica there can be no other leader, so no lease is needed.
         let is_only_replica = || {
             self.partition.as_leader(|leader| leader.epoch() == self.leader_epoch && leader.view().replicas.len() == 1)
         };
@@ -262,6 +278,7 @@ impl LedPartition {
             return true;
         }
         state.is_lease_awaited = true;
+        // A write that began recently enough will cover this fetch, so another one is not needed.
         if state.write_began.is_none_or(|began| began + LEASE <= arrived) {
             self.change_locked(state, |machine, _| machine.request_write());
         }
@@ -278,6 +295,8 @@ impl LedPartition {
         state.reads_done >= state.recheck
     }
 
+    /// Reads the batch headers from `from` on, and locks their records for the session's member. `is_redelivery` says
+    /// that `from` has been delivered before, in which case the batches get a CRC check.
     fn acquire(
         &self,
         session: &ShareSession,
@@ -312,6 +331,7 @@ impl LedPartition {
         Ok(acquired.and_then(|(ranges, _)| scanned.delivery(ranges)).map_or_else(|| self.try_again(), Fetched::Records))
     }
 
+    /// Makes the fetch run again at once.
     fn try_again(&self) -> Fetched {
         self.waiters.wake();
         Fetched::Pending
@@ -322,11 +342,13 @@ impl Attachment {
     /// Acquires records for the session's member.
     pub fn fetch(&self, session: &ShareSession, limits: &FetchLimits) -> Result<Fetched, ErrorCode> {
         let (mut state, from) = self.led.deliverable()?;
+        // The stored state has not been read since this session attached, so an offset reset could be unnoticed.
         if state.reads_done < self.read {
             return Ok(Fetched::Pending);
         }
         let Some(from) = from else {
             // After a reset the driver closes the share partition, which wakes the fetch.
+            // So the check is only started here, and its result does not matter.
             self.led.is_checked(&mut state, limits.arrived);
             return Ok(Fetched::Nothing);
         };
@@ -334,6 +356,7 @@ impl Attachment {
             return Ok(Fetched::Pending);
         }
         let isolation = state.config.isolation;
+        // `in_flight` counts the offsets from the start offset to the last delivered one.
         let is_redelivery =
             state.machine.as_ref().is_some_and(|machine| from < machine.start_offset() + machine.usage().in_flight);
         drop(state);
@@ -344,6 +367,7 @@ impl Attachment {
 impl Drop for Attachment {
     fn drop(&mut self) {
         self.led.state.lock().attachments -= 1;
+        // The driver unloads the share partition if this was its last session.
         self.led.writer.notify_one();
     }
 }

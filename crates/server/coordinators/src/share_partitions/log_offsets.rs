@@ -26,6 +26,7 @@ pub enum LogEnd {
 
 impl SharePartitions {
     /// Partitions whose leader does not respond are left out.
+    /// The result has the requested end of every other partition's log, from this broker or with ListOffsets.
     pub async fn log_offsets(
         &self,
         brokers: &BrokerClient,
@@ -47,7 +48,8 @@ impl SharePartitions {
                 None => {}
             }
         }
-        // A replica needs only ClusterAction. It would get the log end offset in place of the high watermark.
+        // A request as a replica needs only ClusterAction. But it would get the log end offset in place of the high
+        // watermark, so the latest offset is requested as a consumer.
         let replica_id = if matches!(end, LogEnd::Earliest) { self.parts.client.node } else { CONSUMER };
         let requests: Vec<_> =
             remote.into_iter().map(|(leader, topics)| list(brokers, leader, replica_id, end, topics)).collect();
@@ -55,8 +57,10 @@ impl SharePartitions {
         offsets
     }
 
+    /// `None` unless this broker leads the partition and, for the latest offset, knows its high watermark.
     fn local_offset(&self, end: LogEnd, (id, number): PartitionId) -> Option<Offset> {
         let partition = self.parts.partitions.topic_by_id(id)?.partition(number)?;
+        // `NO_EPOCH` accepts any leader epoch.
         partition.check_leader(NO_EPOCH).ok()?;
         match end {
             LogEnd::Earliest => Some(partition.log_start()),
@@ -65,6 +69,7 @@ impl SharePartitions {
     }
 }
 
+/// One ListOffsets request. `None` if it fails; partitions with an error are left out.
 async fn list(
     brokers: &BrokerClient,
     leader: NodeId,

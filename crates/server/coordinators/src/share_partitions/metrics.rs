@@ -35,6 +35,8 @@ pub(super) struct Acquisitions {
 }
 
 impl Acquisitions {
+    /// Records one acquisition that ran from `began` to `now`. The ratio is the percentage of the time since the
+    /// previous one that it took.
     pub(super) fn record(&mut self, began: Duration, now: Duration, acquired: &[Acquired]) {
         for range in acquired.iter() {
             self.sizes.record((range.end - range.first) as u64);
@@ -46,6 +48,7 @@ impl Acquisitions {
     }
 }
 
+/// The entry in which a group is counted: its own, or the shared one with the empty name.
 fn series_of<'m, T: Default>(groups: &'m mut BTreeMap<Str, T>, group: &Str) -> &'m mut T {
     let has_series = group.len() <= MAX_LABEL_BYTES && (groups.len() < MAX_GROUPS || groups.contains_key(group));
     groups.entry(if has_series { group.clone() } else { Str::EMPTY }).or_default()
@@ -74,6 +77,8 @@ impl ShareMetrics {
         }
     }
 
+    /// `percent` is the part of a fetch's partitions that could deliver, and `waited` is the wait for the first of
+    /// them.
     pub fn count_fetch(&self, group: &Str, percent: usize, waited: Duration) {
         let mut groups = self.fetches.lock();
         let [ratios, times] = series_of(&mut groups, group);
@@ -105,6 +110,7 @@ impl ShareMetrics {
         page.counter("kafka_server_sharesessioncache_sharesessionevictions_total", &[], self.evictions.value());
 
         let name = |name: &str| format!("kafka_server_sharegroupmetrics_{name}");
+        // The first counter is that of the type Gap, which has no series.
         for (kind, count) in ["Accept", "Release", "Reject", "Renew"].into_iter().zip(&self.records[1..]) {
             page.counter(&name("recordacknowledgements_total"), &[("ackType", kind)], count.value());
         }
@@ -139,7 +145,9 @@ impl SharePartitions {
         }
     }
 
+    /// Prints all share metrics.
     pub fn print(&self, page: &mut Page) {
+        // A broker that has never opened a session or loaded a share partition prints none.
         if self.next_owner.load(Ordering::Relaxed) == 0 && self.metrics.load_times.get().is_none() {
             return;
         }
@@ -147,7 +155,8 @@ impl SharePartitions {
         self.metrics.print(page);
         for topic in self.parts.partitions.topics() {
             if let Some(counts) = topic.counts().shares.get() {
-                // Under the name of the totals, a query with `sum()` would count each request twice.
+                // These have a name of their own. Under that of the totals, a query with `sum()` would count each
+                // request twice.
                 counts.print("vltava_topic", &[("topic", topic.name())], page);
             }
         }

@@ -115,8 +115,10 @@ impl SharePartitions {
     }
 
     /// Takes memory for a session or a partition.
+    /// Returns `None` at the limit. The memory is given back when the result is dropped.
     fn reserve(&self, bytes: usize) -> Option<Share> {
         let reserved = self.fixed_bytes.share(bytes);
+        // New entries may use only part of the limit, so that the existing ones can keep working.
         if self.fixed_bytes.get() <= state_machine::for_newcomers(self.max_bytes) {
             return Some(reserved);
         }
@@ -136,6 +138,7 @@ impl SharePartitions {
         let leader_epoch = partition.as_leader(|leader| leader.epoch()).ok_or(ErrorCode::NotLeaderOrFollower)?;
         let led = Arc::new(LedPartition::new(self.clone(), key.clone(), partition.clone(), leader_epoch, memory));
         let attachment = led.attach(partition).ok_or(ErrorCode::NotLeaderOrFollower);
+        // This replaces an entry that is closed, or that belongs to an earlier replica.
         all.insert(key, led.clone());
         drop(all);
         self.parts.background.spawn(driver::Driver(led).run());

@@ -37,6 +37,7 @@ pub(super) struct Scanned {
 
 impl Scanned {
     /// Cuts the data to the batches from the first to the last acquired record.
+    /// Returns `None` if nothing was acquired.
     pub(super) fn delivery(&self, acquired: Vec<Acquired>) -> Option<Delivery> {
         let first = acquired.first()?.first;
         let end = acquired.last()?.end;
@@ -46,6 +47,7 @@ impl Scanned {
     }
 }
 
+/// The bytes of the data. Only a read that misses the page cache blocks the thread.
 fn copy(data: ReadData) -> Result<Bytes, ErrorCode> {
     let slice = match data {
         ReadData::Local(slice) => slice,
@@ -58,6 +60,7 @@ fn copy(data: ReadData) -> Result<Bytes, ErrorCode> {
     })
 }
 
+/// Reads from the leader's log like a consumer's fetch, without a check of the leader epoch.
 pub(super) fn read(
     partition: &Partition,
     offset: Offset,
@@ -77,6 +80,7 @@ pub(super) fn read(
     };
     partition.read(&request).map_err(|error| match error {
         ReadError::Refused(code) => code,
+        // This cannot occur without a last fetched epoch.
         ReadError::Diverging { .. } => ErrorCode::NotLeaderOrFollower,
     })
 }
@@ -91,6 +95,7 @@ pub(super) fn batches(
     is_redelivery: bool,
     isolation: Isolation,
 ) -> Result<Option<Scanned>, ErrorCode> {
+    // An offset that is only in the object store is read with the full limit at once.
     let mut max_bytes = if partition.is_remote(from) { limits.max_bytes } else { FIRST_READ_BYTES };
     loop {
         max_bytes = max_bytes.min(limits.max_bytes);
@@ -103,6 +108,7 @@ pub(super) fn batches(
 }
 
 /// The batches of one read.
+/// Returns `None` if the log has no data there.
 fn scan(
     partition: &Partition,
     from: Offset,
@@ -112,11 +118,14 @@ fn scan(
 ) -> Result<Option<Scanned>, ErrorCode> {
     let read = read(partition, from, limits.max_bytes, limits.at_least_one, isolation)?;
     let Some(mut data) = read.data else { return Ok(None) };
+    // Without the copy in memory, the bytes come from the file.
     if is_redelivery && let ReadData::Local(slice) = &mut data {
         slice.bytes = None;
     }
 
     let readable_end = if isolation == Isolation::Committed { read.last_stable_offset } else { read.high_watermark };
+    // `aborted` lists the aborted transactions by their first offset. `aborting` holds the producers whose aborted
+    // transaction is open at the current batch.
     let mut aborted = read.aborted.into_iter().flatten().peekable();
     let mut aborting = BTreeSet::new();
     let mut headers = Headers { checks_all: is_redelivery, ..Headers::new(partition, &data) };
@@ -130,6 +139,7 @@ fn scan(
         let header = match headers.read(next..readable_end) {
             Ok(header) => header,
             Err(code) if batches.is_empty() => return Err(code),
+            // The intact batches before the error are delivered. The next fetch meets the error again.
             Err(_) => break,
         };
 
@@ -150,12 +160,14 @@ fn scan(
         positions.push(headers.position);
     }
 
+    // `is_cut` means that more data follows the read. A larger one helps only then, and only if this one was used up.
     let is_enough = !read.is_cut || headers.position < data.length() || records >= limits.max_records;
     Ok(Some(Scanned { log: LogRead { from, readable_end, batches }, data, positions, is_enough }))
 }
 
 /// Checks that the log has no batch in this range.
 pub(super) fn check_empty(partition: &Partition, range: Range<Offset>) -> Result<(), ErrorCode> {
+    // One byte is enough, because any batch is a failure. `Gaps::Allowed` accepts the gaps that the log can explain.
     match partition.log().read_verified(range, 1, Gaps::Allowed).map_err(|error| error.code())? {
         Verified::Intact { records, .. } if records.is_empty() => Ok(()),
         _ => Err(ErrorCode::CorruptMessage),
@@ -197,6 +209,7 @@ impl<'s> Headers<'s> {
         }
     }
 
+    /// Buffers at least this many bytes from `position` on.
     fn fill(&mut self, needed: u32) -> Result<(), ErrorCode> {
         if self.buffered.len() < needed as usize {
             let length = if self.last_size <= SMALL_BATCH_BYTES { CHUNK_BYTES.max(needed) } else { needed };
@@ -215,7 +228,8 @@ impl<'s> Headers<'s> {
             return Err(ErrorCode::CorruptMessage);
         }
 
-        // Consumers reject or release a corrupt batch, so the group would archive its records before the repair.
+        // Consumers reject or release a corrupt batch, so the group would archive its records before the repair. So a
+        // batch that may come from the disk gets a CRC check. So does one whose header makes the group skip offsets.
         let is_unbuffered = matches!(self.data, ReadData::Local(FileSlice { bytes: None, .. }));
         let may_be_from_disk = is_unbuffered && expected.start < self.partition.log().recovery_point();
         if self.checks_all
@@ -264,8 +278,10 @@ impl<'s> Headers<'s> {
         loop {
             while let Ok(found) = Header::parse_stored(&self.verified) {
                 self.verified = self.verified.slice(found.size().min(self.verified.len())..);
+                // Batches before the range are left over from an earlier call.
                 if found.next_offset() > range.start {
                     // They differ if a repair or compaction has replaced the segment since the slice was read.
+                    // OFFSET_OUT_OF_RANGE makes the fetch start again.
                     return (found.base_offset() == header.base_offset())
                         .then_some(())
                         .ok_or(ErrorCode::OffsetOutOfRange);
@@ -282,6 +298,7 @@ impl<'s> Headers<'s> {
     }
 
     /// Starts the repair of the segment with this offset.
+    /// Returns the error for the fetch.
     fn corrupt(&self, offset: Offset, reason: &dyn std::fmt::Display) -> ErrorCode {
         if let Some(segment) = self.partition.log().segment_range(offset) {
             self.partition.note_corruption(segment.start, Gaps::Allowed, reason);

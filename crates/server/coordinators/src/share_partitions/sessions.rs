@@ -75,10 +75,13 @@ impl SharePartitions {
         (group, member): &(Str, Str),
         connection: &ConnectionSessions,
     ) -> Option<Arc<ShareSession>> {
+        // The copies do not keep the request's buffer alive.
         let key = (group.detached(), member.detached());
         let config = GroupConfig::of(&self.parts, group);
         let memory = self.reserve(SESSION_BYTES + group.len())?;
         let mut sessions = self.sessions.lock();
+        // The owner is the id under which the member holds record locks. A slot is the session's entry for one
+        // partition.
         let (owner, mut slots) = match sessions.get(&key).and_then(|old| Some((old.owner, old.take_slots()?))) {
             Some(inherited) => inherited,
             None if sessions.len() >= self.parts.settings.get_int("group.share.max.share.sessions") as usize => {
@@ -86,6 +89,7 @@ impl SharePartitions {
             }
             None => (self.next_owner.fetch_add(1, Ordering::Relaxed), BTreeMap::new()),
         };
+        // The new session names its own partitions. An inherited one stays only while the member holds records of it.
         for slot in slots.values_mut() {
             slot.is_fetched = false;
         }
@@ -116,11 +120,13 @@ impl SharePartitions {
             }
             state.next_epoch = epoch_after(epoch);
         }
+        // A new request ends the session's parked fetches.
         session.waiters.wake();
         Ok(session)
     }
 }
 
+/// After the largest epoch comes 1, because 0 opens a session and -1 closes it.
 fn epoch_after(epoch: i32) -> i32 {
     epoch.checked_add(1).unwrap_or(1)
 }
@@ -160,6 +166,7 @@ impl ShareSession {
     /// Ends the session and releases the member's records.
     pub fn end(self: &Arc<Self>) {
         let mut sessions = self.shares.sessions.lock();
+        // A session that has already ended may have a successor under the same key, which must stay.
         let Some(slots) = self.take_slots() else { return };
         sessions.remove(&self.key);
         drop(sessions);
@@ -191,6 +198,8 @@ impl ShareSession {
     }
 
     /// The share partition from which to fetch.
+    /// A share partition that has been closed is loaded again. NOT_LEADER_OR_FOLLOWER, which clients retry, also means
+    /// that the session does not have the partition.
     pub fn attachment(&self, partition: &Arc<Partition>) -> Result<Arc<Attachment>, ErrorCode> {
         let slots = &mut self.state.lock().slots;
         let slot = slots.get_mut(&(partition.topic_id(), partition.number())).ok_or(ErrorCode::NotLeaderOrFollower)?;

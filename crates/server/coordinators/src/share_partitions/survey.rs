@@ -19,6 +19,8 @@ const AFTER_LOCK: Duration = Duration::from_secs(3);
 const MAX_SESSIONS_KEY: &str = "group.share.max.share.sessions";
 
 impl SharePartitions {
+    /// The problems that `vltava cluster health` shows for share groups. `with` fills a placeholder in a condition's
+    /// remedy.
     pub(crate) fn conditions(&self) -> Vec<Condition> {
         let now = self.parts.clock.monotonic();
         let mut found = self.deleted_records();
@@ -26,6 +28,7 @@ impl SharePartitions {
         let all: Vec<_> = self.led.lock().values().cloned().collect();
         found.extend(all.iter().flat_map(|led| [led.blocked_window(now), led.disabled_letters()]).flatten());
         let mut loops = self.loops.lock();
+        // A loop of dead letters is reported until it expires, or until the group gets another dead letter topic.
         loops.retain(|group, found_loop| {
             now < found_loop.until && GroupConfig::of(&self.parts, group).dead_letter_topic == found_loop.topic
         });
@@ -39,7 +42,8 @@ impl SharePartitions {
         found
     }
 
-    /// The leader of the topic's first partition raises it.
+    /// Reports that the state topic is compacted, which it must not be. Only the leader of its first partition does, so
+    /// that the cluster has one such condition.
     fn compacted_state(&self) -> Option<Condition> {
         let image = self.parts.cluster.image();
         image.leader_of(SHARE_GROUP_STATE, 0).filter(|leader| *leader == self.parts.client.node)?;
@@ -49,6 +53,7 @@ impl SharePartitions {
         Some(SHARE_STATE_COMPACTED.because(SHARE_STATE_COMPACTED.usual_cause).topic(SHARE_GROUP_STATE))
     }
 
+    /// Reports records that were deleted before their group had finished them, unless an operator has dismissed that.
     /// The share coordinator raises these, because it has the state whether or not the group has workers.
     fn deleted_records(&self) -> Vec<Condition> {
         let image = self.parts.cluster.image();
@@ -59,7 +64,7 @@ impl SharePartitions {
                 deleted.and_then(|deleted| Some((key.clone(), image.topic_by_id(key.topic_id)?.name.clone(), deleted))),
             );
         });
-        // One command dismisses all of a group's deletions that this broker knows.
+        // One command dismisses all of a group's deletions that this broker knows, so each remedy has the latest time.
         found.sort_by(|one, other| one.0.cmp(&other.0));
         let mut conditions = Vec::new();
         for of_group in found.chunk_by(|one, next| one.0.group == next.0.group) {
@@ -80,14 +85,18 @@ impl LedPartition {
         condition.group(&self.key.group).partition(self.partition.topic_name(), self.key.partition)
     }
 
+    /// Reports a group that names a dead letter topic while the cluster's `share.version` is too low for dead letters.
     fn disabled_letters(&self) -> Option<Condition> {
         let config = &self.state.lock().config;
         let is_disabled = !config.dead_letter_topic.is_empty() && !config.options.has_dead_letters;
         is_disabled.then(|| DEAD_LETTERS_DISABLED.because(DEAD_LETTERS_DISABLED.usual_cause).group(&self.key.group))
     }
 
+    /// Reports a window of in-flight records that has stayed full at the same offset for longer than a lock lasts,
+    /// while sessions are attached and the log has more records.
     fn blocked_window(&self, now: Duration) -> Option<Condition> {
         let state = &mut *self.state.lock();
+        // Each early return below leaves `blocked` empty, which restarts the time.
         let earlier = state.blocked.take();
         let machine = state.machine.as_ref().filter(|_| state.attachments > 0)?;
         let end = machine.blocked_at().filter(|end| *end < self.partition.readable_end(state.config.isolation))?;
@@ -104,12 +113,12 @@ impl LedPartition {
             usage.in_flight - usage.finished,
             usage.archiving
         );
-        // With a back-off, finished records do not count toward the window.
+        // With a back-off, finished records do not count toward the window, so the smallest one helps if there are any.
         let setting = if options.backoff_ms == 0 && usage.finished > 0 {
             "vltava.share.retry.backoff.ms=1".to_owned()
         } else {
-            let most = self.shares.parts.settings.get_int("group.share.max.partition.max.record.locks");
-            format!("share.partition.max.record.locks={most}")
+            let max_locks = self.shares.parts.settings.get_int("group.share.max.partition.max.record.locks");
+            format!("share.partition.max.record.locks={max_locks}")
         };
         Some(self.about(SHARE_WINDOW_BLOCKED.because(cause)).with("setting", setting))
     }

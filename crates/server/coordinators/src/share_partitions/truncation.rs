@@ -14,7 +14,7 @@ use super::scan;
 /// The epochs of a log that this broker leads.
 pub(super) fn epochs_of(partition: &Partition) -> Result<Vec<EpochStart>, ErrorCode> {
     let epochs = partition.log().epoch_starts().map_err(|error| error.code())?;
-    // A follower may have replaced its records.
+    // A follower may have replaced its records, so the epochs count only if this broker still leads, in any epoch.
     partition.check_leader(NO_EPOCH)?;
     Ok(epochs)
 }
@@ -25,6 +25,7 @@ pub(super) fn epoch_at(epochs: &[EpochStart], offset: Offset) -> LeaderEpoch {
 }
 
 /// The leader epoch of the record before this offset.
+/// It comes with that epoch's start and its predecessor. `None` if the log has no earlier record.
 pub(super) fn epoch_before(epochs: &[EpochStart], end: Offset) -> Option<LogEpoch> {
     let EpochStart { epoch, start_offset } = *epochs.iter().rfind(|epoch| epoch.start_offset < end)?;
     Some(LogEpoch::Record { epoch, start_offset, previous: epoch_at(epochs, start_offset - 1) })
@@ -32,12 +33,15 @@ pub(super) fn epoch_before(epochs: &[EpochStart], end: Offset) -> Option<LogEpoc
 
 /// The offset from which this log may differ from the one that a state describes. The state ends before `end`.
 /// `unclean` has the epochs of the last two unclean elections.
+/// `known` is what the state has stored about its log: the epoch of its last record, or the partition's epoch when its
+/// start offset was reset.
 pub(super) fn common_end(
     partition: &Partition,
     known: Option<LogEpoch>,
     end: Offset,
     unclean: [LeaderEpoch; 2],
 ) -> Result<Offset, ErrorCode> {
+    // Without that, only a log that ends too early can be detected.
     let Some(known) = known else { return Ok(partition.log_end()) };
     let epochs = epochs_of(partition)?;
     let end_here = end.min(partition.log_end());
@@ -56,6 +60,7 @@ pub(super) fn common_end(
     Ok(common.min(partition.log_end()).max(partition.log_start()))
 }
 
+/// The offset at which the next higher epoch starts; `Offset::MAX` if there is none.
 fn end_of_epoch(epochs: &[EpochStart], epoch: LeaderEpoch) -> Offset {
     epochs.iter().find(|later| later.epoch > epoch).map_or(Offset::MAX, |later| later.start_offset)
 }
@@ -64,6 +69,7 @@ fn end_of_epoch(epochs: &[EpochStart], epoch: LeaderEpoch) -> Offset {
 /// lacked older ones only if one unclean election has truncated them and another has brought them back.
 fn common_by_elections(epochs: &[EpochStart], epoch: LeaderEpoch, end: Offset, unclean: [LeaderEpoch; 2]) -> Offset {
     let common = end_of_epoch(epochs, epoch).min(end);
+    // `unclean[0]` is the older election. The result 0 means that the logs can differ anywhere.
     if unclean[0] > epoch_at(epochs, common - 1) && unclean[1] > epoch { 0 } else { common }
 }
 
@@ -74,12 +80,14 @@ fn common_by_epochs(epochs: &[EpochStart], known: LogEpoch) -> Option<Offset> {
     match known {
         LogEpoch::Reset(epoch) => has(epoch).then(|| end(epoch)),
         LogEpoch::Record { epoch, .. } if has(epoch) => Some(end(epoch)),
+        // This log lacks the record's epoch, so the logs agree at most until the epoch before it ends.
         LogEpoch::Record { start_offset, previous, .. } => has(previous).then(|| end(previous).min(start_offset)),
     }
 }
 
 /// The base offset of the first batch that a read at this offset returns.
 fn first_batch_offset(partition: &Partition, offset: Offset) -> Option<Offset> {
+    // A limit of one byte, with "at least one batch", reads exactly one batch.
     let bytes = scan::read(partition, offset, 1, true, Isolation::Uncommitted).ok()?.data?.read().ok()?;
     Header::parse_stored(&bytes).ok().map(|header| header.base_offset())
 }
@@ -105,6 +113,7 @@ pub(super) async fn first_unfenced<F: Future<Output = Result<ShareState, ErrorCo
 /// Removes the state from this offset on.
 pub(super) fn truncate(stored: &mut ShareState, end: Offset) {
     stored.start_offset = stored.start_offset.min(end);
+    // The epoch described a record that is gone.
     stored.log_epoch = None;
     stored.batches.retain(|batch| batch.first_offset < end);
     for batch in stored.batches.iter_mut() {

@@ -26,8 +26,10 @@ impl SharePartitions {
         let key = ShareKey { group: group.detached(), topic_id, partition: number };
         let loaded = self.led.lock().get(&key).cloned();
         match (loaded, partition) {
+            // Even an empty change applies the log start offset and wakes the writer of dead letters.
             (Some(led), _) => led.change(|_, _| ()).unwrap_or_default(),
             // After an error the coordinator asks again.
+            // Attaching starts the load. The share partition then stays only while it has work.
             (None, Some(partition)) => drop(self.attach(&key.group, &partition)),
             (None, None) => {}
         }
@@ -37,7 +39,9 @@ impl SharePartitions {
     pub(crate) async fn load_unattended(self: &Arc<Self>, brokers: &BrokerClient) {
         let mut started = Vec::new();
         self.parts.persister.coordinators.for_each_state(|key, state| {
+            // A record in the state Archiving waits for its dead letter.
             let has_letters = state.batches.iter().any(|batch| batch.state == DeliveryState::Archiving);
+            // A negative start offset means that the group has never fetched from the partition.
             if state.start_offset >= 0 {
                 started.push((key.clone(), state.start_offset, has_letters));
             }
@@ -51,7 +55,8 @@ impl SharePartitions {
             let id = (key.topic_id, key.partition);
             let image = self.parts.cluster.image();
             let Some(topic) = image.topic_by_id(key.topic_id) else { continue };
-            // In a mirror's copy, the start offset follows that of the source's group with a delay.
+            // A group behind the log start offset has lost records. A mirror's copy is exempt, because there the start
+            // offset follows that of the source's group with a delay.
             let is_behind = log_starts.get(&id).is_some_and(|log_start| start_offset < *log_start)
                 && image.read_only_topic(&topic.name).is_none();
             match image.leader_of(&topic.name, key.partition).filter(|_| has_letters || is_behind) {
@@ -66,6 +71,7 @@ impl SharePartitions {
     }
 }
 
+/// Asks a leader to load these share partitions, with one request for each group. The first failure ends the round.
 async fn ask(brokers: &BrokerClient, leader: NodeId, groups: BTreeMap<Str, Vec<PartitionId>>) {
     for (group_id, ids) in groups {
         let topics = ids.chunk_by(|one, next| one.0 == next.0).map(|of_topic| {
@@ -74,6 +80,7 @@ async fn ask(brokers: &BrokerClient, leader: NodeId, groups: BTreeMap<Str, Vec<P
         });
         let mut request =
             ReadShareGroupStateSummaryRequest { group_id, topics: topics.collect(), ..Default::default() };
+        // This tagged field turns the summary request into a request to load.
         request.set_wants_load(true);
         if brokers.ask(leader, &request).await.is_err() {
             return;

@@ -44,7 +44,8 @@ impl Taken {
 
 /// Leaves a log alone for a while. Retention, a deletion or a repair may remove the cause meanwhile.
 pub(super) fn mark_uncleanable(compaction: &Compaction, log: &Log, cause: &dyn std::fmt::Display) {
-    // It is dropped under the lock, which the metrics also take.
+    // The raiser holds the health condition until it is dropped. That happens under the lock, which the metrics also
+    // take, so it must not wait for a disk.
     let raiser = compaction.logs.conditions.non_blocking_raiser();
     let name = log.partition();
     raiser.raise(COMPACTION_FAILED.because(cause).partition(&name.topic, name.partition).path(log.path().display()));
@@ -56,6 +57,7 @@ pub(super) fn mark_uncleanable(compaction: &Compaction, log: &Log, cause: &dyn s
 }
 
 /// A log has been compacted, or has nothing to compact.
+/// Ends its condition, if it had one.
 pub(super) fn mark_cleanable(compaction: &Compaction, name: &TopicPartition) {
     let earlier = compaction.taken.lock().uncleanable.remove(name);
     if earlier.is_some() {
@@ -72,6 +74,8 @@ pub(super) struct Choice {
 }
 
 /// Visits all compacted logs, and replaces the queue. Returns the idle ones that wait for a silent replica.
+/// A log waits for a replica if it has kept expired tombstones or markers that the replica may lack. A silent one was
+/// in the ISR, but did not respond.
 pub(super) fn scan(compaction: &Compaction) -> Vec<Arc<Partition>> {
     let mut due = Vec::new();
     let mut with_silent_replicas = Vec::new();
@@ -102,7 +106,7 @@ pub(super) fn scan(compaction: &Compaction) -> Vec<Arc<Partition>> {
     due.shared_sort_by(|one, other| other.0.total_cmp(&one.0));
     let mut taken = compaction.taken.lock();
     taken.queue = due.into_iter().map(|(_, name)| name).collect();
-    // Another topic of the same name deserves a new try.
+    // Logs that are gone or no longer compacted are forgotten. Another topic of the same name deserves a new try.
     taken.uncleanable.retain(|name, _| compacted.contains(name));
     with_silent_replicas
 }
@@ -120,10 +124,12 @@ pub(super) fn next(compaction: &Compaction) -> Option<Choice> {
 }
 
 impl Choice {
+    /// The choice, if the log is dirty enough or overdue, and has no corrupt segment that waits for its repair.
     fn if_due(mut self) -> Option<Choice> {
         if !self.cleanable.is_due(self.log.options().min_cleanable_dirty_ratio) || self.partition.is_damaged() {
             return None;
         }
+        // A mirror's copy must not be compacted beyond this offset, because its source may have stopped compacting.
         let end = self.partition.compactable_end();
         self.cleanable.first_uncleanable = self.cleanable.first_uncleanable.min(end);
         (end > self.cleanable.first_dirty).then_some(self)
@@ -139,6 +145,7 @@ fn examine(compaction: &Compaction, partition: &Arc<Partition>) -> Option<Choice
     let log = partition.log().clone();
     let name = log.partition();
     let directory = compaction.logs.directories.at(partition.directory())?.clone();
+    // A log that is moving to another directory is not compacted.
     if directory.failure().is_some() || is_taken(compaction, name) || compaction.moves.has(name) {
         return None;
     }
@@ -149,6 +156,7 @@ fn examine(compaction: &Compaction, partition: &Arc<Partition>) -> Option<Choice
     });
     let cleanable = log.cleanable(cleaned_to, compaction.logs.clock.now_ms());
     let cleanable = cleanable.inspect_err(|error| mark_uncleanable(compaction, &log, error)).ok()??;
+    // The checkpointed offset is outside the log, and is replaced.
     if cleanable.is_reset
         && let Err(error) = directory.set_cleaned_to(&log, cleanable.first_dirty)
     {
@@ -157,6 +165,8 @@ fn examine(compaction: &Compaction, partition: &Arc<Partition>) -> Option<Choice
     Some(Choice { partition: partition.clone(), log, directory, cleanable })
 }
 
+/// Whether a log is being compacted, or has failed and is not due for a retry. Without `vltava.auto.repair.enable`, a
+/// failed log is not retried.
 fn is_taken(compaction: &Compaction, partition: &TopicPartition) -> bool {
     let taken = compaction.taken.lock();
     let waits = |uncleanable: &Uncleanable| {

@@ -58,6 +58,8 @@ impl Compaction {
 }
 
 /// The brokers for which a replica keeps expired tombstones or transaction markers.
+/// The list is from its last compaction. A broker is left out once it is no replica any more, or has rejoined the ISR.
+/// One that was in the ISR and did not respond (`is_silent`) stays.
 pub fn awaited(image: &ClusterImage, partition: &Partition) -> Vec<NodeId> {
     let still_behind = partition.awaited().into_iter().filter(|awaited| {
         let registration = image.partition(partition.topic_name(), partition.number());
@@ -88,13 +90,14 @@ pub async fn run(compaction: Arc<Compaction>, group: TaskGroup) {
         }
 
         while running < options.threads && !compaction.taken.lock().queue.is_empty() {
-            let looking = compaction.clone();
-            let Ok(Some(choice)) = group.blocking(move || choose::next(&looking)).await else { break };
+            let choosing = compaction.clone();
+            let Ok(Some(choice)) = group.blocking(move || choose::next(&choosing)).await else { break };
             running += 1;
             group.spawn(run_one(compaction.clone(), choice, options, group.clone(), ended.clone()));
         }
 
         let age = scanned_at.map_or(Duration::ZERO, |at| tasks::now() - at);
+        // With a free thread, wait until the next scan is due. Otherwise a scan is useless before a run ends.
         let wait = if running < options.threads { backoff.saturating_sub(age).max(SHORTEST_BACKOFF) } else { backoff };
         if tasks::timeout(wait, ends.recv()).await.is_some() {
             running -= 1;
@@ -114,6 +117,7 @@ fn scan(compaction: &Compaction) -> Vec<Arc<Partition>> {
     choose::scan(compaction)
 }
 
+/// Compacts one log, and releases it for the next run. `ended` tells the scheduler that the thread is free.
 async fn run_one(
     compaction: Arc<Compaction>,
     choice: Choice,
@@ -124,6 +128,7 @@ async fn run_one(
     let log = choice.log.clone();
     let cleaning = compaction.clone();
     let stop = group.token().clone();
+    // Tombstones and transaction markers must stay until all other replicas have them.
     let replicated = other_replicas::query(&compaction, &choice.partition).await;
     let done = group.blocking(move || clean(&cleaning, &choice, replicated, &options, &stop)).await;
     let done = done.unwrap_or_else(|_| {
@@ -135,6 +140,7 @@ async fn run_one(
     });
 
     let give_back = || compaction.taken.lock().give_back(log.partition());
+    // A log without progress stays taken during a pause, so that it is not chosen again at once.
     if done != Done::Nothing {
         give_back();
     }
@@ -156,7 +162,7 @@ async fn run_one(
 pub fn compact_one(compaction: &Compaction) -> bool {
     scan(compaction);
     let Some(choice) = choose::next(compaction) else { return false };
-    // This thread cannot wait for other replicas.
+    // This thread cannot wait for other replicas, so it assumes that they have nothing.
     let is_alone =
         compaction.logs.registration(&choice.partition).is_some_and(|registration| registration.replicas.len() == 1);
     let replicated = Replicated { offset: (!is_alone).then_some(0), behind: Vec::new() };
@@ -176,7 +182,7 @@ enum Done {
     Uncleanable,
 }
 
-/// One run.
+/// Compacts one log on this thread, and stores how far it is clean. `replicated` is what the other replicas have.
 fn clean(
     compaction: &Compaction,
     choice: &Choice,
@@ -186,24 +192,27 @@ fn clean(
 ) -> Done {
     let partition = choice.log.partition();
     let started = compaction.logs.clock.monotonic();
+    // This throttles the run, which ends when it returns false.
     let pace = |bytes| {
         compaction.stats.moved(bytes);
         compaction.pace.take(bytes, options.bytes_per_second, &compaction.logs.clock, stop)
     };
-    let replaced = |removal| compaction.logs.directories.later(removal);
+    // The files of replaced segments are deleted after a delay that lets their readers finish.
+    let remove_later = |removal| compaction.logs.directories.later(removal);
     match choice.log.clean_replica(
         &choice.cleanable,
         replicated.offset,
         &options.cleaner(),
         compaction.logs.clock.now_ms(),
         &pace,
-        &replaced,
+        &remove_later,
     ) {
         Ok(Some(cleaned)) => {
             let awaited = if cleaned.awaits_replicas { replicated.behind } else { Vec::new() };
             choice.partition.set_awaited(awaited);
             // A truncation into the compacted records must see their end, also after a crash. No election causes one
-            // while every replica has them, so the write can wait.
+            // while every replica has them, so the write can wait: `raise_cleaned_to` defers it, `set_cleaned_to` does
+            // not.
             let stored = if replicated.offset.is_none_or(|offset| offset >= cleaned.end) {
                 choice.directory.raise_cleaned_to(&choice.log, cleaned.end)
             } else {
@@ -217,8 +226,10 @@ fn clean(
             report_run(compaction, choice, &cleaned, compaction.logs.clock.monotonic().saturating_sub(started));
             done
         }
+        // The run was interrupted, or the log was busy. It is queued again.
         Ok(None) => Done::Further,
         Err(error @ StorageError::Corrupt { .. }) => {
+            // This starts the repair of the segment.
             choice.partition.note_damage(&error);
             Done::Nothing
         }

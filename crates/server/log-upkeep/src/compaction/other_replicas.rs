@@ -24,11 +24,14 @@ pub(super) struct Replicated {
     pub(super) behind: Vec<Awaited>,
 }
 
+/// Asks each other replica how far it has this log. One that does not respond counts as having nothing.
 pub(super) async fn query(compaction: &Compaction, partition: &Partition) -> Replicated {
     let Some(registration) = compaction.logs.registration(partition) else {
+        // The partition is not in the metadata, so its replicas are unknown and all tombstones stay.
         return Replicated { offset: Some(0), behind: Vec::new() };
     };
     let mut replicated = Replicated::default();
+    // A planted canary is a deliberate bug that only tests turn on.
     if canary::planted("compaction-ignores-replicas") {
         return replicated;
     }
@@ -62,6 +65,7 @@ pub(super) async fn query_silent_again(compaction: &Compaction, partitions: &[Ar
     }
 }
 
+/// The offset up to which another replica has the same records as this log; `None` if it is fenced or does not respond.
 async fn progress_of(compaction: &Compaction, partition: &Partition, node: NodeId, is_in_isr: bool) -> Option<Offset> {
     if compaction.logs.cluster.image().broker(node)?.fenced {
         return None;
@@ -72,7 +76,7 @@ async fn progress_of(compaction: &Compaction, partition: &Partition, node: NodeI
             let is_same_log = partition.epoch_before(response.next_offset).ok()? == response.last_epoch;
             Some(if is_same_log { response.next_offset } else { 0 })
         }
-        // Apache Kafka, or an earlier version.
+        // Apache Kafka, or an earlier version. As a member of the ISR, it has the log up to the high watermark.
         Err(PeerError::Unsupported(_)) if is_in_isr => Some(partition.high_watermark()),
         _ => None,
     }

@@ -52,10 +52,10 @@ impl Stats {
         page.counter("kafka_utils_throttler_cleaner_io_count", &[], self.bytes.value());
 
         let mut cleaner = |name: &str, value: f64| page.gauge(&format!("kafka_log_logcleaner_{name}"), &[], value);
-        let share = |part: u64, all: u64| if all == 0 { 0.0 } else { (100.0 * part as f64 / all as f64).trunc() };
+        let percent = |part: u64, all: u64| if all == 0 { 0.0 } else { (100.0 * part as f64 / all as f64).trunc() };
         // The threads belong to the runtime, which replaces dead ones.
         cleaner("deadthreadcount", 0.0);
-        cleaner("cleaner_recopy_percent", share(numbers.last.bytes_written, numbers.last.bytes_read));
+        cleaner("cleaner_recopy_percent", percent(numbers.last.bytes_written, numbers.last.bytes_read));
         cleaner("max_buffer_utilization_percent", (100.0 * numbers.last.map_utilization).trunc());
         cleaner("max_clean_time_secs", numbers.last_took.as_secs() as f64);
         cleaner("max_compaction_delay_secs", (numbers.longest_delay_ms / 1000) as f64);

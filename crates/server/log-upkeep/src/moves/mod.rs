@@ -109,6 +109,7 @@ impl Moves {
     }
 
     /// The moves of the balancer, each with the index of its target directory.
+    /// The balancer is the background task that evens out the use of the disks.
     pub fn of_balancer(&self) -> Vec<(Arc<Partition>, usize)> {
         let targets: Vec<(TopicPartition, usize)> = {
             let table = self.table.lock();
@@ -175,6 +176,7 @@ pub fn begin_for_balancer(moves: &Arc<Moves>, partition: &Arc<Partition>, target
     start(moves, partition, target, Origin::Balancer)
 }
 
+/// Starts a move, which replaces any other of this partition. A target that is the current directory only cancels.
 fn start(moves: &Arc<Moves>, partition: &Arc<Partition>, target: usize, origin: Origin) -> ErrorCode {
     let name = partition.log().partition().clone();
     let mut table = moves.table.lock();
@@ -186,6 +188,7 @@ fn start(moves: &Arc<Moves>, partition: &Arc<Partition>, target: usize, origin: 
     }
 
     if moves.stop.is_cancelled() {
+        // The broker is shutting down.
         return ErrorCode::KafkaStorageError;
     }
     if partition.directory() != target
@@ -206,6 +209,7 @@ fn start(moves: &Arc<Moves>, partition: &Arc<Partition>, target: usize, origin: 
         let progress = progress.clone();
         let cancel = cancel.clone();
         tasks.spawn(async move {
+            // Only one move of a partition may copy at a time.
             if let Some(former) = former {
                 former.cancel.cancel();
                 // A panic was reported when it happened.
@@ -213,6 +217,7 @@ fn start(moves: &Arc<Moves>, partition: &Arc<Partition>, target: usize, origin: 
             }
             run(&moves, &partition, target, origin, progress, cancel).await;
             let mut table = moves.table.lock();
+            // A later move may have replaced this entry, and must stay.
             if table.moving.get(partition.log().partition()).is_some_and(|moving| moving.number == number) {
                 table.moving.remove(partition.log().partition());
             }
@@ -239,6 +244,7 @@ pub fn resume(moves: &Arc<Moves>, moving: Vec<TopicPartition>, target: usize) {
     }
 }
 
+/// Waits for a free slot, and moves the log on a blocking thread.
 async fn run(
     moves: &Arc<Moves>,
     partition: &Arc<Partition>,
@@ -263,6 +269,7 @@ async fn run(
         move_log(&working, &moving, target, origin, &progress, &cancel)
     });
     match done.await {
+        // This wakes the task that reports the new directory to the controller.
         Ok(Ok(())) => moves.logs.partitions.activity().directories.notify_one(),
         Ok(Err(StorageError::Deleted { .. })) => tracing::debug!(%partition, "the replica was deleted during its move"),
         Ok(Err(error)) => {
@@ -274,6 +281,8 @@ async fn run(
     }
 }
 
+/// Copies the log under the rate limit, and switches the partition to the new directory. A move that is cancelled or
+/// interrupted is no error.
 fn move_log(
     moves: &Moves,
     partition: &Partition,
@@ -288,6 +297,8 @@ fn move_log(
     let log = partition.log();
     let first_size = partition.size_on_disk();
 
+    // This runs after each copied chunk. `Stop` leaves the copy's directory as a marker for the next start, and
+    // `Cancel` abandons the move.
     let pace = |bytes| {
         // What producers write meanwhile is not held to the balancer's rate, or its move might never end.
         let rate = bytes_per_second(moves, origin == Origin::Balancer && progress.bytes() <= first_size);
@@ -301,10 +312,12 @@ fn move_log(
         }
     };
 
-    let settled = || partition.set_directory(target);
+    // This runs when the log is in its new directory, before any append there.
+    let on_moved = || partition.set_directory(target);
     tracing::info!(%partition, from = %from.path().display(), to = %to.path().display(), "moving a replica to another log directory");
-    match to.move_log(log, from, Move::new(progress, &pace, &settled))? {
+    match to.move_log(log, from, Move::new(progress, &pace, &on_moved))? {
         Ok(removal) => {
+            // The old files are deleted after a delay that lets their readers finish.
             if let Some(removal) = removal {
                 moves.logs.directories.later(removal);
             }

@@ -31,6 +31,7 @@ pub async fn keep_reported(moves: Arc<Moves>) {
                 moves.logs.partitions.activity().directories.notified().await;
             }
             Err(error) => {
+                // `passing` returns the pause, and raises the health condition if the failures last.
                 tasks::sleep(retry.passing(CONTROLLER_FAILING.because(error).key("AssignReplicasToDirs"))).await
             }
         }
@@ -48,19 +49,24 @@ pub fn assignment_due(
     registration: &PartitionRegistration,
 ) -> Option<Uuid> {
     let known = registration.directory_of(node)?;
-    // An ordinary election would not notice that this log lacks its first records.
+    // A log that was opened without its first segments stays LOST until its partition has a leader. An ordinary
+    // election would not notice that it lacks its first records.
     if directories.remains_of_open(replica, registration, node).is_some() {
         return None;
     }
+    // A corrupt replica is replaceable once another one has verified its log. It is given up by reporting it as LOST.
+    // One that is LOST already stays so, unless the partition needs it for an election.
     let is_given_up = replica.is_replaceable()
         && match known {
             Uuid::DIRECTORY_LOST => registration.has_leader() && !registration.eligible_leader_replicas.contains(&node),
             _ => registration.isr.iter().filter(|&&id| id != node).count() >= replica.others_needed(),
         };
+    // A follower that starts later than its leader has lost records, and is fetched again.
     let is_given_up = is_given_up || replica.lacks_first_records();
     let due = if is_given_up { Uuid::DIRECTORY_LOST } else { directories.at(replica.directory())?.id() };
 
-    // A log with records must stay electable if its leader is lost before the first fetch.
+    // A replica that is fetched again stays offline for the controller until its leader has responded to a fetch. But a
+    // log with records must stay electable if its leader is lost before that.
     let is_follower = registration.has_leader() && registration.leader != node;
     let must_wait = replica.awaits_first_fetch() && (is_follower || replica.log().size() == 0);
     (due != known && !must_wait).then_some(due)
@@ -75,10 +81,11 @@ pub async fn report_now(moves: &Moves) {
 
 /// The number of replicas whose directory is not yet reported to the controller.
 pub fn unreported(moves: &Moves) -> usize {
-    let is_told = moves.logs.cluster.image().metadata_version().has_directories();
-    if is_told { misplaced_replicas(moves).len() } else { 0 }
+    let has_directories = moves.logs.cluster.image().metadata_version().has_directories();
+    if has_directories { misplaced_replicas(moves).len() } else { 0 }
 }
 
+/// Sends all due assignments, in requests of up to `MAX_ASSIGNMENTS`. An older metadata version has no directories.
 async fn report(moves: &Moves) -> Result<(), String> {
     if !moves.logs.cluster.image().metadata_version().has_directories() {
         return Ok(());
@@ -103,6 +110,7 @@ async fn report(moves: &Moves) -> Result<(), String> {
 }
 
 /// The replicas whose directory differs from the one in the metadata.
+/// Each entry has the directory id to report, the topic id and the partition number.
 fn misplaced_replicas(moves: &Moves) -> Vec<(Uuid, Uuid, i32)> {
     let image = moves.logs.cluster.image();
     let node = moves.logs.node;
@@ -111,7 +119,8 @@ fn misplaced_replicas(moves: &Moves) -> Vec<(Uuid, Uuid, i32)> {
         let registration = image.topic_by_id(replica.topic_id())?.partitions.get(&replica.number())?;
         Some((assignment_due(directories, node, &replica, registration)?, replica.topic_id(), replica.number()))
     });
-    // The only replica stays the leader, so that consumers get CORRUPT_MESSAGE instead of waiting for one.
+    // These logs were found corrupt at the start, and are not open. They are reported as LOST, except that the only
+    // replica stays the leader, so that consumers get CORRUPT_MESSAGE instead of waiting for one.
     let corrupt = directories.damaged().into_iter().filter_map(|name| {
         let topic = image.topic(&name.topic)?;
         let registration = topic.partitions.get(&name.partition).filter(|partition| partition.replicas.len() > 1)?;
@@ -121,6 +130,7 @@ fn misplaced_replicas(moves: &Moves) -> Vec<(Uuid, Uuid, i32)> {
     open.chain(corrupt).collect()
 }
 
+/// Groups entries of directory id, topic id and partition number as the request needs them.
 fn grouped(assignments: Vec<(Uuid, Uuid, i32)>) -> Vec<DirectoryAssignment> {
     let mut directories: BTreeMap<Uuid, BTreeMap<Uuid, Vec<i32>>> = BTreeMap::new();
     for (directory, topic, partition) in assignments {

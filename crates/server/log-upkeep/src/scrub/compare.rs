@@ -14,7 +14,9 @@ impl Scrubber {
     /// compaction has not removed.
     pub(super) async fn compare_with(&self, node: NodeId, partition: &Partition) -> Result<(), Unavailable> {
         let end = partition.high_watermark();
+        // `own.known` is the offset below which this log has gaps of a known cause, such as compaction.
         let own = self.gap_limits(partition).await.ok_or(Unavailable::Absent)?;
+        // Below `offset`, compaction may have left different gaps in the two logs, so the other one is only verified.
         let mut offset = match partition.log().options().compact {
             true => end,
             false => self.others(partition).known_gaps_on(node).await.max(own.known).min(end),
@@ -25,6 +27,8 @@ impl Scrubber {
             if offset >= end {
                 return Ok(());
             }
+            // From there on, a log without gaps has every record. `false` leaves the records out of the response. A gap
+            // fails the read as corrupt, and is acceptable only if this log has it too.
             offset = match self.others(partition).read_on(node, offset..end, Gaps::Rejected, false).await {
                 Err(Unavailable::Corrupt) => self.compare_gaps(node, partition, offset..end).await?,
                 report => report?.next_offset,
@@ -39,6 +43,7 @@ impl Scrubber {
         partition: &Partition,
         range: Range<Offset>,
     ) -> Result<Offset, Unavailable> {
+        // `true` includes the records, whose offsets show the gaps.
         let report = self.others(partition).read_on(node, range.clone(), Gaps::Allowed, true).await?;
         let mut expected = range.start;
         let mut missing = Vec::new();
@@ -54,6 +59,7 @@ impl Scrubber {
         for mut gap in missing {
             while !gap.is_empty() {
                 gap.start = match self.read(partition, gap.clone(), Gaps::Allowed).await.ok_or(Unavailable::Absent)? {
+                    // This log has a record that the other one lacks.
                     Verified::Intact { records, .. } if !records.is_empty() => return Err(Unavailable::Absent),
                     Verified::Intact { next_offset, .. } | Verified::Corrupt { next_offset, .. } => next_offset,
                 };
@@ -64,6 +70,7 @@ impl Scrubber {
 
     /// Does another replica have a different batch at this offset? A hole that was copied from a corrupt base offset
     /// ends with a batch that belongs to its start.
+    /// A replica that does not respond counts as equal.
     pub(super) async fn differs_at(&self, partition: &Partition, offset: Offset) -> bool {
         let range = offset..offset + 1;
         let Some(Verified::Intact { records, .. }) = self.read(partition, range.clone(), Gaps::Rejected).await else {

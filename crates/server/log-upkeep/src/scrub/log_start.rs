@@ -20,6 +20,8 @@ const QUERY_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const VERIFY_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(scrubber: Arc<Scrubber>) {
+    // A follower goes from `Noticed` to `Confirmed` when its leader keeps the missing records, and then to
+    // `Replaceable` when the leader's log is intact. `confirmed` wakes the second task.
     let confirmed = Notify::new();
     tokio::join!(query_leaders(&scrubber, &confirmed), verify_leaders(&scrubber, &confirmed));
 }
@@ -30,6 +32,7 @@ fn in_state(scrubber: &Scrubber, state: LaterStart) -> Vec<Arc<Partition>> {
     partitions
 }
 
+/// Queries the leader of each follower that has noticed a later start, until the question is settled.
 async fn query_leaders(scrubber: &Scrubber, confirmed: &Notify) {
     let mut backoff = Backoff::constant(QUERY_RETRY_INTERVAL);
     loop {
@@ -49,6 +52,8 @@ async fn query_leaders(scrubber: &Scrubber, confirmed: &Notify) {
 }
 
 /// Returns whether the leader has responded.
+/// The query has this log's start, with the deletion that explains it, so that the leader can delete the same records.
+/// The leader's start in the response decides the follower's next state.
 async fn query_leader(scrubber: &Scrubber, partition: &Partition) -> bool {
     let (leader, epoch) = partition.current_leader();
     let own = partition.explained_log_start();
@@ -63,7 +68,9 @@ async fn query_leader(scrubber: &Scrubber, partition: &Partition) -> bool {
     match leader_start.map(|start| start.offset) {
         // Apache Kafka and earlier versions accept any start.
         None => partition.set_later_start(epoch, Some(LaterStart::Tolerated)),
+        // The leader has deleted the records too, so nothing is missing.
         Some(offset) if offset >= own.offset => partition.set_later_start(epoch, None),
+        // The loss is already confirmed and logged.
         Some(_) if partition.later_start() != Some(LaterStart::Noticed) => {}
         Some(leader_start) => {
             tracing::error!(%partition, log_start = own.offset, leader, leader_start,
@@ -74,6 +81,7 @@ async fn query_leader(scrubber: &Scrubber, partition: &Partition) -> bool {
     true
 }
 
+/// Marks a follower as replaceable, so that it is fetched again, once its leader has verified its committed log.
 async fn verify_leaders(scrubber: &Scrubber, confirmed: &Notify) {
     let mut backoff = Backoff::constant(VERIFY_RETRY_INTERVAL);
     loop {
@@ -86,7 +94,7 @@ async fn verify_leaders(scrubber: &Scrubber, confirmed: &Notify) {
             let (leader, epoch) = partition.current_leader();
             let verified =
                 scrubber.others(&partition).verify_on(leader, 0..partition.high_watermark(), Gaps::Allowed).await;
-            // The missing records may have expired meanwhile.
+            // The missing records may have expired meanwhile, so the leader is queried again.
             let has_responded = tasks::timeout(QUERY_TIMEOUT, query_leader(scrubber, &partition)).await == Some(true);
             if verified.is_ok() && has_responded && partition.later_start() == Some(LaterStart::Confirmed) {
                 partition.set_later_start(epoch, Some(LaterStart::Replaceable));

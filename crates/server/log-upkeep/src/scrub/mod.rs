@@ -72,10 +72,13 @@ impl Scrubber {
         self.tasks.blocking(move || work(&log)).await.ok()?.ok()
     }
 
+    /// Reads the first batches of a range with all checks. `gaps` says whether a gap within the log's limits is
+    /// accepted.
     async fn read(&self, partition: &Partition, range: Range<Offset>, gaps: Gaps) -> Option<Verified> {
         self.with_log(partition, move |log| log.read_verified(range, READ_BYTES, gaps)).await
     }
 
+    /// The offsets below which the log may have gaps: for a known cause, or inherited from a broker that recorded none.
     async fn gap_limits(&self, partition: &Partition) -> Option<GapLimits> {
         let directory = self.logs.directories.at(partition.directory()).cloned();
         self.with_log(partition, move |log| gaps::explained(log, directory.as_deref())).await
@@ -90,6 +93,7 @@ impl Scrubber {
         self.logs.directories.with_metadata().find(|directory| directory.failure().is_none()).cloned()
     }
 
+    /// Reads the scan's position or its list of corrupt segments. It is empty if no directory is online.
     async fn load(&self, file: ScanFile) -> BTreeMap<TopicPartition, Offset> {
         let Some(directory) = self.directory() else { return BTreeMap::new() };
         self.tasks.blocking(move || directory.read_scan_file(file)).await.unwrap_or_default()

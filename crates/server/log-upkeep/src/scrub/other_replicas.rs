@@ -54,10 +54,13 @@ impl OtherReplicas<'_> {
     }
 
     /// Examines a gap below `inherited`, the local log's limit.
+    /// The records below that limit come from a broker that does not record its gaps, so such a gap can be a loss or
+    /// the result of compaction.
     pub async fn examine_gap(self, gap: Range<Offset>, inherited: Offset) -> Finding {
         let nodes = self.nodes();
         for &node in &nodes {
             let known = self.known_gaps_on(node).await.min(inherited);
+            // The log start 0 keeps deleted records from explaining the gap, so only the other replica's limit counts.
             if (GapLimits { known, inherited }).judge(gap.end, 0) == GapVerdict::Explained {
                 return Finding::Explained(known);
             }
@@ -67,6 +70,7 @@ impl OtherReplicas<'_> {
         for node in nodes {
             match self.has_records_on(node, gap.clone()).await {
                 Ok(false) => {}
+                // It has every offset of the gap, so it can repair the loss.
                 Ok(true) if self.verify_on(node, gap.clone(), Gaps::Rejected).await.is_ok() => return Finding::Loss,
                 Ok(true) => doubt = Some(Doubt::HasRecords(node)),
                 Err(Unavailable::Corrupt) => return Finding::Loss,
@@ -80,6 +84,7 @@ impl OtherReplicas<'_> {
     /// Whether another replica has a batch in this range on its disk.
     async fn has_records_on(self, node: NodeId, mut range: Range<Offset>) -> Result<bool, Unavailable> {
         while !range.is_empty() {
+            // `true` includes the records in the response.
             let response = self.query(node, range.clone(), Gaps::Allowed, true).await;
             // Its log ends before the offset, or starts after it. In that case it may still have the rest of the range.
             if response.as_ref().is_ok_and(|report| report.error_code == ErrorCode::OffsetOutOfRange.code()) {
@@ -100,11 +105,14 @@ impl OtherReplicas<'_> {
 
     /// The offset below which another replica has gaps of a known cause; 0 if it does not say.
     pub(super) async fn known_gaps_on(self, node: NodeId) -> Offset {
+        // The empty range reads nothing. Each response has the replica's limits.
         let report = self.query(node, 0..0, Gaps::Allowed, false).await.ok();
         report.and_then(|report| report.gap_limits()).map_or(0, |limits| limits.known)
     }
 
     /// One verified read on another replica.
+    /// It may cover only the start of the range, and `next_offset` says how far it got. With `Gaps::Rejected`, any gap
+    /// fails it as corrupt.
     pub(super) async fn read_on(
         self,
         node: NodeId,
@@ -123,10 +131,12 @@ impl OtherReplicas<'_> {
             if offset >= range.end {
                 return Ok(());
             }
+            // `false` leaves the records out of the response.
             offset = self.read_on(node, offset..range.end, gaps, false).await?.next_offset;
         }
     }
 
+    /// Sends one query to another replica. Only Vltava's brokers support it.
     async fn query(
         self,
         node: NodeId,
@@ -148,6 +158,7 @@ impl OtherReplicas<'_> {
 /// The response to a read from `start`, if the read has succeeded.
 fn checked(response: Result<ReplicaReport, PeerError>, start: Offset) -> Result<ReplicaReport, Unavailable> {
     match response {
+        // A response without progress counts as a failure, so that the callers' loops end.
         Ok(report) if report.error_code == 0 && report.next_offset > start => Ok(report),
         Ok(report) if report.error_code == ErrorCode::CorruptMessage.code() => Err(Unavailable::Corrupt),
         Err(PeerError::Unsupported(_)) => Err(Unavailable::Unsupported),

@@ -25,6 +25,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(15);
 const REST_FACTOR: u32 = 20;
 const MAX_REST: Duration = Duration::from_secs(600);
 
+/// Repairs the corrupt replicas in rounds, as long as the broker runs.
 pub(super) async fn run(scrubber: Arc<Scrubber>) {
     recheck_known(&scrubber).await;
     let found = &scrubber.logs.partitions.activity().corruption;
@@ -36,6 +37,7 @@ pub(super) async fn run(scrubber: Arc<Scrubber>) {
             repair(&scrubber, &partition).await;
         }
         let rest = ((tasks::now() - began) * REST_FACTOR).min(MAX_REST);
+        // The list is saved again, without the segments that this round has repaired.
         if list_and_save(&scrubber).await.is_empty() {
             backoff.reset();
             found.notified().await;
@@ -56,6 +58,7 @@ async fn recheck_known(scrubber: &Scrubber) {
         let Some(partition) = topic.and_then(|topic| topic.partition(name.partition)) else { continue };
         let Some(segment) = partition.log().segment_range(offset) else { continue };
         let Some(mut gaps) = scrubber.gap_limits(&partition).await else { continue };
+        // `check` marks what it finds as corrupt.
         while let Some((next_offset, _)) = scan::check(scrubber, &partition, offset..segment.end, &mut gaps).await {
             offset = next_offset;
         }
@@ -75,6 +78,7 @@ async fn check_inherited_gaps(scrubber: &Scrubber) {
 }
 
 /// The corrupt replicas.
+/// The first corrupt segment of each is also saved, so that a restart checks it again.
 async fn list_and_save(scrubber: &Scrubber) -> Vec<Arc<Partition>> {
     let mut corrupt = scrubber.logs.partitions.all();
     corrupt.retain(|partition| partition.is_damaged());
@@ -86,12 +90,16 @@ async fn list_and_save(scrubber: &Scrubber) -> Vec<Arc<Partition>> {
     corrupt
 }
 
+/// Patches each corrupt segment of a replica. If one stays corrupt, decides whether the replica can be fetched again.
 async fn repair(scrubber: &Scrubber, partition: &Partition) {
+    // `unrepaired` is the strictest rule under which a segment has stayed corrupt. `Gaps::Rejected` counts every gap as
+    // a loss, and is stricter than `Gaps::Allowed`.
     let mut unrepaired = None;
     for (base, found_with) in partition.corrupt_segments() {
         let segment = partition.log().segment_range(base);
         let Some(segment) = segment.filter(|segment| segment.start == base && segment.end > partition.local_start())
         else {
+            // The segment has been deleted or replaced.
             partition.forget_corruption(base);
             continue;
         };
@@ -112,6 +120,7 @@ async fn repair(scrubber: &Scrubber, partition: &Partition) {
                 partition.forget_corruption(base);
             }
             Some(false) => unrepaired = unrepaired.max(Some(found_with)),
+            // The log cannot be changed now, so the next round tries again.
             None => {}
         }
     }
@@ -130,6 +139,8 @@ async fn patch(scrubber: &Scrubber, partition: &Partition, segment: Range<Offset
         offset = match scrubber.read(partition, offset..segment.end, gaps).await? {
             Verified::Intact { next_offset, .. } => next_offset,
             Verified::Corrupt { next_offset, .. } => {
+                // A hole at the segment's end may be followed by a wrong batch in the next segment, which no patch here
+                // can fix.
                 if gaps == Gaps::Rejected
                     && next_offset == segment.end
                     && scrubber.differs_at(partition, next_offset).await
@@ -138,6 +149,8 @@ async fn patch(scrubber: &Scrubber, partition: &Partition, segment: Range<Offset
                 }
                 let range = offset.max(partition.local_start())..next_offset;
                 let mut records = fetch(scrubber, partition, range, gaps, max_bytes).await;
+                // No replica has the range. If only header fields outside the CRC are corrupt, the local batch can be
+                // restored.
                 if records.is_none() {
                     let restore = move |log: &Log| log.restore_header(offset..next_offset, max_bytes);
                     records = scrubber.with_log(partition, restore).await?;
@@ -156,17 +169,21 @@ async fn patch(scrubber: &Scrubber, partition: &Partition, segment: Range<Offset
     }
     match scrubber.with_log(partition, move |log| Ok(log.repair(segment.start, &patches, gaps))).await? {
         Ok(removal) => {
+            // Without a removal, the log was busy or has changed. The old files are deleted once their readers have
+            // finished.
             scrubber.logs.directories.later(removal?);
             Some(true)
         }
         Err(error) => {
             tracing::warn!(%partition, %error, "cannot repair a segment in place");
+            // `Corrupt` means that the patches do not restore the segment. Other errors are worth a retry.
             matches!(error, StorageError::Corrupt { .. }).then_some(false)
         }
     }
 }
 
 /// Collects the batches of a range, each from any replica that has it intact.
+/// Returns `None` if no replica supplies some part, or if the batches exceed `max_bytes`.
 async fn fetch(
     scrubber: &Scrubber,
     partition: &Partition,
@@ -178,6 +195,8 @@ async fn fetch(
     let mut nodes = scrubber.others(partition).nodes();
     'range: while !range.is_empty() {
         for index in 0..nodes.len() {
+            // `true` includes the records. `is_own_history` checks that their leader epochs match this log's, so that
+            // they are the records that it had.
             if let Ok(response) = scrubber.others(partition).read_on(nodes[index], range.clone(), gaps, true).await
                 && records.len() + response.records.len() <= max_bytes
                 && partition.log().is_own_history(&response.records).ok()?
@@ -195,13 +214,16 @@ async fn fetch(
 }
 
 /// Returns whether the log can be discarded and fetched again.
+/// `gaps` is the strictest rule under which an unrepaired segment was found corrupt. `Gaps::Rejected` means a hole.
 async fn can_be_replaced(scrubber: &Scrubber, partition: &Partition, gaps: Gaps) -> bool {
     let Some(registration) = scrubber.logs.registration(partition) else { return false };
     let own = scrubber.logs.node;
+    // The decision is made, and the controller already has the replica as lost.
     if partition.is_replaceable() && registration.directory_of(own) == Some(Uuid::DIRECTORY_LOST) {
         return true;
     }
     let others: Vec<_> = registration.isr.iter().copied().filter(|node| *node != own).collect();
+    // The ISR must be large enough without this replica.
     if others.len() < partition.others_needed() {
         return false;
     }
@@ -214,6 +236,7 @@ async fn can_be_replaced(scrubber: &Scrubber, partition: &Partition, gaps: Gaps)
             continue;
         }
         match check_source(scrubber, partition, node).await {
+            // A planted canary is a deliberate bug that only tests turn on.
             _ if canary::planted("repair-trusts-the-isr") => return true,
             // A broker that cannot verify its log is trusted. The corrupt log is kept as a stray in any case.
             Ok(()) | Err(Unavailable::Unsupported) => has_intact_copy = true,
@@ -228,6 +251,7 @@ async fn can_be_replaced(scrubber: &Scrubber, partition: &Partition, gaps: Gaps)
 /// Checks that another replica has this log's records, and also those in its holes.
 async fn check_source(scrubber: &Scrubber, partition: &Partition, node: NodeId) -> Result<(), Unavailable> {
     scrubber.compare_with(node, partition).await?;
+    // A segment that is corrupt only when gaps are rejected has a hole.
     for (base, _) in partition.corrupt_segments().into_iter().filter(|(_, gaps)| *gaps == Gaps::Rejected) {
         let end =
             partition.log().segment_range(base).map_or(base, |segment| segment.end.min(partition.high_watermark()));

@@ -30,6 +30,7 @@ pub(super) struct Read {
     has_markers: bool,
 }
 
+/// Runs one pass after the other. A rate of 0 turns the scan off.
 pub(super) async fn run(scrubber: Arc<Scrubber>) {
     let bytes_per_second = scrubber.logs.settings.get_long("vltava.log.scan.bytes.per.second") as f64;
     let max_pause = tasks::millis(scrubber.logs.settings.get_long("vltava.log.scan.max.pause.ms"));
@@ -66,6 +67,7 @@ async fn pass(scrubber: &Scrubber, bytes_per_second: f64) -> Duration {
         };
 
         let Some(mut gaps) = scrubber.gap_limits(&partition).await else { continue };
+        // Only a segment with transaction markers has its transaction index checked, once it has been read to its end.
         let mut has_markers = false;
         while let Some((next_offset, read)) = check(scrubber, &partition, offset..end, &mut gaps).await {
             has_markers |= read.has_markers;
@@ -87,12 +89,16 @@ async fn pass(scrubber: &Scrubber, bytes_per_second: f64) -> Duration {
             tasks::sleep(cost).await;
         }
     }
+    // An empty file makes the next pass start from the beginning.
     scrubber.save(ScanFile::Position, BTreeMap::new()).await;
     duration
 }
 
 /// Checks the start of a range. Returns the next offset and what was read, or `None` if nothing is left to read.
 /// `gaps.known` rises over the inherited gaps that need no further comparison in this pass.
+/// Below `gaps.known`, gaps have a known cause such as compaction. From there to `gaps.inherited`, the records come
+/// from a broker that did not record its gaps, so only the other replicas can show whether one is a loss. Corruption
+/// and losses are marked for the repair.
 pub(super) async fn check(
     scrubber: &Scrubber,
     partition: &Partition,
@@ -101,10 +107,12 @@ pub(super) async fn check(
 ) -> Option<(Offset, Read)> {
     let mut range = Some(range.start.max(partition.local_start())..range.end).filter(|range| !range.is_empty())?;
     let is_inherited = (gaps.known..gaps.inherited).contains(&range.start);
+    // The read ends where the rule changes.
     if range.start < gaps.known {
         range.end = range.end.min(gaps.known);
     }
 
+    // Rejecting gaps makes the check stop at an inherited one, so that it can be examined.
     let rule = if is_inherited { Gaps::Rejected } else { Gaps::Allowed };
     let check = |range, rule| scrubber.with_log(partition, move |log| log.check_batches(range, READ_BYTES, rule));
     let Checked { corruption, next_offset, bytes, has_markers } = check(range.clone(), rule).await?;
@@ -134,6 +142,8 @@ pub(super) async fn check(
             return Some((segment.end, Read::default()));
         }
         Finding::Explained(known) => {
+            // The limit is stored, so that later passes skip the comparison. Limits only rise, so 0 leaves `inherited`
+            // as it is.
             scrubber.with_log(partition, move |log| log.allow_gaps(GapLimits { known, inherited: 0 })).await;
             gaps.known = known;
         }

@@ -13,6 +13,7 @@ use crate::kraft::{ActiveController, QueuedCommand};
 impl Driver {
     /// The controller becomes active when everything before its own epoch is committed and applied.
     pub(super) fn activate_if_ready(&mut self) {
+        // The quorum has no epoch to append in once this node resigns or loses the leadership.
         if self.active.is_some() && self.machine.append_epoch().is_none() {
             self.deactivate();
         }
@@ -22,12 +23,15 @@ impl Driver {
         }
         debug_assert!(self.on_disk_end <= self.committed_end, "earlier epochs are applied");
         let mut active = Active::new(epoch, self.parts.controller.clone(), self.committed.clone());
+        // The first command writes the bootstrap records if the log lacks them. No caller waits for its response.
         let activate = Command::Activate(Activate { bootstrap: self.parts.bootstrap.clone() });
         active.decide(activate, None, self.log.end(), self.now());
         self.active = Some(active);
         self.notes.activated();
     }
 
+    /// Ends the controller. Commands whose records are committed get their responses, and the others fail with
+    /// NOT_CONTROLLER.
     pub(super) fn deactivate(&mut self) {
         self.leading = None;
         if let Some(mut active) = self.active.take() {
@@ -35,11 +39,13 @@ impl Driver {
         }
     }
 
+    /// Publishes where the active controller is, for the other tasks of this node.
     pub(super) fn announce_controller(&self) {
         let leader = self.machine.leader_id().filter(|&id| id != self.parts.quorum.local_id());
-        // A blocked observer keeps the leader that it knows. Its heartbeats and fitness reports continue, so the
-        // controller moves only what fitter replicas can take.
+        // A driver is blocked while its disk is full. A blocked observer keeps the leader that it knows. Its heartbeats
+        // and fitness reports continue, so the controller moves only what fitter replicas can take.
         let is_blocked_voter = self.disk.is_blocked && self.machine.is_voter();
+        // The quorum rejects a leader whose log is unrelated to this node's.
         let leader = leader.filter(|_| !is_blocked_voter && !self.machine.rejects_leader());
         let endpoint = self.machine.leader_endpoints().of(&self.parts.quorum.listener);
         self.parts.kraft.active().set(match (&self.active, leader.zip(endpoint)) {
@@ -52,6 +58,7 @@ impl Driver {
         });
     }
 
+    /// Decides the queued commands, the urgent ones first. Ordinary ones are taken only while the round has time.
     pub(super) fn decide_queued(&mut self) {
         let began = self.parts.clock.monotonic();
         for _ in 0..MAX_COMMANDS_PER_ROUND {
@@ -68,6 +75,7 @@ impl Driver {
                 None => break,
             }
         }
+        // A limit has ended the loop, so the next round must start without waiting for a timer.
         self.parts.kraft.0.driver.wake();
     }
 
@@ -78,6 +86,7 @@ impl Driver {
         let Some(active) = &mut self.active else { return };
         status.commands.add(1);
         status.waits.record(now.monotonic.saturating_sub(queued.queued_at).as_micros() as u64);
+        // Only registered brokers are noted, which bounds the table.
         if let Command::BrokerHeartbeat(heartbeat) | Command::HeartbeatWithLogs(heartbeat, _) = &*queued.command
             && active.image().broker(heartbeat.broker_id).is_some()
         {
@@ -86,6 +95,7 @@ impl Driver {
         active.decide(*queued.command, Some(queued.reply), self.log.end(), now);
     }
 
+    /// Runs the controller's timers, such as the end of a broker's session.
     pub(super) fn expire_if_due(&mut self) {
         let now = self.now();
         let is_due = |active: &&mut Active| active.deadline().is_some_and(|deadline| deadline <= now.monotonic);
@@ -93,7 +103,9 @@ impl Driver {
         // This process's broker is alive if this thread is. After a pause of the whole process, it is not fenced.
         let broker_id = self.parts.quorum.local_id();
         let broker_epoch = self.parts.cluster.broker_epoch();
+        // The epoch is negative if this process has no registered broker.
         if broker_epoch >= 0 && active.image().is_active(broker_id) {
+            // `Active::decide` fills in `next_offset`, and `None` below means that no caller waits for the response.
             let heartbeat = BrokerHeartbeat {
                 broker_id,
                 broker_epoch,
@@ -110,6 +122,7 @@ impl Driver {
     }
 
     /// Appends what the controller has decided.
+    /// An error means that the log has failed and the node must stop.
     pub(super) fn write(&mut self) -> Result<(), String> {
         let now = self.now();
         let can_resign = !self.is_sole_voter();
@@ -121,7 +134,7 @@ impl Driver {
         }
 
         let base = self.log.end();
-        let size = self.log.size();
+        let size_before = self.log.size();
         let end_offset = match self.log.append_records(&drafts, epoch, now.wall_ms) {
             Ok(end_offset) => end_offset,
             Err(AppendFailure::Broken(reason)) => return Err(reason),
@@ -130,6 +143,7 @@ impl Driver {
                 self.deactivate();
                 return self.disk_is_full();
             }
+            // A sole voter has no successor. It stays active, and forgets the decisions that it could not write.
             Err(AppendFailure::Full(_)) => {
                 tracing::warn!(
                     "the disk of the metadata log is full: metadata changes are rejected until disk space is freed"
@@ -144,7 +158,7 @@ impl Driver {
             }
         };
 
-        self.since_snapshot += self.log.size().saturating_sub(size);
+        self.since_snapshot += self.log.size().saturating_sub(size_before);
         self.parts.kraft.status().records.add((end_offset - base) as u64);
         self.notes.wrote(end_offset, now);
         self.uncommitted.extend((base..).zip(drafts.into_iter().flatten().map(|(record, _)| record)));

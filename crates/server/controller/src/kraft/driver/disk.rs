@@ -64,7 +64,9 @@ impl DiskState {
 }
 
 /// The caller must have called `begin_write(Write::Log)`.
+/// Fsyncs the log, and returns `done`, the input that reports this to the quorum.
 fn fsync(log: &MetadataLog, kraft: &Kraft, done: Input) -> Result<Input, String> {
+    // A planted canary is a deliberate bug that only tests turn on.
     if !types::canary::planted("metadata-not-synced") {
         log.sync()?;
     }
@@ -73,6 +75,7 @@ fn fsync(log: &MetadataLog, kraft: &Kraft, done: Input) -> Result<Input, String>
 }
 
 impl Kraft {
+    /// Starts the clock for a write, so that a slow one can be reported while it is still in progress.
     fn begin_write(&self, write: Write) {
         self.0.slow_fsyncs.begin(write, self.0.clock.monotonic());
     }
@@ -88,16 +91,19 @@ impl Driver {
     }
 
     /// Carries out `Output::Sync`. A sole voter has no election to lose, so it saves the thread switch.
+    /// Returns the input that reports the fsync if it is complete, and `None` if the worker will do it.
     pub(super) fn sync(&mut self, end_offset: Offset, epoch: LeaderEpoch) -> Result<Option<Input>, String> {
         let done = Input::LogSynced { end_offset, epoch };
         if self.is_sole_voter() {
             self.parts.kraft.begin_write(Write::Log);
             return fsync(&self.log, &self.parts.kraft, done).map(Some);
         }
+        // A later request replaces one that still waits, because one fsync covers both.
         self.disk.next_fsync = Some(done);
         self.start_fsync().map(|()| None)
     }
 
+    /// Hands the waiting fsync to the worker, unless that is busy.
     fn start_fsync(&mut self) -> Result<(), String> {
         let is_idle = self.disk.fsyncs.busy_since().is_none();
         let Some(done) = self.disk.next_fsync.take_if(|_| is_idle) else { return Ok(()) };
@@ -121,6 +127,7 @@ impl Driver {
     }
 
     /// Runs a durable write on the driver's thread. Its time counts against no other node.
+    /// The state machine learns the duration, so that it does not take the pause for the silence of its peers.
     pub(super) fn write_blocking<E>(&mut self, write: impl FnOnce(&MetadataLog) -> Result<(), E>) -> Result<(), E> {
         let began = self.parts.clock.monotonic();
         // A write to a full disk is repeated, and must not extend the timers each time.
@@ -137,6 +144,7 @@ impl Driver {
 
     /// When [`Driver::poll_disk`] has work.
     pub(super) fn disk_deadline(&self) -> Option<Duration> {
+        // A hang that is already reported needs no timer.
         self.disk.retry_at.or(self.fsync_deadline().filter(|_| self.disk.is_writable))
     }
 
@@ -145,6 +153,7 @@ impl Driver {
         let now = self.parts.clock.monotonic();
         if self.disk.retry_at.is_some_and(|at| at <= now) {
             self.disk.retry_at = (!self.log.has_free_space()).then_some(now + RETRY_INTERVAL);
+            // Without new outputs, this retries those that the full disk has held up.
             self.carry_out(Vec::new())?;
         }
         if let Some(done) = self.disk.fsyncs.take_result() {
@@ -165,6 +174,7 @@ impl Driver {
         self.report_writable()
     }
 
+    /// Tells the operator and the quorum when the disk stops or starts being writable.
     fn report_writable(&mut self) -> Result<(), String> {
         let hangs = self.fsync_deadline().is_some_and(|deadline| deadline <= self.parts.clock.monotonic());
         let problem = match self.disk.retry_at {
@@ -186,6 +196,7 @@ impl Driver {
         self.input(Input::Writable(self.disk.is_writable))
     }
 
+    /// Stores the log's origin and completeness if they have changed. The quorum needs both after a restart.
     pub(super) fn store_identity(&mut self) -> Result<(), AppendFailure> {
         let identity = self.machine.log_identity();
         if identity != self.disk.stored_identity {
@@ -195,6 +206,8 @@ impl Driver {
         Ok(())
     }
 
+    /// Stores how far the log is committed, if that has changed, so that the quorum can recognize an unrelated log
+    /// after a restart.
     pub(super) fn store_committed(&mut self) {
         if let Some(end) = self.machine.committed_position().filter(|_| !self.is_sole_voter())
             && self.disk.stored_committed.replace(end) != Some(end)
@@ -203,12 +216,17 @@ impl Driver {
         }
     }
 
+    /// Starts writing a snapshot of the committed image on a worker, once enough bytes have been appended since the
+    /// last.
     pub(super) fn snapshot_if_due(&mut self) -> Result<(), String> {
+        // A snapshot must not end inside a metadata transaction.
         let is_due = self.since_snapshot >= self.parts.snapshot_bytes && !self.committed.in_transaction();
         if !is_due || self.disk.snapshots.busy_since().is_some() {
             return Ok(());
         }
+        // There is no point to snapshot if a snapshot already ends there.
         let Some(point) = self.machine.snapshot_point(self.committed_end) else { return Ok(()) };
+        // Only a dynamic quorum has its voters in the log, and so in snapshots.
         let quorum = point.voters.map_or_else(Vec::new, |voters| {
             vec![ControlRecord::KRaftVersion(point.kraft_version), ControlRecord::Voters(voters)]
         });
@@ -218,6 +236,7 @@ impl Driver {
         let log = self.log.clone();
         let image = self.committed.published().clone();
         self.disk.snapshots.start(now.monotonic, move || {
+            // The records are streamed from the image, so that they need not be in memory together.
             let checkpoint = MetadataSnapshot { quorum, records: Vec::new(), last_contained_ms: now.wall_ms };
             log.sync()?;
             log.write_snapshot(
@@ -230,6 +249,7 @@ impl Driver {
         })
     }
 
+    /// Takes the worker's result: trims the log, and reports the snapshot and the new log start offset to the quorum.
     fn finish_snapshot(&mut self, written: Result<SnapshotInfo, String>) -> Result<(), String> {
         if let Ok(facts) = &written
             && (self.disk.is_blocked || self.machine.snapshot_point(facts.id.end_offset).is_none())
@@ -239,7 +259,7 @@ impl Driver {
             return Ok(());
         }
         let stored = written.and_then(|facts| {
-            // The first batch, which shows the origin, may be deleted now.
+            // The first batch, which shows the origin, may be deleted now, so the origin must be in its file first.
             self.store_identity()?;
             Ok((facts, self.log.trim_to(facts.id, self.parts.keep_bytes)?))
         });

@@ -27,6 +27,7 @@ impl<L: Hosted> Host<L> {
             Ok(replayed) => replayed,
             Err(error) => {
                 let mut state = self.lock_state();
+                // There is no retry if the coordinator was unloaded or has lost the leadership meanwhile.
                 if matches!(state.phase, Phase::Loading) && self.epoch().is_some() {
                     *self.health.lock() = Health::Loading(began, Some(error));
                     self.resume_later(&mut state);
@@ -38,6 +39,7 @@ impl<L: Hosted> Host<L> {
         let took = self.clock.monotonic().saturating_sub(began);
         self.counted.loads.record(took.as_micros() as u64);
         let mut state = self.lock_state();
+        // The coordinator may have been unloaded during the replay.
         if matches!(state.phase, Phase::Loading) {
             state.uncommitted = uncommitted;
             *self.health.lock() = Health::Working;
@@ -47,17 +49,22 @@ impl<L: Hosted> Host<L> {
     }
 
     /// Activates the ledger, and first runs the commands that were buffered meanwhile.
+    /// The ledger is the replicated state. `resume` builds the soft state, which exists only in memory.
     pub(super) fn begin(self: &Arc<Host<L>>, mut state: MutexGuard<'_, State<L>>, ledger: L) {
         let soft = ledger.resume(state.options.clone(), &self.world, &self.counted.rejections, self.now());
         state.phase = Phase::Ready(Box::new((ledger, soft)));
+        // This wakes the timer task for the deadlines of the new state.
         self.arm(&mut state);
-        let told = std::mem::take(&mut state.pending_commands);
+        let pending_commands = std::mem::take(&mut state.pending_commands);
         drop(state);
-        for command in told {
+        for command in pending_commands {
             self.tell(command);
         }
     }
 
+    /// Rebuilds the ledger, and returns it with the parts of its state whose records are not committed yet. A ledger
+    /// with snapshots may need only the end of its log, so the replay tries `REPLAY_TAIL` records first, and eight
+    /// times as many after each incomplete result.
     pub(super) fn replay(&self) -> Result<(L, Uncommitted), String> {
         let start = self.partition.log_start();
         let end = self.partition.log_end();
@@ -72,6 +79,7 @@ impl<L: Hosted> Host<L> {
         }
     }
 
+    /// Applies the records from `offset` to the log's end to an empty ledger.
     fn replay_from(&self, mut offset: Offset) -> Result<(L, Uncommitted), String> {
         let mut uncommitted = Uncommitted::default();
         let committed = self.safe_end();
@@ -79,6 +87,7 @@ impl<L: Hosted> Host<L> {
         let end = self.partition.log_end();
 
         while offset < end {
+            // `read_own` reads the coordinator's own partition.
             let slice = self.partition.read_own(offset, LOAD_CHUNK).map_err(|code| code.to_string())?;
             let Some(slice) = slice else { break };
             let bytes = slice.read().map_err(|error| error.to_string())?;
@@ -97,6 +106,7 @@ impl<L: Hosted> Host<L> {
                     for record in records.iter() {
                         ledger.apply(record);
                     }
+                    // Responses that depend on these records must wait until they are committed.
                     if next > committed {
                         for record in records.iter() {
                             uncommitted.wrote(L::writes(record), next);

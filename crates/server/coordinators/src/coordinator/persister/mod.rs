@@ -99,17 +99,22 @@ impl Persister {
     }
 
     /// Runs an operation that another broker has sent.
+    /// `order` is set if the operation comes from a group coordinator. It is that coordinator's log position, by which
+    /// the share coordinator fences a delayed initialization or deletion.
     pub async fn serve(&self, key: ShareKey, operation: Operation, order: Option<OrderId>) -> StateResult {
-        let place = coordinator_of(&self.cluster.image(), &key.to_string());
-        self.ask_here(place.ok_or(ErrorCode::CoordinatorNotAvailable)?.0, key, operation, order).await
+        let coordinator = coordinator_of(&self.cluster.image(), &key.to_string());
+        self.ask_here(coordinator.ok_or(ErrorCode::CoordinatorNotAvailable)?.0, key, operation, order).await
     }
 
     /// Carries out a group's order in the background, and reports the result to the group.
+    /// An order asks to initialize or delete the state of some share partitions.
     pub(super) fn accept(self: &Arc<Self>, host: Arc<Host<GroupCoordinator>>, order: Arc<StateOrder>) {
         let persister = self.clone();
         self.background.spawn(async move {
             let epoch = host.partition().as_leader(|leader| leader.epoch()).unwrap_or(NO_EPOCH);
+            // The group's log position lets the share coordinators fence this order if it arrives after a later one.
             let id = Some(OrderId(epoch, host.partition().high_watermark()));
+            // The retries end when the group has replaced the order, or its coordinator is unloaded.
             let is_wanted = || host.look(|_, soft| soft.awaits(&order));
             let results = persister.call_all(&operations_of(&order), id, &is_wanted).await;
             let failures: StateFailures = order
@@ -141,6 +146,9 @@ impl Persister {
         results
     }
 
+    /// Runs an operation at the key's coordinator, and retries until `deadline` or until `is_wanted` returns false.
+    /// `order` identifies the group's order that the operation belongs to. A direct call has none, and is always
+    /// wanted.
     async fn call_until(
         &self,
         key: &ShareKey,
@@ -149,6 +157,7 @@ impl Persister {
         deadline: Instant,
         is_wanted: &(dyn Fn() -> bool + Sync),
     ) -> StateResult {
+        // Without the state topic there is nothing to summarize or delete.
         if matches!(operation, Operation::Summary | Operation::Delete)
             && self.cluster.image().topic(SHARE_GROUP_STATE).is_none()
         {
@@ -158,10 +167,10 @@ impl Persister {
         let name = key.to_string();
         let mut backoff = Backoff::new(FIRST_BACKOFF, MAX_BACKOFF);
         while is_wanted() {
-            let place = coordinator_of(&self.cluster.image(), &name);
-            let moved = || self.cluster.wait_for(|image| coordinator_of(image, &name) != place);
+            let coordinator = coordinator_of(&self.cluster.image(), &name);
+            let moved = || self.cluster.wait_for(|image| coordinator_of(image, &name) != coordinator);
             let began = self.coordinators.clock.monotonic();
-            let result = match place {
+            let result = match coordinator {
                 Some((number, leader)) if leader == self.node => {
                     self.ask_here(number, key.clone(), operation.clone(), order).await
                 }
@@ -171,6 +180,7 @@ impl Persister {
                     () = moved() => Err(ErrorCode::NotCoordinator),
                     () = tasks::sleep(TIMEOUT) => Err(ErrorCode::RequestTimedOut),
                 },
+                // The state topic or its partition is not in the metadata yet.
                 None => Err(ErrorCode::CoordinatorNotAvailable),
             };
 
@@ -180,6 +190,7 @@ impl Persister {
                 Err(code) if self.is_retriable(key, code) => {}
                 result => return result,
             }
+            // The backoff ends early if the coordinator moves.
             if tasks::timeout(backoff.next_delay(self.brokers.random.next_u64()), moved()).await.is_some() {
                 backoff.reset();
             }
@@ -187,6 +198,7 @@ impl Persister {
         Err(ErrorCode::CoordinatorNotAvailable)
     }
 
+    /// Tracks the runs of failures that `conditions` reports. A success ends a run.
     fn note_attempt(&self, key: &ShareKey, operation: &Operation, began: Duration, error: Option<ErrorCode>) {
         let (action, lasts) = match operation {
             // A summary succeeds while writes fail, and its caller gets the error.
@@ -202,12 +214,14 @@ impl Persister {
         }
         let key = &(key.clone(), action);
         match error {
+            // A fenced caller has been replaced, which is no failure of the coordinator.
             None | Some(ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch) => drop(all.remove(key)),
             Some(code) if all.len() < MAX_PER_NAME || all.contains_key(key) => {
                 let cause = format!("{action} its state fails with {code}");
                 let failing = Failing::after(all.get(key), began, self.coordinators.clock.monotonic(), lasts, cause);
                 all.insert(key.clone(), failing);
             }
+            // The table is full, so this failure is not tracked.
             Some(_) => {}
         }
     }
@@ -227,13 +241,16 @@ impl Persister {
 
     fn is_retriable(&self, key: &ShareKey, code: ErrorCode) -> bool {
         match code {
+            // A newer leader or a newer state has replaced the caller's, so a retry cannot succeed.
             ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch => false,
-            // The coordinator's metadata can be behind this broker's.
+            // The coordinator's metadata can be behind this broker's, so this is retried while the partition exists
+            // here.
             ErrorCode::UnknownTopicOrPartition => self.coordinators.world.has_partition(key.topic_id, key.partition),
             _ => code.is_retriable(),
         }
     }
 
+    /// Runs an operation on this broker's coordinator for partition `number` of the state topic.
     async fn ask_here(&self, number: i32, key: ShareKey, operation: Operation, order: Option<OrderId>) -> StateResult {
         let command = match order {
             Some(id) => Command::Ordered(key, operation, id),
@@ -252,6 +269,7 @@ fn coordinator_of(image: &ClusterImage, key: &str) -> Option<(i32, NodeId)> {
     Some((number, image.leader_of(SHARE_GROUP_STATE, number)?))
 }
 
+/// One operation for each share partition of the order, in the order of `order.changes`.
 fn operations_of(order: &StateOrder) -> Vec<(ShareKey, Operation)> {
     let operations = order.changes.iter().map(|(&(topic_id, partition), change)| {
         let operation = match *change {

@@ -10,6 +10,8 @@ use wire::{
     write_share_group_state_request as write,
 };
 
+/// Returns the stored state for a read or a summary, and an empty one for the other operations. `order` is the group
+/// coordinator's log position, by which the share coordinator fences a delayed initialization or deletion.
 pub(super) async fn ask(
     brokers: &BrokerClient,
     leader: NodeId,
@@ -47,6 +49,8 @@ pub(super) async fn ask(
             state.state_epoch = stored.state_epoch;
             state.leader_epoch = *leader_epoch;
             state.start_offset = stored.start_offset;
+            // Vltava's tagged fields add the log's epoch, to detect a truncation, and the count of records that were
+            // deleted before the group finished them.
             state.log_epoch = stored.share_log_epoch().and_then(LogEpoch::from_field);
             state.deleted = stored.share_deleted_records().map(DeletedRecords::from_field);
             state.batches = decode_batches!(stored.state_batches).ok_or(ErrorCode::UnknownServerError)?;

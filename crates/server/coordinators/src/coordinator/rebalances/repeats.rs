@@ -44,6 +44,8 @@ impl Streak {
         }
     }
 
+    /// Whether the group has been calm for long enough: three times the mean gap between its rounds, within the bounds.
+    /// A streak that is too short to show its pace gets the longest time.
     fn is_over(self, now: Duration) -> bool {
         let calm = match self.rounds {
             0 => return true,
@@ -67,6 +69,7 @@ enum Cause {
 }
 
 /// The report about a group that keeps rebalancing. `entries` are its rebalances, newest first.
+/// Returns `None` if the group is not in such a streak.
 pub(super) fn report(entries: &[&Entry], now: Duration) -> Option<Value> {
     let streak = entries.first()?.streak;
     if streak.rounds < MIN_ROUNDS || streak.is_over(now) {
@@ -77,7 +80,7 @@ pub(super) fn report(entries: &[&Entry], now: Duration) -> Option<Value> {
     for (index, entry) in entries.iter().enumerate().filter(|(_, entry)| entry.at >= streak.first_at) {
         causes.extend(cause_of(entries, index).map(|cause| (cause, *entry)));
     }
-    // The most frequent cause, with its latest rebalance.
+    // The most frequent cause, with its latest rebalance: `max_by_key` takes the last of equal elements.
     let frequency = |cause: Cause| causes.iter().filter(|(other, _)| *other == cause).count();
     let &(cause, entry) = causes.iter().rev().max_by_key(|(cause, _)| frequency(*cause))?;
 
@@ -88,6 +91,7 @@ pub(super) fn report(entries: &[&Entry], now: Duration) -> Option<Value> {
     }))
 }
 
+/// The likely cause of the rebalance at `index`; `None` for a join and its follow-up. `entries` are newest first.
 fn cause_of(entries: &[&Entry], index: usize) -> Option<Cause> {
     Some(match entries[index].reason {
         RebalanceReason::Joined => return None,
@@ -96,9 +100,11 @@ fn cause_of(entries: &[&Entry], index: usize) -> Option<Cause> {
         RebalanceReason::TimedOut(Timeout::Session) => Cause::SessionTimeout,
         RebalanceReason::TimedOut(_) => Cause::RebalanceTimeout,
         RebalanceReason::SubscriptionChanged => {
+            // With a cooperative assignor, the members rejoin once more after a join.
             let is_follow_up = entries.get(index + 1).is_some_and(|entry| entry.reason == RebalanceReason::Joined);
             return (!is_follow_up).then_some(Cause::Subscription);
         }
+        // The leader of a classic group rejoins without a change when the topic metadata changes.
         RebalanceReason::TopicsChanged | RebalanceReason::LeaderRejoined => Cause::Topics,
         RebalanceReason::StaticMemberReplaced => Cause::StaticMember,
         RebalanceReason::TooManyMembers | RebalanceReason::AssignmentTooLarge | RebalanceReason::StandbysChanged => {
@@ -107,6 +113,8 @@ fn cause_of(entries: &[&Entry], index: usize) -> Option<Cause> {
     })
 }
 
+/// Whether the member left because it exceeded `max.poll.interval.ms`. `entries` are newest first.
+///
 /// Java's classic consumer says so in LeaveGroup. librdkafka and the consumer protocol give no reason, but then the
 /// member has stayed for at least the interval, and the same client comes back.
 fn has_exceeded_poll_interval(entries: &[&Entry], index: usize) -> bool {
@@ -123,12 +131,14 @@ fn has_exceeded_poll_interval(entries: &[&Entry], index: usize) -> bool {
 
     // A member of the consumer protocol keeps its id as long as its process runs. A classic member gets a new one.
     let has_rejoined = entries[..index].iter().any(|entry| is_its_join(&entry));
+    // So a classic member is recognized by its client: that has left another time, at least an interval apart.
     let is_repetition = |entry: &&Entry| {
         entry.reason == left.reason && entry.client == left.client && entry.at.abs_diff(left.at) >= interval
     };
     has_stayed && (has_rejoined || entries.iter().any(is_repetition))
 }
 
+/// The member's `max.poll.interval.ms`, which clients send as their rebalance timeout.
 fn poll_interval(entry: &Entry) -> Option<Duration> {
     let ms = u64::try_from(entry.client.as_ref()?.rebalance_timeout_ms?).ok()?;
     (ms > 0).then(|| Duration::from_millis(ms))

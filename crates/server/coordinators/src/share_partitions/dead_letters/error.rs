@@ -79,7 +79,9 @@ impl DeadLetterError {
     }
 
     /// `other` is a topic name to suggest.
+    /// A condition is a problem that `vltava cluster health` shows. `with` fills a placeholder in its remedy.
     pub(super) fn condition(&self, other: &str) -> Condition {
+        // `setting` is the topic config that would make the topic accept the letters.
         let rejected = |setting: &str| DEAD_LETTERS_REJECTED.because(self).with("setting", setting);
         match self {
             Self::Unset | Self::Name(_) | Self::ReadOnly | Self::Collision(_) => {

@@ -45,15 +45,18 @@ pub(super) struct Letters {
 }
 
 impl Form {
+    /// With `copies`, a letter holds the key and the value of its record.
     pub(super) fn new(copies: bool, may_loop: bool, max_letters: usize) -> Form {
         Form { copies, may_loop, max_letters, is_too_large: false, has_timestamps: true }
     }
 
+    /// Whether the failed records must be read from the log: to copy them, or to detect a loop.
     pub(super) fn reads(&self) -> bool {
         self.copies || self.may_loop
     }
 
     /// Changes the form after the topic has rejected these letters. Returns false if no form can help.
+    /// A batch that is too large is halved, and a single letter then loses its copy.
     pub(super) fn simplify(&mut self, code: ErrorCode, rejected: &Letters) -> bool {
         let is_too_large = matches!(code, ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge);
         if is_too_large && rejected.handled > 1 {
@@ -71,6 +74,7 @@ impl Form {
     }
 }
 
+/// The last header of this name, if its value is text.
 fn header<'r>(record: &'r Record, name: &str) -> Option<&'r str> {
     let found = record.headers.iter().rfind(|header| header.key[..] == *name.as_bytes())?;
     str::from_utf8(found.value.as_deref()?).ok()
@@ -84,11 +88,13 @@ fn schema_header(record: &Record, part: RecordPart) -> Option<(&[u8], Option<&[u
 
 /// The dead letter topics that a record of `topic` has been in, if it is a dead letter.
 fn path_of(record: &Record, topic: &str) -> Option<String> {
+    // Only a dead letter has this header.
     header(record, GROUP_HEADER)?;
     let earlier = header(record, PATH_HEADER).filter(|path| path.len() <= MAX_PATH_BYTES);
     Some(earlier.map_or_else(|| topic.to_owned(), |earlier| format!("{earlier},{topic}")))
 }
 
+/// Whether a letter with this path would return to a topic that it has been in, or has passed through too many.
 fn is_loop(path: &str, target: &str) -> bool {
     path.split(',').any(|topic| topic == target) || path.split(',').count() >= MAX_PATH_TOPICS
 }
@@ -111,12 +117,14 @@ impl LedPartition {
             let original = match form.reads().then(|| originals.find(letter.offset)).transpose() {
                 // The record is read only to detect a loop, which the next letter shows as well.
                 Err(_) if !form.copies => None,
+                // The letters so far are written, and the error comes up again at the start of the next batch.
                 Err(_) if handled > 0 => break,
                 found => found?,
             };
             let record = if let Some(Original::Found(record)) = &original { Some(record) } else { None };
             let path = record.filter(|_| form.may_loop).and_then(|record| path_of(record, topic));
-            // The record is a dead letter already, and stays in its topic.
+            // The record is a dead letter already, and another letter would loop. It is done without one, and stays in
+            // its topic.
             if path.as_ref().is_some_and(|path| is_loop(path, &target.name)) {
                 handled += 1;
                 continue;
@@ -132,7 +140,7 @@ impl LedPartition {
                 (GROUP_HEADER, self.key.group.as_str()),
                 ("__dlq.errors.delivery.count", count.as_str()),
                 ("__dlq.errors.message", letter.cause.message()),
-                // A recreated topic and an unclean leader reuse offsets.
+                // A recreated topic and an unclean leader reuse offsets, so these two identify the record.
                 ("vltava.dlq.topic.id", topic_id.as_str()),
                 ("vltava.dlq.leader.epoch", epoch.as_str()),
             ];
@@ -141,6 +149,7 @@ impl LedPartition {
             let mut key = None;
             let mut value = None;
             let mut schema_headers = Vec::new();
+            // A letter that should have a copy but has none says why in a header.
             match original.as_ref().filter(|_| form.copies) {
                 None => {}
                 Some(Original::Deleted) => headers.push(("vltava.dlq.missing", "true")),
@@ -165,6 +174,7 @@ impl LedPartition {
                 // Compaction must keep the letter, so it has a key of its own and is no tombstone.
                 unique_key = format!("{}:{offset}:{epoch}", self.key);
                 headers.push(("vltava.dlq.placeholder", if value.is_some() { "key" } else { "key,value" }));
+                // The record's own key moves into a header.
                 copied_key = key.replace(unique_key.as_bytes());
                 value = value.or(Some(&[]));
             }
@@ -173,6 +183,7 @@ impl LedPartition {
             let headers = headers.chain(copied_key.map(|key| (KEY_HEADER.as_bytes(), Some(key))));
             let headers = headers.chain(schema_headers);
             let size = builder.size() + builder.size_of_record(timestamp, key, value, headers.clone());
+            // The first letter is always taken, so that a letter that is too large shows as such.
             if size > target.max_bytes.min(MAX_BATCH_BYTES) && !builder.is_empty() {
                 break;
             }

@@ -34,9 +34,12 @@ const NEW_TOPIC_CONFIGS: [(&str, &str); 2] =
     [("errors.deadletterqueue.group.enable", "true"), ("message.timestamp.type", "LogAppendTime")];
 
 impl LedPartition {
+    /// Writes the letters that are due, as long as the share partition is loaded. `archiver` is notified when there are
+    /// new ones.
     pub(super) async fn write_dead_letters(&self) -> Infallible {
         let conditions = &self.shares.parts.client.conditions;
         let mut retry = conditions.retry(Backoff::new(MIN_BACKOFF, MAX_BACKOFF));
+        // This holds a health condition during each first attempt, so that a write that never returns is reported too.
         let hanging = conditions.raiser();
         let mut topic = Str::EMPTY;
 
@@ -50,6 +53,7 @@ impl LedPartition {
             let due: Option<Vec<_>> =
                 self.state.lock().machine.as_ref().map(|machine| machine.dead_letters().take(MAX_LETTERS).collect());
             let Some(due) = due.filter(|due| !due.is_empty()) else {
+                // No letter is left, so the window of in-flight records waits for new ones again.
                 self.change(|machine, _| machine.set_letters_stalled(false));
                 retry.succeeded();
                 self.archiver.notified().await;
@@ -63,6 +67,7 @@ impl LedPartition {
             match Box::pin(self.write_batch(&topic, config.copies_records, &due)).await {
                 Ok(letters) => {
                     self.shares.metrics.count_dead_letters(&self.key.group, Some(letters.written));
+                    // The records that were handled without a letter would have looped between dead letter topics.
                     if letters.written < letters.handled {
                         self.note_loop(&topic);
                     }
@@ -72,8 +77,12 @@ impl LedPartition {
                 }
                 Err(error) => {
                     let condition = self.about(error.condition(&self.other_topic(&topic))).with("target", &topic);
+                    // `lasting` announces the condition at once, and `passing` only if the failures continue. Both
+                    // return the backoff.
                     let delay = if error.is_lasting() { retry.lasting(condition) } else { retry.passing(condition) };
                     hanging.clear();
+                    // A download from the object store is progress, so it is polled quickly and does not count as a
+                    // failure.
                     let is_download = matches!(error, DeadLetterError::Downloading);
                     if !is_download {
                         self.note_failure();
@@ -93,15 +102,17 @@ impl LedPartition {
         self.change_locked(state, |machine, _| machine.archive(letters));
     }
 
+    /// Counts a failed write, and lets the window of in-flight records move on without the letters.
     fn note_failure(&self) {
         self.shares.metrics.count_dead_letters(&self.key.group, None);
         self.change(|machine, _| machine.set_letters_stalled(true));
-        // This ends the retries if the group was deleted.
+        // The driver reads the stored state again. This ends the retries if the group was deleted.
         self.state.lock().reads_requested += 1;
         self.writer.notify_one();
     }
 
-    /// The broker keeps this, because the share partition is unloaded when its last worker leaves.
+    /// Reports for a while that the group's letters would loop. The broker keeps this, because the share partition is
+    /// unloaded when its last worker leaves.
     fn note_loop(&self, topic: &Str) {
         let condition = DEAD_LETTER_LOOP.because(DEAD_LETTER_LOOP.usual_cause).group(&self.key.group);
         let condition = condition.with("target", topic).with("other", self.other_topic(topic));
@@ -113,12 +124,18 @@ impl LedPartition {
     }
 
     /// Writes the first of these letters.
+    /// It creates the topic if necessary, and simplifies the batch until the topic accepts it.
     async fn write_batch(&self, topic: &Str, copies: bool, due: &[DeadLetter]) -> Result<Letters, DeadLetterError> {
         let parts = &self.shares.parts;
         if parts.target(topic, self.key.partition)?.is_none() {
-            let own = |key: &str| parts.settings.explicit(key).map_or(-1, |_| parts.settings.get_int(key));
-            let replicas = own("default.replication.factor") as i16;
-            let created = parts.client.create_topic(topic, own("num.partitions"), replicas, &NEW_TOPIC_CONFIGS).await;
+            // The broker's setting applies only if it is set explicitly. With -1, the controller's default applies.
+            let explicit_or_default =
+                |key: &str| parts.settings.explicit(key).map_or(-1, |_| parts.settings.get_int(key));
+            let replicas = explicit_or_default("default.replication.factor") as i16;
+            let created = parts
+                .client
+                .create_topic(topic, explicit_or_default("num.partitions"), replicas, &NEW_TOPIC_CONFIGS)
+                .await;
             created.map_err(DeadLetterError::Create)?;
         }
         let target = parts.target(topic, self.key.partition)?.ok_or(DeadLetterError::NoTopic)?;
@@ -127,8 +144,10 @@ impl LedPartition {
         loop {
             let build = || self.build(due, &form, &target);
             // Reading the records needs the disk, and decompresses.
+            // `run_large` runs only one such job at a time on the broker, which bounds the memory.
             let letters = if form.reads() { tasks::block_in_place(|| parts.work.run_large(build)) } else { build() }?;
             let result = match &letters.batch {
+                // Every letter would loop, so there is nothing to write. The offset is not used.
                 None => Ok(0),
                 // Another broker would close the connection after a very large request.
                 Some(batch) if batch.len() > target.max_bytes => Err(ErrorCode::MessageTooLarge),
@@ -136,6 +155,7 @@ impl LedPartition {
             };
             match result {
                 Ok(_) => return Ok(letters),
+                // The next iteration builds the batch in the simpler form.
                 Err(code) if form.simplify(code, &letters) => {}
                 Err(ErrorCode::MessageTooLarge) => return Err(DeadLetterError::TooLarge(target.max_bytes)),
                 Err(code) => return Err(DeadLetterError::of_write(code, target.validation_key)),

@@ -34,12 +34,14 @@ impl<'p> Originals<'p> {
         Originals { partition, end: 0, records: None }
     }
 
+    /// The record at this offset. Each call must ask for a higher offset than the one before.
     pub(super) fn find(&mut self, offset: Offset) -> Result<Original, DeadLetterError> {
         if offset >= self.end && !self.read(offset)? {
             return Ok(Original::Deleted);
         }
         let Some(records) = &mut self.records else { return Ok(Original::Unreadable) };
         while records.next_if(|next| next.as_ref().is_ok_and(|record| record.offset < offset)).is_some() {}
+        // The next item is taken unless it is a later record, which means that compaction has removed this one.
         Ok(match records.next_if(|next| !next.as_ref().is_ok_and(|record| record.offset > offset)) {
             Some(Ok(record)) => Original::Found(record),
             None => Original::Deleted,
@@ -58,18 +60,22 @@ impl<'p> Originals<'p> {
             return Ok(false);
         }
 
+        // A limit of one byte, with "at least one batch", reads exactly one batch.
         let read = scan::read(partition, offset, 1, true, Isolation::Uncommitted).map_err(failed)?;
         if offset >= read.high_watermark {
             // A new leader's high watermark can lag.
             return Err(failed(ErrorCode::OffsetNotAvailable));
         }
+        // The offset is only in the object store, and its download has not finished.
         if read.data.is_none() && partition.is_remote(offset) {
             return Err(DeadLetterError::Downloading);
         }
         let Some(data) = read.data else {
+            // The record counts as deleted only if a verified read finds no batch either.
             return scan::check_empty(partition, offset..offset + 1).map(|()| false).map_err(failed);
         };
 
+        // The CRC does not cover a batch's offsets, so they are checked separately.
         scan::check_first(partition, &data, offset..read.high_watermark).map_err(failed)?;
         let bytes = data.read().map_err(|_| failed(ErrorCode::KafkaStorageError))?;
         let batch = BatchView::parse_stored(&bytes).and_then(|batch| batch.check_crc().map(|()| batch));

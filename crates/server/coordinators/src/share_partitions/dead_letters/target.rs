@@ -62,6 +62,7 @@ impl ShareParts {
         let live = LiveConfig::of(&image, self.settings.node_id());
         let layers = live.layers(&self.settings);
         let Some(topic) = image.topic(name) else {
+            // Names that differ only in `.` and `_` collide.
             if let Some(other) = image.colliding_topic(name) {
                 return Err(DeadLetterError::Collision(other.clone()));
             }
@@ -69,6 +70,7 @@ impl ShareParts {
             return if creates.trim().eq_ignore_ascii_case("true") { Ok(None) } else { Err(DeadLetterError::NoTopic) };
         };
 
+        // A mirror's copy takes no writes.
         if image.read_only_topic(name).is_some() {
             return Err(DeadLetterError::ReadOnly);
         }
@@ -86,6 +88,7 @@ impl ShareParts {
         }))
     }
 
+    /// Whether a topic is a dead letter topic.
     pub(super) fn takes_dead_letters(&self, topic: &str) -> bool {
         is_enabled(&self.cluster.image(), &topic.into(), "errors.deadletterqueue.group.enable")
     }
@@ -93,6 +96,7 @@ impl ShareParts {
 
 impl LedPartition {
     /// A name for a dead letter topic in place of this one.
+    /// It is suggested in a condition's remedy, so it must be a name that would work.
     pub(super) fn other_topic(&self, unusable: &str) -> String {
         const SUFFIX: &str = ".failed";
         let image = self.shares.parts.cluster.image();
@@ -102,6 +106,7 @@ impl LedPartition {
         let mut name = format!("{prefix}{}", source.strip_prefix(prefix).unwrap_or(source));
         name.truncate(name.floor_char_boundary(MAX_NAME_BYTES - SUFFIX.len()));
         let collides = image.topic(&name).is_none() && image.colliding_topic(&name).is_some();
+        // The suffix makes the name differ from one that cannot be used.
         if name == unusable || name == source || collides || image.read_only_topic(&name).is_some() {
             name += SUFFIX;
         }
