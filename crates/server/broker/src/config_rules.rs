@@ -20,6 +20,7 @@ use types::{CHANGE_HISTORY, ErrorCode, SharedSort, Str};
 /// it for every topic.
 const MAX_DEFAULT_LENGTH: usize = 512;
 
+/// The broker key with the time up to which an operator has dismissed the reports of lost records.
 pub(crate) const DISMISSED_LOSSES_KEY: &str = "vltava.lost.records.dismissed.ms";
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 
@@ -54,7 +55,7 @@ impl KeyTable {
     /// Checks the rules between the keys of one resource. Each value is already valid by itself.
     fn check_together(&self, scope: Scope, configs: &BTreeMap<String, String>) -> Result<(), ConfigError> {
         match scope {
-            // Otherwise the node would ignore some of them.
+            // The node must be able to apply the keys together. Otherwise it would ignore some of them.
             Scope::Broker => match self.settings.overlaid(configs, &BTreeMap::new()) {
                 Ok(_) => Ok(()),
                 Err(errors) => errors.into_iter().next().map_or(Ok(()), Err),
@@ -64,11 +65,13 @@ impl KeyTable {
         }
     }
 
+    /// The value that a key has on this node without dynamic configs.
     fn default_of(&self, name: &str) -> Option<String> {
         in_file(&self.settings, name)
     }
 }
 
+/// The table of keys for a resource type. `None` for the others, including client metrics subscriptions.
 fn scope_of(kind: ConfigResourceType) -> Option<Scope> {
     match kind {
         ConfigResourceType::TOPIC => Some(Scope::Topic),
@@ -86,30 +89,35 @@ fn plain(configs: &Configs) -> BTreeMap<String, String> {
 /// none. With other modules, a principal that could alter configs made Kafka's nodes download and run code
 /// (CVE-2025-27819). The error omits the options, because they include passwords.
 fn check_login(name: &str, value: &str) -> Result<(), Refusal> {
-    let Some(before) =
+    let Some(prefix_of_key) =
         name.strip_suffix("sasl.jaas.config").filter(|prefix| prefix.is_empty() || prefix.ends_with('.'))
     else {
         return Ok(());
     };
-    let of_key = before.split('.').rev().nth(1).and_then(|name| Mechanism::parse(&name.to_uppercase()));
+    // In `listener.name.LISTENER.MECHANISM.sasl.jaas.config`, the mechanism is the last part before the prefix's final
+    // dot.
+    let of_key = prefix_of_key.split('.').rev().nth(1).and_then(|name| Mechanism::parse(&name.to_uppercase()));
     let rejected = |reason: String| Refusal::new(ErrorCode::InvalidConfig, format!("{name}: {reason}"));
+
     if config::has_variable(value) {
         return Err(rejected(
             "config provider variables are resolved only in the node's configuration file: use the literal value"
                 .to_owned(),
         ));
     }
+
     let modules = LoginModule::parse(value).map_err(|error| rejected(error.to_string()))?;
-    let is_served = |module: &LoginModule| {
+    let is_supported = |module: &LoginModule| {
         let mut meant = Mechanism::ALL.iter().filter(|known| of_key.is_none_or(|mechanism| mechanism == **known));
         meant.any(|mechanism| mechanism.login_module() == module.class)
     };
-    match modules.iter().find(|module| !is_served(module)) {
+    match modules.iter().find(|module| !is_supported(module)) {
         Some(module) => Err(rejected(format!("the login module {} is not supported for this key", module.class))),
         None => Ok(()),
     }
 }
 
+/// Checks the syntax of the rules that map Kerberos principals to user names. Other keys pass.
 fn check_name_rules(name: &str, value: &str) -> Result<(), Refusal> {
     if !name.ends_with(broker_state::authentication::RULES_KEY) {
         return Ok(());
@@ -119,13 +127,15 @@ fn check_name_rules(name: &str, value: &str) -> Result<(), Refusal> {
     kerberos::NameRules::parse(&rules).map(drop).map_err(rejected)
 }
 
-/// The time of a dismissal. One near the largest number is ignored, because no later loss could follow it.
+/// The time of a dismissal, up to which an operator has accepted the reported losses of records. One near the largest
+/// number is ignored, because no later loss could follow it.
 pub(crate) fn dismissal_time(time_ms: i64) -> Option<i64> {
     (time_ms < 1 << 60).then_some(time_ms)
 }
 
 /// The stored dismissal, if the new one is earlier. Each broker prints a command with its own time, and an
 /// operator may run these in any order.
+/// The result is the key and the value to store instead, so that the time never moves back.
 fn later_dismissal(key: &str, present: &Configs, configs: &Configs) -> Option<(Str, Str)> {
     let time = |configs: &Configs| configs.get(key)?.trim().parse::<i64>().ok();
     let stored = time(present).and_then(dismissal_time)?;
@@ -140,11 +150,14 @@ fn invalid_config(error: ConfigError) -> Refusal {
 fn check_alone(resource: &ConfigResource, name: &Str, value: &Str) -> Result<(), Refusal> {
     match scope_of(resource.kind) {
         Some(Scope::Broker) => {
+            // A broker resource with the empty name holds the cluster-wide defaults.
             match config::validate_broker_change(name, value, resource.name.is_empty()) {
                 // Kafka keeps broker keys that it does not know: plug-ins read them.
                 Err(ConfigError::Unknown { .. }) => {}
                 checked => checked.map_err(invalid_config)?,
             }
+            // `all_topics::KEY` is `vltava.backup.all.topics`. Like the balancer's keys, it cannot be set for one
+            // broker.
             let is_of_balancer =
                 name.starts_with("vltava.balancer.") && name.as_str() != "vltava.balancer.bytes.per.second";
             if (name.as_str() == all_topics::KEY || is_of_balancer) && !resource.name.is_empty() {
@@ -155,11 +168,13 @@ fn check_alone(resource: &ConfigResource, name: &Str, value: &Str) -> Result<(),
             check_name_rules(name, value)
         }
         Some(scope) => config::validate(scope, name, value).map_err(invalid_config),
+        // The only other resource that gets here is a client metrics subscription.
         None => Subscription::parse(&resource.name, &Configs::from([(name.clone(), value.clone())])).map(drop),
     }
 }
 
-/// The history's records have no keys, so compaction would remove them all. A removed policy could inherit it.
+/// Keeps `cleanup.policy=delete` on the topic with the history of changes. Its records have no keys, so compaction
+/// would remove them all. Without a policy of its own, the topic could inherit `compact`.
 fn check_history_policy(resource: &ConfigResource, present: &Configs, configs: &Configs) -> Result<(), Refusal> {
     let is_history = resource.kind == ConfigResourceType::TOPIC && resource.name.as_str() == CHANGE_HISTORY;
     let before = present.get("cleanup.policy");
@@ -186,6 +201,8 @@ impl ConfigRules for KeyTable {
         self.check_change(resource, &Configs::new(), configs)
     }
 
+    /// Checks the step from the stored configs (`present`) to `configs`. What is invalid already and stays unchanged is
+    /// no error, because an earlier version of Kafka may have stored it under other rules.
     fn check_change(&self, resource: &ConfigResource, present: &Configs, configs: &Configs) -> Result<(), Refusal> {
         let scope = scope_of(resource.kind);
         if scope.is_none() && resource.kind != ConfigResourceType::CLIENT_METRICS {
@@ -201,6 +218,8 @@ impl ConfigRules for KeyTable {
         let valid = valid_part(resource, configs);
         let Some(scope) = scope else { return Subscription::parse(&resource.name, &valid).map(drop) };
 
+        // Check the rules between keys. A conflict that the stored configs have too is tolerated: its key is dropped
+        // from both sides, and the check runs again.
         let mut before = plain(&valid_part(resource, present));
         let mut after = plain(&valid);
         while let Err(error) = self.check_together(scope, &after) {
@@ -210,6 +229,7 @@ impl ConfigRules for KeyTable {
             }
             // Only the first conflict is reported, and the stored one must not hide a new one.
             before.remove(error.key());
+            // Without a key to remove, the same conflict would be found forever.
             if after.remove(error.key()).is_none() {
                 break;
             }
@@ -224,11 +244,13 @@ impl ConfigRules for KeyTable {
         Ok(())
     }
 
+    /// Rejects a value that is about to be stored if it requests a feature that Vltava does not support.
     fn check_new(&self, kind: ConfigResourceType, name: &str, value: &str) -> Result<(), Refusal> {
         let checked = scope_of(kind).map_or(Ok(()), |scope| config::check_supported(scope, name, value));
         checked.map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))
     }
 
+    /// Checks the step from `present` to `configs`, and returns further values that must be stored with them.
     fn check_transition(
         &self,
         resource: &ConfigResource,
@@ -244,16 +266,19 @@ impl ConfigRules for KeyTable {
         if resource.kind != ConfigResourceType::TOPIC {
             return Ok(Vec::new());
         }
+
         config::validate_topic_change(&resource.name, &plain(present), &plain(configs), &self.settings)
             .map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))?;
+        // The catalog topic lists the segments in the object store, and has rules of its own.
         if resource.name == CATALOG_TOPIC {
             return catalog_topic::check_configs(present, configs, &self.settings);
         }
+        // Some settings imply others. For example, a diskless topic also has remote storage enabled.
         Ok(topic_rules::implied(&plain(present), &plain(configs), |name| self.default_of(name)))
     }
 
-    /// Not with only a plug-in's keys: Apache Kafka's brokers may still be there, and cannot lead a compacted tiered
-    /// topic.
+    /// Whether the cluster writes a backup to its object store. That needs `vltava.store.url`, and a plug-in's keys are
+    /// not enough: Apache Kafka's brokers may still be there, and cannot lead a compacted tiered topic.
     fn has_backup(&self) -> bool {
         let has_url = self.settings.explicit("vltava.store.url").is_some();
         self.settings.has_store() && has_url && self.settings.get_bool("vltava.backup.enable")
@@ -267,6 +292,7 @@ impl ConfigRules for KeyTable {
         key.is_some_and(|key| key.kind == config::Kind::List)
     }
 
+    /// The value of a key that is not set. A topic's comes from this node's file, without the dynamic broker configs.
     fn default_value(&self, kind: ConfigResourceType, name: &str) -> Option<Str> {
         match scope_of(kind)? {
             Scope::Topic => {
@@ -280,10 +306,14 @@ impl ConfigRules for KeyTable {
         }
     }
 
+    /// All configs that a topic with these overrides has, sorted by name, for the CreateTopics response.
     fn effective_topic_configs(&self, configs: &Configs, image: &ClusterImage) -> Vec<EffectiveConfig> {
         let live = LiveConfig::of(image, self.settings.node_id());
         let layers = live.layers(&self.settings);
+        // A value that only follows from another config is shown as a default.
         let set = topic_rules::without_implied(plain(configs));
+        // Internal keys are left out. So are those that this node lists only if a topic sets them, such as the keys for
+        // an object store that it does not have.
         let mut effective: Vec<EffectiveConfig> = config::keys(Scope::Topic)
             .filter(|key| key.importance != config::Importance::Internal)
             .filter(|key| self.settings.lists(key) || set.contains_key(key.name))

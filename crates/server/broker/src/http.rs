@@ -39,7 +39,9 @@ pub(crate) struct Probes {
     /// Absent while the logs are loaded.
     node: OnceLock<Arc<Node>>,
     has_started: AtomicBool,
+    /// Whether `/ready` has passed once.
     was_ready: AtomicBool,
+    /// Whether the other nodes have reached this one's advertised address once.
     was_reached: AtomicBool,
     /// Printing the metrics can wait for a disk, so only one thread does it at a time.
     printer: Arc<Semaphore>,
@@ -113,14 +115,16 @@ impl Endpoint {
             stop.cancel();
             if let Some(thread) = thread {
                 // Waiting for it ensures that the port is closed.
+                // The result is ignored, because the node is stopping anyway.
                 let _ = thread.await;
             }
         });
     }
 }
 
+/// Serves HTTP on all sockets of the port, on a thread and a runtime of its own, until `stop` is cancelled.
 async fn serve_port(port: Port, probes: Arc<Probes>, stop: CancellationToken) {
-    // A socket belongs to the runtime that polls it.
+    // A socket belongs to the runtime that polls it, so it is detached here and registered again on the new thread.
     let sockets: Vec<_> = port.into_sockets().map(TcpListener::into_std).collect();
     let work = async move {
         let listeners = sockets.into_iter().filter_map(|socket| {
@@ -135,6 +139,7 @@ async fn serve_port(port: Port, probes: Arc<Probes>, stop: CancellationToken) {
     }
 }
 
+/// Accepts connections forever, and serves each in a task.
 async fn serve(mut listener: TcpListener, probes: Arc<Probes>) {
     let pages = Router::new()
         .route("/metrics", get(metrics))
@@ -147,6 +152,7 @@ async fn serve(mut listener: TcpListener, probes: Arc<Probes>) {
         let (stream, _) = Listener::accept(&mut listener).await;
         open.retain(|connection| !connection.is_finished());
         if open.len() == CONNECTIONS {
+            // Dropping the handle aborts the task of the oldest connection.
             open.pop_front();
         }
         let pages = TowerToHyperService::new(pages.clone());
@@ -158,6 +164,7 @@ async fn serve(mut listener: TcpListener, probes: Arc<Probes>) {
 async fn metrics(State(probes): State<Arc<Probes>>) -> impl IntoResponse {
     let node = probes.node.get().cloned().ok_or((StatusCode::SERVICE_UNAVAILABLE, "loading the logs\n"))?;
     let permit = probes.printer.clone().acquire_owned().await;
+    // The permit moves to the blocking thread, so that it is held even if the client disconnects.
     let page = tasks::blocking(move || {
         let _permit = permit;
         crate::metric_names::print(&node)
@@ -166,10 +173,12 @@ async fn metrics(State(probes): State<Arc<Probes>>) -> impl IntoResponse {
     page.await.map(|page| ([(header::CONTENT_TYPE, TEXT)], page)).map_err(|_| failed)
 }
 
+/// 200 while the node serves and is fit, which means that it has no problem that keeps it from working.
 async fn health(State(probes): State<Arc<Probes>>) -> (StatusCode, String) {
     let not_serving = (StatusCode::SERVICE_UNAVAILABLE, "not serving\n".to_owned());
     let Some(node) = probes.node.get() else { return not_serving };
     // In an outage of the store, the brokers still serve all other topics, and a load balancer must keep them.
+    // An outage means that no other broker is free of the problem.
     let is_outage = !node.fitness.has_fit_peer()
         && node.fitness.problems().iter().all(|problem| problem.cause == Cause::DeniedStore);
     match health_problems(node) {
@@ -205,6 +214,7 @@ async fn ready(State(probes): State<Arc<Probes>>, uri: Uri) -> (StatusCode, Stri
     let problem = node.and_then(|node| health_problems(node));
     let readiness = match (probes.readiness(), node) {
         // A fault that all brokers share must not take all of them out of service.
+        // The reason stays empty, because the response shows the problem instead.
         (Ok(()), Some(node)) if problem.is_some() && node.fitness.has_fit_peer() => Err(String::new()),
         (Ok(()), Some(node)) => probes.availability(node).await,
         (readiness, _) => readiness,
@@ -220,6 +230,7 @@ async fn ready(State(probes): State<Arc<Probes>>, uri: Uri) -> (StatusCode, Stri
 fn is_serving(node: &Node) -> bool {
     match node.broker {
         Some(_) => {
+            // The incarnation id shows that the registration is this process's, and not that of its predecessor.
             node.cluster
                 .image()
                 .broker(node.id)

@@ -6,6 +6,7 @@
 //! The requests of one connection take effect in the order in which they were sent. The row says how:
 //! - `local`: no later request of the connection starts before this one is complete.
 //! - `forwarded`: the same, and a broker sends the request to the active controller.
+//! - `forwarded_if`: like `forwarded`, but only if a check passes. Otherwise the local handler rejects the request.
 //! - `local_or_removed`: like `local`, with a second handler for the version that Kafka 4 has removed.
 //! - `pipelined`: later requests start while this one waits. So the handler takes effect before its first wait, or
 //!   holds `Session::postpone` until it has.
@@ -169,9 +170,12 @@ where
     if is_admitted(&context, &request)
         && let Some(response) = context.forward(&request).await
     {
+        // A remote controller only reports the throttle time. This broker has the client's connection, so it applies
+        // it.
         let throttle_time = tasks::millis(response.throttle_time_ms());
         return Outcome::Respond(response).and_pause(throttle_time);
     }
+    // This node is the active controller, the check has failed, or forwarding has failed and the handler reports that.
     handler(context, request).await.into()
 }
 
@@ -202,6 +206,7 @@ fn supported_rows(for_controllers: bool) -> &'static [&'static Row] {
 }
 
 /// The service behind the listener with this name.
+/// Its `bare_token` handles the SASL tokens that arrive without a request header.
 pub fn router(node: &Arc<Node>, listener: &str, security: Arc<ListenerSecurity>, for_controllers: bool) -> Router {
     Router {
         node: node.clone().into(),

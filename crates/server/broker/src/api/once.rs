@@ -16,6 +16,7 @@ pub(crate) fn once<'a, T, K: Eq + Hash>(named: &'a [T], name: impl Fn(&'a T) -> 
 pub(crate) struct Seen<T>(HashMap<T, HashSet<i32>>);
 
 impl<T: Eq + Hash> Seen<T> {
+    /// The partitions of this topic that were named so far. Inserting one returns false if it is a duplicate.
     pub(crate) fn of(&mut self, topic: T) -> &mut HashSet<i32> {
         self.0.entry(topic).or_default()
     }

@@ -24,6 +24,7 @@ pub(crate) async fn get_subscriptions(
     request: GetTelemetrySubscriptionsRequest,
 ) -> GetTelemetrySubscriptionsResponse {
     let node = &context.node;
+    // A new client sends the zero id, and the broker assigns one.
     let id = request.client_instance_id;
     let sender = sender(&context, if id.is_zero() { Uuid::from_random(node.random.next_16()) } else { id });
     let result = node.broker().telemetry.subscribe(&node.cluster.image(), &sender, node.clock.monotonic());
@@ -36,11 +37,14 @@ pub(crate) async fn push(context: Context, request: PushTelemetryRequest) -> Pus
     let telemetry = &node.broker().telemetry;
     let work = &node.memory.work;
     let push = || telemetry.push(&node.cluster.image(), &sender, &request, node.clock.monotonic(), node.clock.now_ms());
+    // If a push can decompress to more than the limit for small work, it runs as large work, which one thread does at a
+    // time.
     let code =
         if telemetry.max_push_bytes <= work.small_limit().decompressed_bytes() { push() } else { work.run_large(push) };
     PushTelemetryResponse { error_code: code.code(), ..Default::default() }
 }
 
+/// The client's attributes, against which the patterns of subscriptions are matched.
 fn sender(context: &Context, instance_id: Uuid) -> Sender {
     Sender {
         instance_id,

@@ -19,12 +19,14 @@ pub(crate) async fn together<F: Future>(each: Vec<F>) -> Vec<F::Output> {
     let mut begun = Vec::with_capacity(each.len());
     for future in each {
         let mut future = Box::pin(future);
+        // Poll the future once without waiting for it, so that it submits its work.
         let first = poll_fn(|task| Poll::Ready(future.as_mut().poll(task))).await;
         begun.push(match first {
             Poll::Ready(output) => Begun::Over(output),
             Poll::Pending => Begun::Waiting(future),
         });
     }
+
     let mut outputs = Vec::with_capacity(begun.len());
     for work in begun {
         outputs.push(match work {

@@ -20,6 +20,7 @@ pub(super) struct ControllerRates {
 }
 
 /// Prints the gauges that come from the metadata image.
+/// Kafka's broker state is RUNNING while this node is an active broker, and RECOVERY otherwise.
 pub(super) fn cluster(node: &Node, page: &mut Page) {
     let image = node.cluster.image();
     let active = image.brokers().values().filter(|broker| broker.is_active()).count();
@@ -92,11 +93,14 @@ impl ControllerRates {
     pub(super) fn print(&self, node: &Node, page: &mut Page) {
         let status = node.kraft.status();
         let now = node.clock.monotonic();
+        // `ratio` divides the recent increase of the first counter by that of the second: here the idle time by the
+        // elapsed time.
         let idle = self.idle.ratio(now, status.idle().as_secs_f64(), now.as_secs_f64()).clamp(0.0, 1.0);
 
         for bean in ["controller_controllereventmanager", "server_metadataloader"] {
             page.gauge(&format!("kafka_{bean}_avgidleratio"), &[], idle);
         }
+        // A turn is one round of the thread's work, and a wait is a command's time in the queue.
         page.times("kafka_controller_controllereventmanager_eventqueueprocessingtimems", &[], &status.turns);
         page.times("kafka_controller_controllereventmanager_eventqueuetimems", &[], &status.waits);
 
@@ -111,6 +115,7 @@ impl ControllerRates {
         page.gauge("kafka_server_snapshotemitter_latestsnapshotgeneratedagems", &[], age.as_millis() as f64);
     }
 
+    /// Prints Kafka's Raft metrics. The recorded times are in microseconds, and are printed in milliseconds.
     fn quorum(&self, node: &Node, idle: f64, now: Duration, page: &mut Page) {
         let status = node.kraft.status();
         let report = node.kraft.status().report();
@@ -130,6 +135,8 @@ impl ControllerRates {
         gauge("number_of_voters", report.voters as f64);
         gauge("number_of_observers", report.observers as f64);
 
+        // A contact is the result of the last request to a peer. One with a negative id is a bootstrap server and not a
+        // voter.
         let contacts = node.kraft.contacts();
         gauge(
             "number_unknown_voter_connections",
@@ -157,7 +164,7 @@ impl ControllerRates {
     }
 }
 
-/// The heartbeats that the active controller has received.
+/// Prints the time since each broker's last heartbeat if this is the active controller, and the timed-out heartbeats.
 fn heartbeats(node: &Node, now: Duration, page: &mut Page) {
     let status = node.kraft.status();
     for &broker in node.cluster.image().brokers().keys().filter(|_| node.kraft.is_active_here()) {
@@ -180,14 +187,16 @@ fn loader(node: &Node, page: &mut Page) {
     let snapshots = status.report().snapshots_read as f64;
     page.gauge("kafka_server_metadataloader_handleloadsnapshotcount", &[], snapshots);
     page.sizes("kafka_server_brokermetadatalistener_metadatabatchsizes", &[], &status.batches);
-    // These are the only times that Kafka reports in microseconds.
+    // These are the only times that Kafka reports in microseconds, so `sizes` prints them without a conversion.
     page.sizes("kafka_server_brokermetadatalistener_metadatabatchprocessingtimeus", &[], &status.applications);
+    // A dynamic quorum ignores `controller.quorum.voters`.
     let ignores_voters = node.cluster.kraft_version() > 0 && !node.settings.quorum_voters().is_empty();
     let ignores_voters = f64::from(u8::from(ignores_voters));
     page.gauge("kafka_controller_kafkacontroller_ignoredstaticvoters", &[], ignores_voters);
     page.gauge("kafka_server_brokermetadatametrics_ignored_static_voters", &[], ignores_voters);
 }
 
+/// Prints how far the metadata log is applied, and the controller's counts of commands and elections.
 fn controller(node: &Node, page: &mut Page) {
     let status = node.kraft.status();
     let report = node.kraft.status().report();
@@ -201,6 +210,7 @@ fn controller(node: &Node, page: &mut Page) {
     gauge("lastappliedrecordtimestamp", report.applied_ms as f64);
     gauge("newactivecontrollerscount", report.activations as f64);
     gauge("eventqueueoperationsstartedcount", status.commands.value() as f64);
+    // Kafka's timed-out operations correspond to the commands that a full queue has rejected.
     gauge("eventqueueoperationstimedoutcount", status.refused.value() as f64);
 
     let mut metadata = |name: &str, value: f64| {
@@ -208,7 +218,8 @@ fn controller(node: &Node, page: &mut Page) {
     };
     metadata("last_applied_record_offset", published);
     metadata("last_applied_record_timestamp", report.applied_ms as f64);
-    // The broker acts on a record before it counts as committed, and a record that it cannot apply stops the node.
+    // The broker acts on a record before it counts as committed, and a record that it cannot apply stops the node. So
+    // the lag and the error counts are always 0.
     metadata("last_applied_record_lag_ms", 0.0);
     metadata("metadata_load_error_count", 0.0);
     metadata("metadata_apply_error_count", 0.0);

@@ -23,6 +23,7 @@ const OF_GROUPS: [Api; 9] = [
     Api::TxnOffsetCommit,
 ];
 
+/// Prints the groups by protocol and state, and the activity of the group coordinators.
 pub(super) fn groups(node: &Node, rates: &Rates, now: Duration, page: &mut Page) {
     const GROUP: &str = "kafka_server_group_coordinator_metrics";
     let census = node.broker().groups.census();
@@ -70,10 +71,12 @@ pub(super) fn groups(node: &Node, rates: &Rates, now: Duration, page: &mut Page)
         page.gauge("vltava_groups_members", &[("protocol", protocol)], count as f64);
     }
     page.gauge("vltava_groups_member_bytes", &[], node.broker().groups.usage().member_bytes() as f64);
+    // A phase is the state of a partition's coordinator, such as loading.
     for (phase, count) in node.broker().groups.phases() {
         page.gauge(&format!("{GROUP}_num_partitions"), &[("state", phase)], count as f64);
     }
 
+    // `decisions` has the counters of the coordinators' events, and `loads` the times of their log replays.
     let counted = node.broker().groups.counted();
     for (name, count) in counted.decisions.named() {
         page.counter(&format!("{GROUP}_{name}_count"), &[], count);
@@ -86,6 +89,7 @@ pub(super) fn groups(node: &Node, rates: &Rates, now: Duration, page: &mut Page)
     percentiles(&format!("{GROUP}_event_processing_time_ms"), &node.metrics.requests.work_on(&OF_GROUPS), page);
 }
 
+/// Prints the metrics of the share coordinators, whose only counted event is a write of share state.
 pub(super) fn share_state(node: &Node, rates: &Rates, now: Duration, page: &mut Page) {
     const GROUP: &str = "kafka_server_share_coordinator_metrics";
     let coordinators = &node.broker().persister.coordinators;
@@ -107,6 +111,7 @@ fn percentiles(name: &str, times: &Summary, page: &mut Page) {
     }
 }
 
+/// Prints the transactional ids by state, and the progress of writing transaction markers.
 pub(super) fn transactions(node: &Node, page: &mut Page) {
     let counts = node.broker().transactions.count_by_state();
     for (state, count) in TransactionState::ALL.into_iter().zip(counts) {
@@ -118,12 +123,15 @@ pub(super) fn transactions(node: &Node, page: &mut Page) {
     };
     transactions("ids", counts.iter().sum());
     transactions("open", counts[TransactionState::Ongoing as usize]);
+    // The transactions that have ended and are not complete yet.
     transactions("ending", node.broker().markers.in_work());
 
     let mut markers = |name: &str, value: usize| {
         let name = format!("kafka_coordinator_transaction_transactionmarkerchannelmanager_{name}");
         page.gauge(&name, &[], value as f64);
     };
+    // Of those, the first gauge counts the ones that wait for a partition which cannot be written, and the second the
+    // ones that wait only for their coordinator's log.
     markers("unknowndestinationqueuesize", node.broker().markers.unplaced());
     markers("logappendretryqueuesize", node.broker().markers.unreported());
 
@@ -131,7 +139,7 @@ pub(super) fn transactions(node: &Node, page: &mut Page) {
     node.metrics.verifications.print(page);
 }
 
-/// How long coordinators took to read their logs since the node started.
+/// Prints how long coordinators took to read their logs since the node started. `loads` is in microseconds.
 fn load_times(group: &str, loads: &Summary, page: &mut Page) {
     let average_ms = loads.sum() as f64 / loads.count().max(1) as f64 / 1_000.0;
     page.gauge(&format!("{group}_partition_load_time_avg"), &[], average_ms);

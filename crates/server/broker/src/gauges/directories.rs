@@ -13,6 +13,7 @@ pub(super) fn print(node: &Node, partitions: &[Arc<Partition>], page: &mut Page)
     let mut offline = 0;
     let mut cordoned = 0;
     let is_cordoned = |id| image.broker(node.id).is_some_and(|broker| broker.cordoned_log_dirs.contains(&id));
+    // By the index of a directory: the time until it is full, if it is filling.
     let full_in = node.surveyed.full_in.lock().clone();
 
     for (index, directory) in node.directories.iter().enumerate() {
@@ -20,14 +21,15 @@ pub(super) fn print(node: &Node, partitions: &[Arc<Partition>], page: &mut Page)
         offline += usize::from(directory.is_offline());
         let labels = [("logDirectory", path.as_str())];
         page.gauge("kafka_log_logmanager_logdirectoryoffline", &labels, f64::from(u8::from(directory.is_offline())));
-        let closed = u8::from(is_cordoned(directory.id()));
-        cordoned += usize::from(closed);
-        page.gauge("kafka_log_logmanager_logdirectorycordoned", &labels, f64::from(closed));
+        let cordoned_flag = u8::from(is_cordoned(directory.id()));
+        cordoned += usize::from(cordoned_flag);
+        page.gauge("kafka_log_logmanager_logdirectorycordoned", &labels, f64::from(cordoned_flag));
 
         if let Ok(space) = directory.space() {
             page.gauge("vltava_log_directory_available_bytes", &labels, space.available as f64);
             page.gauge("vltava_log_directory_size_bytes", &labels, space.total as f64);
         }
+        // Evictable segments are also in the object store, so the broker can delete them when it needs the space.
         let remote = node.broker().remote.as_ref();
         let evictable = remote.map_or(0, |remote| Cached::of(remote, partitions, index).evictable_bytes());
         page.gauge("vltava_log_directory_evictable_bytes", &labels, evictable as f64);
@@ -35,8 +37,11 @@ pub(super) fn print(node: &Node, partitions: &[Arc<Partition>], page: &mut Page)
             page.gauge("vltava_log_directory_full_seconds", &labels, time.as_secs() as f64);
         }
 
+        // The marks are the three free-space thresholds. The reserve is a file that the broker deletes when the disk is
+        // full.
         page.gauge("vltava_log_directory_marks_passed", &labels, f64::from(directory.marks_passed()));
         page.gauge("vltava_log_directory_reserve", &labels, f64::from(u8::from(directory.has_reserve())));
+        // The journal makes many logs durable with one fsync.
         let (journal_bytes, journal_fsyncs) = directory.journal_usage();
         page.gauge("vltava_log_directory_journal_bytes", &labels, journal_bytes as f64);
         page.counter("vltava_log_directory_journal_fsyncs_total", &labels, journal_fsyncs);
@@ -57,6 +62,7 @@ fn moving(node: &Node, partitions: &[Arc<Partition>], page: &mut Page) {
         let moving = node.broker().moves.under_way(partition)?;
         Some((partition.log_end() - moving.progress.end()).max(0))
     };
+    // The partitions whose last move has failed.
     let failed = partitions.iter().filter(|partition| node.broker().moves.has_left_behind(partition.log().partition()));
     let mut gauge = |name: &str, value: f64| {
         let name = format!("kafka_server_replicaalterlogdirsmanager_{name}");

@@ -14,6 +14,7 @@ pub(super) fn print(node: &Node, partitions: &[Arc<Partition>], page: &mut Page)
     page.counter("vltava_log_scan_bytes_total", &[], counts.scanned_bytes.load(Ordering::Relaxed));
     page.counter("vltava_log_scan_passes_total", &[], counts.passes.load(Ordering::Relaxed));
     page.counter("vltava_log_repaired_segments_total", &[], counts.repaired_segments.load(Ordering::Relaxed));
+    // `awaited` lists the brokers for which a replica keeps expired tombstones or transaction markers.
     let waiting = partitions.iter().filter(|partition| !compaction::awaited(&image, partition).is_empty());
     page.gauge("vltava_log_compaction_waiting", &[], waiting.count() as f64);
 }

@@ -6,10 +6,12 @@ use broker_state::node::Node;
 use observe::{Page, escape};
 use types::CONSUMER_OFFSETS;
 
+/// Prints the lag of each group in each topic, up to `vltava.metrics.max.lag.series`, and the number of omitted series.
 pub(super) fn print(node: &Node, page: &mut Page) {
     let max_series = node.settings.get_int("vltava.metrics.max.lag.series") as usize;
     let lags = &node.activity.lags;
     if max_series > 0 {
+        // The new sample is for the next scrape. This one prints the last.
         lags.request_for_metrics(node.clock.now_ms());
     }
 
@@ -18,6 +20,7 @@ pub(super) fn print(node: &Node, page: &mut Page) {
     let partitions = image.topic(CONSUMER_OFFSETS).map(|topic| topic.partitions.len());
     let mut printed = BTreeSet::new();
     let mut omitted = sample.skipped_groups;
+    // `for_metrics` has the indexes of the rows to report, the most urgent first.
     for (rank, index) in sample.for_metrics.iter().enumerate() {
         if printed.len() == max_series {
             omitted += sample.for_metrics.len() - rank;
@@ -25,6 +28,7 @@ pub(super) fn print(node: &Node, page: &mut Page) {
         }
 
         let row = &sample.rows[*index];
+        // A row's key is the group id and the topic id.
         let id = &row.key.0;
         // Since the sample, the topic or the group may have been deleted, or the group's coordinator may have moved.
         let Some(topic) = image.topic_by_id(row.key.1) else { continue };
@@ -48,6 +52,7 @@ pub(super) fn print(node: &Node, page: &mut Page) {
         if let Some(age_ms) = row.age_ms() {
             page.gauge("vltava_group_lag_seconds", &labels, (age_ms / 1_000) as f64);
         }
+        // The group is behind only by records that are older than its assignment, in partitions without a commit.
         if row.progress.predates_assignment {
             page.gauge("vltava_group_lag_predates_assignment", &labels, 1.0);
         }

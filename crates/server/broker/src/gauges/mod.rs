@@ -47,6 +47,7 @@ pub fn register(node: &Arc<Node>) {
     let controller_rates = ControllerRates::default();
     let rates = Rates::default();
     let printer = Printer { started_ms, threads, controller_rates, rates, syncs };
+    // The node owns the registry, so a strong reference would keep it alive forever.
     let weak: Weak<Node> = Arc::downgrade(node);
     node.metrics.registry.collect_with(move |page| {
         if let Some(node) = weak.upgrade() {
@@ -56,11 +57,14 @@ pub fn register(node: &Arc<Node>) {
 }
 
 impl Printer {
+    /// Prints all gauges of the node for one scrape.
     fn print(&self, node: &Node, page: &mut Page) {
         let now = node.clock.monotonic();
         let all = node.all_partitions();
+        // Conditions are the node's own problems, and findings are those of the cluster that it knows of.
         node.conditions.print_with(problems::findings(node, &all), page);
 
+        // A node is unfit while a problem, such as a full disk, keeps it from working.
         let problems = node.fitness.problems();
         for cause in wire::fitness::Cause::ALL {
             let is_unfit = problems.iter().any(|problem| problem.cause == cause);
@@ -82,11 +86,14 @@ impl Printer {
             integrity::print(node, &all, page);
             broker.compaction.stats.print(&broker.compaction, page);
 
+            // These count the produce responses that have waited for the leader's lease, and the `acks=1` records that
+            // this broker truncated after it was replaced.
             let acks = &node.detector.lease.acks;
             page.counter("vltava_lease_delayed_responses_total", &[], acks.delayed_responses.value());
             page.counter("vltava_lost_acks_1_records_total", &[], acks.lost_records.value());
             page.counter("vltava_balancer_copied_bytes_total", &[], broker.throttles.balancer_follower.total());
             broker.fetch_sessions.print(page);
+            // `wal` serves the diskless topics and the backup, and `remote` the tiered segments.
             if let Some(wal) = &broker.wal {
                 wal.print(&all, page);
             }
@@ -111,6 +118,7 @@ impl Printer {
                 broker.throttles.follower.total(),
                 page,
             );
+            // Kafka reports the rate of its slowest fetcher, for which this takes the mean.
             let fetches = node.metrics.replication.fetches.value() / broker.fetchers.count().max(1) as u64;
             self.rates.print(
                 "kafka_server_replicafetchermanager_minfetchrate",

@@ -12,6 +12,7 @@ use replica_manager::metrics::TopicCounts;
 use replica_manager::partition::{Partition, Replicas};
 use types::{NodeId, TimestampMs};
 
+/// Prints the gauges of Kafka's ReplicaManager and replica fetchers, which count this broker's partitions by state.
 pub(super) fn replica_manager(node: &Node, partitions: &[Arc<Partition>], page: &mut Page) {
     let offline: Vec<bool> = node.directories.iter().map(|directory| directory.is_offline()).collect();
     let is_offline = |partition: &Partition| offline.get(partition.directory()).copied().unwrap_or(false);
@@ -26,6 +27,8 @@ pub(super) fn replica_manager(node: &Node, partitions: &[Arc<Partition>], page: 
         let count = partitions.iter().filter(|partition| test(partition)).count();
         page.gauge(&format!("kafka_server_replicamanager_{name}"), &[], count as f64);
     };
+    // `replicas` has the counts only on the leader, so these tests match only led partitions. `required` is the minimum
+    // ISR.
     let led = |test: fn(Replicas) -> bool| move |partition: &Partition| partition.replicas().is_some_and(test);
     gauge("partitioncount", &|_| true);
     gauge("leadercount", &|partition| partition.is_leader());
@@ -57,6 +60,8 @@ pub(super) fn replica_manager(node: &Node, partitions: &[Arc<Partition>], page: 
         page.gauge(&format!("kafka_server_replicafetchermanager_{name}"), &[("clientId", "Replica")], value);
     }
 
+    // The first count has the open logs with a corrupt segment, and the second those that were found corrupt at
+    // startup.
     let damaged = partitions.iter().filter(|partition| partition.is_damaged()).count();
     page.gauge("vltava_log_damaged", &[], (damaged + node.directories.damaged_count()) as f64);
 }
@@ -67,6 +72,7 @@ pub(super) fn lacks_replica(image: &ClusterImage, partition: &Partition) -> bool
         return false;
     }
     let registered = image.partition(partition.topic_name(), partition.number());
+    // During a reassignment, the counts alone cannot tell whether only the new replicas are missing.
     registered.is_none_or(|registered| registered.adding_replicas.is_empty() || is_under_replicated(registered))
 }
 
@@ -76,8 +82,8 @@ fn out_of_sync_replicas(image: &ClusterImage, partitions: &[Arc<Partition>], pag
     let mut counts: BTreeMap<NodeId, u32> = BTreeMap::new();
     for partition in partitions.iter().filter(|partition| lacks_replica(image, partition)) {
         let Some(registered) = image.partition(partition.topic_name(), partition.number()) else { continue };
-        let origin = registered.replicas.iter().filter(|id| !registered.adding_replicas.contains(id));
-        for id in origin.filter(|id| !registered.isr.contains(id)) {
+        let established = registered.replicas.iter().filter(|id| !registered.adding_replicas.contains(id));
+        for id in established.filter(|id| !registered.isr.contains(id)) {
             *counts.entry(*id).or_default() += 1;
         }
     }
@@ -98,6 +104,7 @@ fn missing(node: &Node) -> usize {
     image.topics().map(of_topic).sum::<usize>().saturating_sub(node.directories.damaged_count())
 }
 
+/// Prints the gauges of one local replica. Those of its replication come only from the leader.
 pub(super) fn one(node: &Node, partition: &Partition, page: &mut Page) {
     let number = partition.number().to_string();
     let labels = [("topic", partition.topic_name()), ("partition", number.as_str())];

@@ -1,5 +1,7 @@
 //! The cluster problems that this node knows of, apart from its own conditions. Both are evaluated together, so that
 //! alert rules can see which of this node's series are only effects. These findings need no messages.
+//!
+//! A node is unfit if it reports a problem that keeps it from working, such as a full or hung disk.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,6 +17,7 @@ use replica_manager::partition::Partition;
 use types::{NodeId, TopicPartition, Uuid};
 use wire::fitness::{Cause, Problem, Stage};
 
+/// The stopped nodes, a missing quorum, this node's disk problems, and the partitions that lack replicas.
 pub(super) fn findings(node: &Node, partitions: &[Arc<Partition>]) -> Vec<Finding> {
     let image = node.cluster.image();
     let mut found = stopped_nodes(node, &image);
@@ -38,6 +41,7 @@ fn stopped_nodes(node: &Node, image: &ClusterImage) -> Vec<Finding> {
     let mut found = Vec::new();
     let mut unfit = BTreeSet::new();
     for (id, report) in node.fitness.describe().reports() {
+        // An established problem is more than a suspicion. Only a confirmed one makes the node give up its work.
         for problem in report.established().filter(|problem| problem.cause != Cause::DeniedStore) {
             unfit.insert(id);
             let leads =
@@ -50,11 +54,13 @@ fn stopped_nodes(node: &Node, image: &ClusterImage) -> Vec<Finding> {
             } else {
                 ClientImpact::Unaffected
             };
+            // The cause of a problem has the same name as its kind of finding.
             let kind = table::kind(problem.cause.name());
             found.extend(kind.map(|kind| Finding { clients, ..finding(kind).nodes([id]) }));
         }
     }
 
+    // An unfit broker is reported once, with its cause.
     let down = image.brokers().values().filter(|broker| !broker.is_active() && !unfit.contains(&broker.id));
     found.extend(down.map(|broker| finding(&BROKER_DOWN).nodes([broker.id])));
     found
@@ -62,6 +68,7 @@ fn stopped_nodes(node: &Node, image: &ClusterImage) -> Vec<Finding> {
 
 /// The other brokers whose only disk is full. They rejoin an ISR whenever they have the last record.
 fn full_brokers(node: &Node) -> BTreeSet<NodeId> {
+    // The zero id means that the directory has all of the broker's replicas.
     let is_full = |problem: &Problem| {
         problem.cause == Cause::FullDisk && problem.stage == Stage::Confirmed && problem.directory == Uuid::ZERO
     };
@@ -69,9 +76,11 @@ fn full_brokers(node: &Node) -> BTreeSet<NodeId> {
     reports.filter(|(id, report)| *id != node.id && report.problems.iter().any(is_full)).map(|(id, _)| id).collect()
 }
 
+/// This node's directories that have failed, or have less than a tenth of their space free.
 fn disks(node: &Node) -> Vec<Finding> {
     let mut found = Vec::new();
     for directory in node.directories.iter() {
+        // Segments that the broker can evict, because the object store has them, count as free.
         let surveyed = node.surveyed.disk(&directory.path().display().to_string());
         let evictable = surveyed.map_or(0, |disk| disk.evictable_bytes());
         if directory.is_offline() {
@@ -90,6 +99,9 @@ struct Damaged {
     absent: BTreeSet<NodeId>,
 }
 
+/// The partitions that are offline, under their minimum ISR or under-replicated, and the failed disks among the causes.
+/// `full` has the brokers whose only disk is full.
+///
 /// It follows the gauges: all offline partitions, and the others of this leader. So a partition can count twice.
 fn missing_replicas(image: &ClusterImage, partitions: &[Arc<Partition>], full: &BTreeSet<NodeId>) -> Vec<Finding> {
     let [mut offline, mut below_min_isr, mut under_replicated]: [Damaged; 3] = Default::default();
@@ -99,6 +111,7 @@ fn missing_replicas(image: &ClusterImage, partitions: &[Arc<Partition>], full: &
         damaged.partitions.push(TopicPartition::new(topic, number));
         // A replica that a reassignment is still copying is not missing.
         let origin = partition.replicas.iter().filter(|id| !partition.adding_replicas.contains(id));
+        // Without a leader, every replica counts as absent. So does one on a full broker, even while it is in the ISR.
         for id in origin.filter(|id| !partition.has_leader() || !partition.isr.contains(id) || full.contains(id)) {
             damaged.absent.insert(*id);
             let directory = image.broker(*id).zip(partition.directory_of(*id));
@@ -113,9 +126,11 @@ fn missing_replicas(image: &ClusterImage, partitions: &[Arc<Partition>], full: &
         }
     }
     for partition in partitions {
+        // Only the leader has these counts.
         let Some(replicas) = partition.replicas() else { continue };
         let count_full =
             || partition.as_leader(|leader| leader.in_sync().iter().filter(|id| full.contains(id)).count());
+        // A full broker in the ISR cannot take the next write, so it does not count towards the minimum.
         let unwritable = if full.is_empty() { 0 } else { count_full().unwrap_or(0) };
         if replicas.in_sync < replicas.required + unwritable {
             add(&mut below_min_isr, partition.topic_name(), partition.number());
@@ -128,6 +143,7 @@ fn missing_replicas(image: &ClusterImage, partitions: &[Arc<Partition>], full: &
     let mut found: Vec<Finding> = failed_disks.into_iter().map(|id| finding(&DISK_FAILED).nodes([id])).collect();
     for (kind, damaged) in [(&OFFLINE, offline), (&UNDER_MIN_ISR, below_min_isr), (&UNDER_REPLICATED, under_replicated)]
     {
+        // A kind without affected partitions gives no finding.
         found.extend(finding(kind).nodes(damaged.absent).affecting(damaged.partitions));
     }
     found

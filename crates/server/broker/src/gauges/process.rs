@@ -37,9 +37,11 @@ impl Threads {
         let mut mean_idle = 0.0;
         for (number, worker) in self.workers.iter().enumerate() {
             let busy = worker.runtime.worker_total_busy_duration(worker.index).as_secs_f64();
+            // `ratio` gives the busy fraction of the recent time, not of the whole uptime.
             let idle = 1.0 - worker.busy.ratio(now, busy, now.as_secs_f64()).clamp(0.0, 1.0);
             let number = number.to_string();
             page.gauge("kafka_network_processor_idle_percent", &[("networkProcessor", number.as_str())], idle);
+            // There is no response queue, because the same thread handles and responds.
             page.gauge("kafka_network_requestchannel_responsequeuesize", &[("processor", number.as_str())], 0.0);
             mean_idle += idle / self.workers.len() as f64;
         }
@@ -55,6 +57,7 @@ impl Threads {
 
 /// Prints the identity of the process, its resource use and its start time.
 pub(super) fn print(node: &Node, started_ms: TimestampMs, page: &mut Page) {
+    // These gauges carry their information in the labels, and always have the value 1.
     let cluster = [("clusterId", node.cluster_id.as_str())];
     page.gauge("kafka_server_kafkaserver_clusterid", &cluster, 1.0);
     page.gauge("kafka_server_controllerserver_clusterid", &cluster, 1.0);

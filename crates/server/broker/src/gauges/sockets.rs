@@ -11,6 +11,7 @@ const GROUP: &str = "kafka_server_socket_server_metrics";
 
 pub(super) fn print(node: &Node, rates: &Rates, now: Duration, page: &mut Page) {
     let metrics = &node.metrics;
+    // The connections by listener and by the clients' software.
     metrics.software.print(node.connections.open_by_listener(), page);
     metrics.logins.print(page);
     for (name, count) in metrics.logins.named() {
@@ -28,6 +29,7 @@ pub(super) fn print(node: &Node, rates: &Rates, now: Duration, page: &mut Page) 
         page.gauge("kafka_network_acceptor_acceptorblocked_percent", &labels, 0.0);
     }
 
+    // The connections that were closed because their SASL session had expired.
     let expired = metrics.expired_sessions.value() as f64;
     page.gauge(&format!("{GROUP}_expired_connections_killed_count"), &[], expired);
     page.gauge("kafka_network_socketserver_expiredconnectionskilledcount", &[], expired);

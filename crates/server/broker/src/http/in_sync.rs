@@ -22,13 +22,17 @@ pub(super) async fn check(node: &Node) -> Result<(), &'static str> {
     if node.broker.is_none() {
         return Ok(());
     }
+    // `judge` fails if this broker is fenced or outside an ISR, here according to its own metadata.
     View::of_image(&node.cluster.image()).judge(node.id)?;
     // Without the controller, or without space for the metadata log, a broker does not learn that it left an ISR.
+    // From the level `Scarce` on, a directory rejects produce requests.
     let is_full =
         node.directories.with_metadata().any(|directory| directory.space_level() >= storage::SpaceLevel::Scarce);
     if is_full || !node.kraft.reaches_controller() { check_with_peers(node).await } else { Ok(()) }
 }
 
+/// Checks this broker against the metadata of other brokers. Fails if one of them sees it fenced or outside an ISR, or
+/// if there are others and none can be reached.
 async fn check_with_peers(node: &Node) -> Result<(), &'static str> {
     let addresses: Vec<Address> = {
         let image = node.cluster.image();
@@ -36,6 +40,7 @@ async fn check_with_peers(node: &Node) -> Result<(), &'static str> {
         let others = active_brokers(&image).into_iter().filter(|&id| id != node.id);
         others.filter_map(|id| Address::of_broker(&image, id, listener).ok()).take(MAX_QUERIED).collect()
     };
+    // Null topics request all topics.
     let request = MetadataRequest { topics: None, ..MetadataRequest::default() };
     let mut is_isolated = !addresses.is_empty();
     for address in &addresses {
@@ -89,12 +94,13 @@ impl View {
     }
 
     /// If all brokers lag, the first one passes so that clients can still bootstrap. The others block a drain.
+    /// Fails if this view shows the broker as fenced or lagging.
     fn judge(&self, id: NodeId) -> Result<(), &'static str> {
         if !self.active.contains(&id) {
             return Err("the broker is fenced");
         }
-        let is_last = self.active.is_subset(&self.lagging) && self.active.first() == Some(&id);
-        if self.lagging.contains(&id) && !is_last { Err("replicas outside the ISR") } else { Ok(()) }
+        let is_exempt = self.active.is_subset(&self.lagging) && self.active.first() == Some(&id);
+        if self.lagging.contains(&id) && !is_exempt { Err("replicas outside the ISR") } else { Ok(()) }
     }
 }
 

@@ -30,6 +30,7 @@ pub(crate) struct Measured {
 }
 
 /// Partitions whose leader does not respond are left out.
+/// `wanted` has each partition with the offsets from which to search. `group` runs the blocking work.
 pub(crate) async fn query(
     node: &Arc<Node>,
     group: &TaskGroup,
@@ -38,6 +39,7 @@ pub(crate) async fn query(
     let queries = encode(node, &wanted);
     let mut measured = Vec::new();
     let responses = queries.send(node, group, Kind::Logs).await;
+    // `items` has the indexes into `wanted`, in the order of the results.
     for (items, mut results) in responses.results {
         for item in items {
             let (id, offsets) = &wanted[item];
@@ -56,11 +58,13 @@ pub(crate) async fn query(
     let ends =
         node.broker().share_partitions.log_offsets(&node.broker().coordinators, LogEnd::Latest, &unsupported).await;
     for (id, end) in ends {
+        // Only the end is known, so the log is assumed to start at 0 and to have no open transaction.
         measured.push(Measured { id, bounds: Bounds { start: 0, stable: end, end }, unread: BTreeMap::new() });
     }
     measured
 }
 
+/// Builds the queries for each leader. A partition without a leader is left out.
 fn encode(node: &Node, wanted: &[(PartitionId, Vec<Offset>)]) -> Queries {
     let image = node.cluster.image();
     let mut queries = Queries::default();
@@ -77,11 +81,13 @@ fn encode(node: &Node, wanted: &[(PartitionId, Vec<Offset>)]) -> Queries {
     queries
 }
 
+/// Reads one item's result from the front of `results`. `None` if the broker is not the leader or the bytes end early.
 fn decode(id: PartitionId, offsets: &[Offset], results: &mut Bytes) -> Option<Measured> {
     if results.try_get_u8().ok()? == 0 {
         return None;
     }
     let mut next = || results.try_get_i64().ok();
+    // The log start offset, the last stable offset and the high watermark.
     let bounds = Bounds { start: next()?.max(0), stable: next()?.max(0), end: next()?.max(0) };
     let mut unread = BTreeMap::new();
     for from in offsets {
@@ -99,6 +105,7 @@ pub(crate) fn led(node: &Node, (topic, number): PartitionId) -> Option<Arc<Parti
     (partition.check_leader(NO_EPOCH).is_ok() && partition.knows_high_watermark()).then_some(partition)
 }
 
+/// Runs a query on the leader, and returns the encoded results. `None` if the query is malformed.
 pub(super) fn evaluate(node: &Node, mut query: Bytes) -> Option<Vec<u8>> {
     let mut results = Vec::new();
     let mut max_skipped = MAX_SKIPPED_PER_QUERY;
@@ -112,9 +119,11 @@ pub(super) fn evaluate(node: &Node, mut query: Bytes) -> Option<Vec<u8>> {
             results.put_i64(partition.readable_end(Isolation::Uncommitted));
         }
 
+        // The offsets are consumed even if this broker is not the leader, to get to the next item.
         for _ in 0..query.try_get_u32().ok()? {
             let from = query.try_get_i64().ok()?;
             let Some(partition) = &led else { continue };
+            // A failed search reports no progress.
             let (offset, timestamp) = search(node, partition, from, &mut max_skipped).unwrap_or((from, None));
             results.put_i64(offset);
             // A record without a timestamp counts from the sample that finds it, as one from the future does.
@@ -126,6 +135,9 @@ pub(super) fn evaluate(node: &Node, mut query: Bytes) -> Option<Vec<u8>> {
     Some(results)
 }
 
+/// Finds the first record for consumers from an offset on. Returns the offset before which there is nothing to read,
+/// with a timestamp if a record is there. The batches that it skips are subtracted from `max_skipped`.
+///
 /// `None` if the log or the catalog of remote segments cannot be read. Fetches and the background scan report that.
 pub(crate) fn search(
     node: &Node,
@@ -136,11 +148,13 @@ pub(crate) fn search(
     if partition.log().is_tiered() && from < partition.local_start() {
         // The catalog has each segment's newest timestamp, so a metric never costs a request to the object store.
         let chain = node.broker().remote.as_ref()?.chain(partition).ok()?;
+        // The chain lists the log's remote segments, and a piece is the range of offsets that one of them provides.
         match chain.from(from).first().filter(|piece| piece.start < partition.local_start()) {
             Some(piece) => return Some((from.max(piece.start), Some(piece.segment.max_timestamp))),
             None => from = partition.local_start(),
         }
     }
+
     let allowed = MAX_SKIPPED_PER_SEARCH.min(*max_skipped);
     let mut left = allowed;
     let found = partition.log().first_unread(from, &mut left);

@@ -43,7 +43,7 @@ pub(crate) fn respond(node: &Node, request: &ListOffsetsRequest) -> Option<ListO
     Some(response)
 }
 
-/// Runs a query on this broker. It may wait for the disk.
+/// Runs a query on this broker. It may wait for the disk. `None` if the query is too large or cannot be evaluated.
 fn evaluate(node: &Node, kind: Kind, query: Bytes) -> Option<Bytes> {
     if query.len() > MAX_QUERY_BYTES {
         return None;
@@ -77,6 +77,7 @@ struct Queries(BTreeMap<NodeId, Vec<Query>>);
 
 impl Queries {
     /// Starts an item with its partition, and returns the buffer for the rest of it.
+    /// `item` is the caller's index, by which it later finds the result.
     fn add(&mut self, broker: NodeId, item: usize, (topic, partition): (Uuid, i32)) -> &mut Vec<u8> {
         let queries = self.0.entry(broker).or_default();
         if queries.last().is_none_or(|last| last.bytes.len() >= FULL_QUERY_BYTES) {
@@ -90,6 +91,7 @@ impl Queries {
         &mut query.bytes
     }
 
+    /// Queries all brokers concurrently. The items of a query that gets no response are in neither list of the result.
     async fn send(self, node: &Arc<Node>, group: &TaskGroup, kind: Kind) -> Responses {
         let mut calls = Vec::new();
         for (broker, queries) in self.0 {
@@ -106,7 +108,8 @@ impl Queries {
     }
 }
 
-/// Stops at the first failure, so a broker that does not respond costs one timeout.
+/// Sends one broker's queries in order, and returns the items of each with its results, or with `None` if the broker
+/// has ignored it. Stops at the first failure, so a broker that does not respond costs one timeout.
 async fn send_to(
     node: &Arc<Node>,
     group: &TaskGroup,
@@ -116,6 +119,7 @@ async fn send_to(
 ) -> Vec<(Vec<usize>, Option<Bytes>)> {
     let mut responses = Vec::new();
     for Query { items, bytes } in queries {
+        // The outer `None` is the timeout, and the inner one a failed request.
         let Some(Some(results)) = tasks::timeout(TIMEOUT, call(node, group, kind, broker, bytes.into())).await else {
             break;
         };
@@ -130,6 +134,7 @@ async fn call(node: &Arc<Node>, group: &TaskGroup, kind: Kind, broker: NodeId, q
         let node = node.clone();
         return group.blocking(move || evaluate(&node, kind, query)).await.ok();
     }
+    // The receiver evaluates a query only in a request with a broker's replica id.
     let mut request = ListOffsetsRequest { replica_id: node.id, ..Default::default() };
     match kind {
         Kind::Logs => request.set_lag_logs(query),

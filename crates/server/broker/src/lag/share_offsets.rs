@@ -23,12 +23,14 @@ pub(crate) async fn query(node: &Arc<Node>, group: &TaskGroup, keys: Vec<ShareKe
     let reader = node.clone();
     let Ok((queries, keys)) = group.blocking(move || (encode(&reader, &keys), keys)).await else { return found };
     let responses = queries.send(node, group, Kind::ShareOffsets).await;
+    // `items` has the indexes into `keys`, in the order of the results.
     for (items, mut results) in responses.results {
         for item in items {
             found[item] = decode(&mut results);
         }
     }
 
+    // A broker of an earlier build ignores the query, so its items are read with ReadShareGroupStateSummary.
     if !responses.unsupported.is_empty() {
         let unsupported: Vec<ShareKey> = responses.unsupported.iter().map(|item| keys[*item].clone()).collect();
         let summaries = node.broker().persister.summaries(unsupported).await;
@@ -39,6 +41,7 @@ pub(crate) async fn query(node: &Arc<Node>, group: &TaskGroup, keys: Vec<ShareKe
     found
 }
 
+/// Builds the queries for each share coordinator. A key whose partition of the state topic has no leader is left out.
 fn encode(node: &Node, keys: &[ShareKey]) -> Queries {
     let image = node.cluster.image();
     let mut queries = Queries::default();
@@ -53,6 +56,8 @@ fn encode(node: &Node, keys: &[ShareKey]) -> Queries {
     queries
 }
 
+/// Reads one item's result from the front of `results`. `None` if the broker is not its coordinator or the bytes end
+/// early.
 fn decode(results: &mut Bytes) -> Option<(Offset, i32)> {
     if results.try_get_u8().ok()? == 0 {
         return None;
@@ -60,6 +65,8 @@ fn decode(results: &mut Bytes) -> Option<(Offset, i32)> {
     Some((results.try_get_i64().ok()?, results.try_get_i32().ok()?))
 }
 
+/// Runs a query on the share coordinators of this broker, and returns the encoded results. `None` if the query is
+/// malformed or the state topic does not exist.
 pub(super) fn evaluate(node: &Node, mut query: Bytes) -> Option<Vec<u8>> {
     let partitions = node.cluster.image().topic(SHARE_GROUP_STATE)?.partitions.len();
     let mut results = Vec::new();
@@ -71,6 +78,8 @@ pub(super) fn evaluate(node: &Node, mut query: Bytes) -> Option<Vec<u8>> {
         }
         let key = ShareKey { group: Str::from_utf8(query.split_to(length)).ok()?, topic_id, partition };
 
+        // `look_at` gives `None` unless the key's coordinator is loaded here. A key without stored state has no start
+        // offset.
         let progress = node.broker().persister.coordinators.look_at(&key.to_string(), partitions, |ledger, _| {
             Some(ledger.stored_state(&key).map_or((NO_OFFSET, 0), |state| (state.start_offset, state.complete_count)))
         });

@@ -15,11 +15,13 @@ const VERIFY: &str = "vltava.advertised.listeners.verify";
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns each listener's advertised host, with the port that was actually bound.
+/// `addresses` has the bound address of each listener by its name.
 pub(super) fn advertised(settings: &Settings, addresses: &[(String, SocketAddr)]) -> Vec<(Listener, Str, u16)> {
     let announced = settings.listeners().advertised.iter();
     announced
         .map(|listener| {
             let opened = addresses.iter().find(|(name, _)| *name == listener.name).map(|(_, address)| address);
+            // With port 0, the operating system has chosen the port.
             let port = if listener.port == 0 { opened.map_or(0, SocketAddr::port) } else { listener.port };
             (listener.clone(), Str::from(host(listener)), port)
         })
@@ -31,6 +33,7 @@ pub(super) fn advertised(settings: &Settings, addresses: &[(String, SocketAddr)]
 pub(super) async fn verify(settings: &Settings) -> Result<Vec<String>, StartError> {
     let mut warnings = Vec::new();
     let is_strict = settings.get_bool(VERIFY);
+    // An explicit `false` turns the lookups off, whereas the default only warns.
     if !is_strict && settings.explicit(VERIFY).is_some() {
         return Ok(warnings);
     }
@@ -41,6 +44,7 @@ pub(super) async fn verify(settings: &Settings) -> Result<Vec<String>, StartErro
     Ok(warnings)
 }
 
+/// Turns the result of a lookup into a warning, an error, or `None` if the name resolves.
 fn judge(listener: &str, host: &str, found: HostName, is_strict: bool) -> Result<Option<String>, StartError> {
     let intro = format!("listener {listener} advertises the host {host}");
     match found {

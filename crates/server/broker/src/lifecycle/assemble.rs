@@ -62,9 +62,12 @@ use crate::publish::{MirrorGuard, Publisher, ReplicaPublisher};
 pub struct Assembled {
     /// The node.
     pub node: Arc<Node>,
+    /// Runs the metadata log, with the quorum and the controller.
     pub(super) driver: Driver,
+    /// Applies committed metadata to the parts of the node.
     pub(super) publisher: Publisher,
     pub(super) background: TaskGroup,
+    /// The partitions whose leader proposes a change of the ISR.
     pub(super) isr_changes: UnboundedReceiver<Arc<Partition>>,
     /// The broker epoch of the last clean shutdown; -1 if the last shutdown was not clean.
     pub(super) clean_broker_epoch: i64,
@@ -80,8 +83,11 @@ pub fn assemble(
     store: Option<bucket_client::Store>,
 ) -> Result<Assembled, StartError> {
     let authorization = Authorization::of(&settings).map_err(StartError::Configuration)?;
+    // The identity has the cluster id and the directories. Empty ones are formatted here if the settings allow it.
     let identity = identity::establish(&options, &settings)?;
+    // The disk counts the system calls in flight under each directory, so that the node can detect one that hangs.
     options.disk = options.disk.watching(&identity.paths);
+    // This checks the directories' owner and the metadata log, and returns the bootstrap records.
     let bootstrap = preflight::check(&options.disk, &settings, &identity)?;
     let opened = open::open(&options, &settings, &identity)?;
 
@@ -90,18 +96,23 @@ pub fn assemble(
     let metadata = (opened.metadata_directory.clone(), opened.metadata_log.clone());
     let directories = Directories::new(LogDirectories::new(opened.for_topics)?, metadata, opened.damaged, opened.logs);
     let cluster = MetadataCache::new(ControllerOptions::default().supported_features);
+    // The handle through which the node reaches the quorum and its own controller.
     let kraft = Kraft::new(clock.clone());
     let peers = Peers::new(id, transport, options.random.clone());
     let quotas = Arc::new(Quotas::new(&settings));
     let request_timeout = tasks::millis(settings.get_int(key!("request.timeout.ms")));
     let detector = Arc::new(FailureDetector::new(&settings, &identity.cluster_id, &clock, &cluster, &kraft, &peers));
+    // Fitness tracks the problems that keep this node or others from working.
     let fitness = Arc::new(Fitness::new(&settings, &identity.cluster_id, &clock, &cluster, &kraft, &peers));
     let balancer = Arc::new(Balancer::new(&settings, &clock, &cluster, &kraft));
     let role = if settings.is_broker() { "broker" } else { "controller" };
+    // Conditions are the problems that the node reports. `file` is the argument with which the commands in their
+    // remedies find the configuration.
     let conditions = Conditions::of_node(role, id, clock.clone(), options.random.clone());
     conditions.set_value("file", &options.config_argument);
     let incarnation_id = Uuid::from_random(options.random.next_16());
 
+    // The broker's parts are built from the node's, so they are added afterwards.
     let mut node = Node {
         id,
         cluster_id: identity.cluster_id.as_str().into(),
@@ -138,12 +149,15 @@ pub fn assemble(
     };
 
     let background = TaskGroup::default();
+    // Leaders send their proposed ISR changes through this channel to the task that submits them.
     let (proposals, isr_changes) = mpsc::unbounded_channel();
     node.broker =
         node.settings.is_broker().then(|| broker(&node, &options.disk, &peers, &background, options.schema_registry));
 
+    // The guard is a file that keeps Apache Kafka from starting on these directories while the cluster has a mirror.
     let mirror_guard = MirrorGuard::open(options.disk.clone(), node.settings.metadata_log_dir().as_ref());
     let failed = node.failed.clone();
+    // Opening the driver replays the metadata log. A negative `metadata.max.retention.bytes` means no limit.
     let driver = Driver::open(DriverParts {
         kraft: node.kraft.clone(),
         cluster: node.cluster.clone(),
@@ -185,6 +199,7 @@ fn durability(settings: &Settings) -> Durability {
     Durability::named(settings.get_str(key!("vltava.durability")))
 }
 
+/// Builds the parts that only a broker has. `registry` is the schema registry against which it validates schema ids.
 fn broker(
     node: &Node,
     disk: &runtime::Disk,
@@ -199,12 +214,15 @@ fn broker(
 
     let commit_timeout = tasks::millis(settings.get_int(key!("offsets.commit.timeout.ms")));
     let topics = Arc::new(ClusterTopics::new());
+    // There is no metadata yet, so the coordinators start without dynamic configs.
     let of_groups = group_options(settings, &LiveConfig::default(), &ClusterImage::new());
     let groups = Arc::new(GroupCoordinators::new(of_groups, topics.clone(), clock.clone(), commit_timeout));
 
+    // Each user gets a client of its own for requests to other brokers.
     let brokers = || BrokerClient::new(peers.clone(), cluster.clone(), settings);
     let write_timeout = tasks::millis(settings.get_int(key!("share.coordinator.write.timeout.ms")));
     let share_state = ShareCoordinators::new(share_coordinator_options(settings), topics, clock.clone(), write_timeout);
+    // The persister reads and writes share state, wherever its coordinator is.
     let persister = Persister::new(share_state, node.id, cluster.clone(), brokers(), background.clone());
 
     let markers = Arc::new(MarkerWriter::new(
@@ -217,8 +235,13 @@ fn broker(
     ));
 
     // The feature level is set later, when the metadata log is read.
-    let transactions =
-        TransactionCoordinators::new(transaction_options(settings, 0), markers.clone(), clock.clone(), commit_timeout);
+    let transaction_version = 0;
+    let transactions = TransactionCoordinators::new(
+        transaction_options(settings, transaction_version),
+        markers.clone(),
+        clock.clone(),
+        commit_timeout,
+    );
 
     let logs = LogManager {
         node: node.id,
@@ -231,9 +254,11 @@ fn broker(
         partitions: partitions.clone(),
         directories: node.directories.clone(),
     };
+    // Moves of replicas between this broker's directories.
     let moves = Arc::new(Moves::new(logs.clone(), node.controller.clone(), moves_at_a_time(settings)));
     let throttles = Arc::new(Throttles::new(settings));
 
+    // The broker as a client of its own cluster.
     let client = || TopicClient {
         node: node.id,
         clock: clock.clone(),
@@ -245,10 +270,13 @@ fn broker(
         brokers: brokers(),
         work: node.memory.work.clone(),
     };
+    // The access to remote segments exists only with an object store.
     let remote = node.store.clone().map(|store| {
         Remote::new(store, node.cluster_id.clone(), logs.clone(), client(), throttles.clone(), background.clone(), disk)
     });
+    // This lends the group coordinators to the mirrors and the backup.
     let shared_groups = Arc::new(super::shared_groups::SharedGroups(groups.clone(), persister.clone()));
+    // The write-ahead log in the object store serves the diskless topics and the backup.
     let new_wal = |remote| Wal::new(remote, shared_groups.clone(), disk, &node.memory.node, background.clone());
     let wal = remote.clone().map(new_wal).map(Arc::new);
 
@@ -337,7 +365,8 @@ fn broker(
     }
 }
 
-/// A custom selector only chooses among replicas with the same records, so the broker can run without it.
+/// Whether consumers may fetch from a replica in their rack. Any other selector gets only a warning: it only chooses
+/// among replicas with the same records, so the broker can run without it.
 fn selects_by_rack(settings: &Settings) -> bool {
     const RACK_AWARE: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
     let class = settings.get_str(key!("replica.selector.class"));
@@ -350,6 +379,8 @@ fn selects_by_rack(settings: &Settings) -> bool {
     class == RACK_AWARE
 }
 
+/// Builds the publisher, which applies each committed metadata image to the node. Only a broker has the part for
+/// replicas.
 fn publisher(
     node: &Node,
     peers: Peers,
@@ -403,12 +434,14 @@ fn moves_at_a_time(settings: &Settings) -> usize {
     set.and_then(|threads| usize::try_from(threads).ok()).unwrap_or_else(|| settings.log_dirs().len())
 }
 
+/// Reads this node's settings for the metadata quorum. Fails if the voters or the bootstrap servers are malformed.
 fn quorum_options(
     settings: &Settings,
     cluster_id: &str,
     directory_id: Uuid,
     random: &Random,
 ) -> Result<QuorumOptions, StartError> {
+    // The quorum uses the first of the controller listeners.
     let listener = settings.listeners().controller_names.first().cloned().unwrap_or_default();
     let key = ReplicaKey::new(settings.node_id(), directory_id);
     let mut options = QuorumOptions::new(cluster_id, key, listener.as_str(), controller_endpoints(settings));
@@ -425,6 +458,8 @@ fn quorum_options(
     options.fetch_max_bytes = settings.get_int(key!("controller.quorum.fetch.max.bytes"));
     options.fetch_snapshot_max_bytes = settings.get_int(key!("controller.quorum.fetch.snapshot.max.bytes"));
 
+    // A candidate with an empty log then needs all votes, so that voters which have lost their disks cannot start a new
+    // log.
     options.unanimous_bootstrap = settings.get_bool(key!("vltava.quorum.unanimous.bootstrap"));
     options.can_become_voter = settings.is_controller();
     options.auto_join = settings.is_controller() && settings.get_bool(key!("controller.quorum.auto.join.enable"));

@@ -36,9 +36,12 @@ const STORES_CHECK: Duration = Duration::from_secs(10);
 
 /// Starts what must run before the node joins the cluster.
 pub(super) fn start_services(node: &Arc<Node>, group: &TaskGroup, isr_changes: UnboundedReceiver<Arc<Partition>>) {
+    // The failure detector probes the other nodes, and the self-check watches this node's disks and metadata.
     group.spawn(node.detector.clone().run());
     group.spawn_to_end(super::self_check::run(node.clone(), group.token().clone()));
+    // When this controller becomes active, it fences the brokers that this node has already found dead.
     group.spawn(node.liveness.clone().fence_lost_brokers_on_activation(node.lost_brokers.clone()));
+    // Refresh the signing keys of the OAUTHBEARER listeners.
     for keys in node.listener_security.iter().filter_map(|security| security.bearer().and_then(Bearer::keys)) {
         group.spawn(async move { keys.keep_current().await });
     }
@@ -49,6 +52,7 @@ pub(super) fn start_services(node: &Arc<Node>, group: &TaskGroup, isr_changes: U
     }
 
     let Some(broker) = &node.broker else { return };
+    // `keep_time` runs the timers of the coordinators, such as session and transaction timeouts.
     let groups = broker.groups.clone();
     let transactions = broker.transactions.clone();
     group.spawn(async move { groups.keep_time().await });
@@ -56,6 +60,8 @@ pub(super) fn start_services(node: &Arc<Node>, group: &TaskGroup, isr_changes: U
     let share_state = broker.persister.coordinators.clone();
     group.spawn(async move { share_state.keep_time().await });
 
+    // The writer of transaction markers, the submission of ISR changes, tiered storage, and the check for lagging
+    // followers.
     group.spawn_to_end(broker.markers.clone().run(group.token().clone()));
     group.spawn(broker.isr.clone().send_changes(isr_changes));
     broker.remote.iter().for_each(remote_storage::tier::start);
@@ -64,7 +70,9 @@ pub(super) fn start_services(node: &Arc<Node>, group: &TaskGroup, isr_changes: U
 
 /// Starts the periodic work of a node that serves.
 pub(super) fn start_periodic_work(node: &Arc<Node>, group: &TaskGroup) {
+    // An interval from the settings, limited to between 1 ms and one day.
     let every = |key: &str| Duration::from_millis(node.settings.get_long(key).clamp(1, 86_400_000) as u64);
+    // Watch the free space and the health of the disks.
     group.spawn(room::watch(node.clone(), group.clone()));
     repeat_blocking(node, group, every("log.retention.check.interval.ms"), retain);
 
@@ -74,6 +82,7 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &TaskGroup) {
         group.spawn(super::checkpoints::run(node.clone(), group.clone(), directory, interval));
     }
 
+    // The digest of the checkpointed high watermarks; 0 forces the next checkpoint.
     let written = Arc::new(AtomicU64::new(0));
     repeat_blocking(node, group, every("replica.high.watermark.checkpoint.interval.ms"), move |node| {
         high_watermarks(node, &written);
@@ -92,6 +101,7 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &TaskGroup) {
     });
     repeat_blocking(node, group, FLUSH_CHECK, |node| {
         spare_descriptors(node);
+        // The replicas' traffic is sampled whenever a new interval of the console's rates has begun.
         if let Some(broker) = &node.broker
             && node.activity.sample_if_due(&broker.partitions, &node.metrics.requests, &node.cluster)
         {
@@ -105,35 +115,44 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &TaskGroup) {
         }
     });
 
-    // Apart from the survey, which can wait for a disk.
+    // Conditions are the problems that the node reports, and `tick` announces those that have lasted long enough. This
+    // has its own task, apart from the survey, which can wait for a disk.
     let raiser = node.conditions.raiser();
     repeat_blocking(node, group, FLUSH_CHECK, move |node| {
         raiser.set(slow_metadata_fsync(node));
         node.conditions.tick();
     });
 
+    // The survey inspects the node's state and raises conditions.
     let survey = parking_lot::Mutex::new(Survey::new(node));
     repeat_blocking(node, group, FLUSH_CHECK, move |node| {
         survey.lock().run_if_due(node);
         if let Some(broker) = &node.broker {
+            // Store the new writers and readers of topics, so that a crash loses almost none.
             node.activity.save_users(&broker.partitions, &node.cluster, node.clock.now_ms());
         }
     });
 
+    // Write this node's administrative changes to the history's topic.
     group.spawn(history::write(node.clone(), group.clone()));
     super::balancer::start(node, group);
 
     let Some(broker) = &node.broker else { return };
     group.spawn(compaction::run(broker.compaction.clone(), group.clone()));
     group.spawn(survey_coordinators(node.clone()));
+    // The scrubber scans the logs for corruption and repairs them.
     broker.scrubber.start();
+    // The write-ahead log in the object store serves the diskless topics and the backup.
     if let Some(wal) = &broker.wal {
         wal.start();
     }
+    // Report the directory of each replica to the controller.
     group.spawn(moves::keep_reported(broker.moves.clone()));
     group.spawn(broker.mirrors.clone().run());
     group.spawn(super::lag_sampler::run(node.clone(), group.clone()));
 
+    // Remove the files that an earlier process has left behind, and resume its moves between directories. The work
+    // continues after its handle is dropped.
     let directories = node.directories.clone();
     let all_moves = broker.moves.clone();
     drop(group.blocking(move || {
@@ -142,11 +161,13 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &TaskGroup) {
     }));
 }
 
+/// The condition for a voter whose fsyncs of the metadata log are slow. An observer repeats its leader's report.
 fn slow_metadata_fsync(node: &Node) -> Option<Condition> {
     let (voter, took) = node.kraft.slow_fsync(node.id)?;
     Some(SLOW_METADATA_FSYNC.because(format!("an fsync has taken {:.1} s", took.as_secs_f64())).node(voter))
 }
 
+/// Raises the conditions of the coordinators and share partitions for as long as the broker runs.
 async fn survey_coordinators(node: Arc<Node>) {
     let broker = node.broker();
     let survey = coordinators::survey::Survey {
@@ -156,6 +177,7 @@ async fn survey_coordinators(node: Arc<Node>) {
         shares: &broker.share_partitions,
         brokers: &broker.coordinators,
     };
+    // The survey never returns, so its result has no value to match.
     match survey.run().await {}
 }
 
@@ -163,6 +185,7 @@ async fn survey_coordinators(node: Arc<Node>) {
 fn reload_certificates(node: &Node) {
     let mut has_reloaded = false;
     for encryption in node.listener_security.iter().filter_map(|security| security.encryption()) {
+        // This reloads the changed files, and returns whether there were any.
         has_reloaded |= encryption.look_at_files();
     }
     if has_reloaded {
@@ -198,6 +221,7 @@ fn usable(node: &Node) -> impl Iterator<Item = (Arc<LogDirectory>, Vec<Arc<Log>>
 /// Deletes the segments that retention no longer keeps.
 pub fn retain(node: &Node) {
     let now_ms = node.clock.now_ms();
+    // Remember each log start offset, to find those that retention moves.
     let starts: Vec<_> =
         node.all_partitions().into_iter().map(|partition| (partition.log_start(), partition)).collect();
     for log in usable(node).flat_map(|(_, logs)| logs) {
@@ -205,6 +229,7 @@ pub fn retain(node: &Node) {
         // Reading an old segment opens its file, and nothing else closes it.
         log.release_files();
     }
+
     let moved: Vec<_> = starts
         .into_iter()
         .filter(|(start, partition)| partition.log_start() != *start)
@@ -213,7 +238,9 @@ pub fn retain(node: &Node) {
     if moved.is_empty() {
         return;
     }
-    // A power failure can bring the segments back. The followers would then seem to have lost records.
+
+    // Store the new log start offsets before the followers see them. Otherwise a power failure can bring the segments
+    // back, and the followers would then seem to have lost records.
     for (directory, logs) in node.directories.grouped(&moved) {
         if let Err(error) = directory.store_log_starts(&logs) {
             tracing::debug!(directory = %directory.path().display(), %error, "cannot checkpoint the log start offsets");
@@ -226,6 +253,7 @@ pub fn retain(node: &Node) {
 
 /// If logs cannot be opened for lack of file descriptors, closes unused files and some idle logs.
 fn spare_descriptors(node: &Node) {
+    // The level `Few` begins when three quarters of the descriptors are in use.
     if Descriptors::now() < Descriptors::Few {
         return;
     }
@@ -233,20 +261,24 @@ fn spare_descriptors(node: &Node) {
     for log in logs.iter() {
         log.release_files();
     }
+
     let limit = runtime::open_file_limit();
     // A log that fails here has reported that. The metadata log is never idle for long.
     let closed =
         logs.iter().filter(|log| &*log.partition().topic != CLUSTER_METADATA && log.close_if_idle().unwrap_or(false));
+    // The iterator is lazy, so `take` limits how many logs this round closes.
     closed.take((limit / 16).min(MAX_CLOSED_PER_ROUND) as usize).for_each(drop);
 }
 
 /// Checkpoints the high watermarks. `written` is a digest of those in the files, so that an idle node does not format
 /// the same lines repeatedly.
 fn high_watermarks(node: &Node, written: &AtomicU64) {
+    // `take` reads and clears the flag that a high watermark may have moved.
     let has_moved = node.broker.as_ref().is_some_and(|broker| broker.partitions.activity().high_watermarks.take());
     if !has_moved && written.load(Ordering::Relaxed) != 0 {
         return;
     }
+
     let mut digest = DefaultHasher::new();
     for partition in node.all_partitions().iter() {
         digest.write_i64(partition.log().high_watermark());
@@ -254,14 +286,17 @@ fn high_watermarks(node: &Node, written: &AtomicU64) {
     if written.swap(digest.finish(), Ordering::Relaxed) == digest.finish() {
         return;
     }
+
     for (directory, logs) in usable(node) {
         if let Err(error) = directory.write_high_watermarks(&logs) {
             tracing::error!(directory = %directory.path().display(), %error, "cannot checkpoint the high watermarks");
+            // Forget the digest, so that the next round tries again.
             written.store(0, Ordering::Relaxed);
         }
     }
 }
 
+/// Detects a removed journal file in each online directory, and then fsyncs the segments whose records it protected.
 fn check_journals(node: &Node) {
     for directory in node.directories.with_metadata().filter(|directory| directory.failure().is_none()) {
         // A failure takes the directory offline, which reports it.
@@ -269,17 +304,22 @@ fn check_journals(node: &Node) {
     }
 }
 
+/// Fsyncs the logs that are due under `flush.ms` or `flush.messages`.
 fn flush(node: &Node) {
     let now_ms = node.clock.now_ms();
+    // The flag says that a topic may have such a rule, which saves an idle broker from visiting all topics. `take`
+    // clears it.
     let Some(broker) = node.broker.as_ref().filter(|broker| broker.partitions.activity().flush_rules.take()) else {
         return;
     };
     let mut topics = broker.partitions.topics();
     topics.retain(|topic| topic.has_flush_rule());
+    // Keep the flag set while a topic has a rule.
     if !topics.is_empty() {
         broker.partitions.activity().flush_rules.raise();
     }
     for partition in topics.iter().flat_map(|topic| topic.partitions()) {
+        // An offline directory has already reported its failure.
         if partition.log().needs_sync(now_ms)
             && let Err(error) = partition.log().sync()
             && !matches!(error, StorageError::Offline { .. })
@@ -289,6 +329,7 @@ fn flush(node: &Node) {
     }
 }
 
+/// Truncates the zero padding that busy logs write ahead of their end, once they have become quiet.
 fn trim(node: &Node) {
     // Use `count` instead of `any`, so that the flag of every directory is reset.
     if node.directories.with_metadata().filter(|directory| directory.take_padding_flag()).count() == 0 {

@@ -15,8 +15,8 @@ const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
 pub(crate) async fn handle(context: Context, request: DescribeClusterRequest) -> DescribeClusterResponse {
-    let served = if context.session.is_for_controllers() { CONTROLLERS } else { BROKERS };
-    if request.endpoint_type != served {
+    let listener_type = if context.session.is_for_controllers() { CONTROLLERS } else { BROKERS };
+    if request.endpoint_type != listener_type {
         let (code, message) = match request.endpoint_type {
             CONTROLLERS => (
                 ErrorCode::MismatchedEndpointType,
@@ -39,12 +39,15 @@ pub(crate) async fn handle(context: Context, request: DescribeClusterRequest) ->
             ..DescribeClusterResponse::default()
         };
     }
+
     let image = context.node.cluster.image();
     let listener = context.session.listener();
-    if served == CONTROLLERS {
+    if listener_type == CONTROLLERS {
         return controllers(&context);
     }
+
     let wanted = |fenced: bool| !fenced || request.include_fenced_brokers;
+    // A broker without an endpoint for the client's listener is left out.
     let brokers = image.brokers().values().filter(|broker| wanted(broker.fenced)).filter_map(|broker| {
         let endpoint = broker.endpoint(listener)?;
         Some(Broker {
@@ -56,11 +59,14 @@ pub(crate) async fn handle(context: Context, request: DescribeClusterRequest) ->
             ..Broker::default()
         })
     });
+
+    // The value is a bit field of operations. `i32::MIN` is the protocol's value for one that was not requested.
     let operations = match request.include_cluster_authorized_operations {
         false => i32::MIN,
         true if context.allows(Operation::Describe, Resource::CLUSTER) => context.allowed_bits(Resource::CLUSTER),
         true => 0,
     };
+    // Every broker forwards to the active controller, so clients are given an active broker as the controller.
     DescribeClusterResponse {
         endpoint_type: BROKERS,
         cluster_id: context.node.cluster_id.clone(),
@@ -71,6 +77,8 @@ pub(crate) async fn handle(context: Context, request: DescribeClusterRequest) ->
     }
 }
 
+/// Lists the registered controllers that have the client's listener, and names the quorum's leader as the controller.
+/// The authorized operations are always omitted (`i32::MIN`).
 fn controllers(context: &Context) -> DescribeClusterResponse {
     let image = context.node.cluster.image();
     let listener = context.session.listener();

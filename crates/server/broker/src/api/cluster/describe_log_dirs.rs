@@ -15,6 +15,7 @@ use wire::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 
 pub(crate) async fn handle(context: Context, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
     if !context.allows(Operation::Describe, Resource::CLUSTER) {
+        // Earlier versions have no top-level error, and get only an empty list.
         let error_code = if context.version() >= 3 { ErrorCode::ClusterAuthorizationFailed.code() } else { 0 };
         return DescribeLogDirsResponse { error_code, ..DescribeLogDirsResponse::default() };
     }
@@ -29,6 +30,7 @@ pub(crate) async fn handle(context: Context, request: DescribeLogDirsRequest) ->
         None => local.all(),
     };
 
+    // The replicas by the index of their directory, and then by topic.
     let mut by_directory: BTreeMap<usize, BTreeMap<&str, Vec<Partition>>> = BTreeMap::new();
     for partition in &partitions {
         let described = Partition {
@@ -43,6 +45,7 @@ pub(crate) async fn handle(context: Context, request: DescribeLogDirsRequest) ->
         };
         add_replica(partition.directory(), described);
 
+        // A move to another directory builds a copy there, which Kafka calls the future replica.
         if let Some(moving) = context.node.broker().moves.under_way(partition) {
             let future = Partition {
                 partition_index: partition.number(),
@@ -57,6 +60,7 @@ pub(crate) async fn handle(context: Context, request: DescribeLogDirsRequest) ->
 
     let results = context.node.directories.iter().enumerate().map(|(index, directory)| {
         let topics = by_directory.remove(&index).unwrap_or_default().into_iter();
+        // If the space cannot be read, both sizes are -1.
         let space = directory.space().ok();
         let offline = directory.is_offline();
         DirectoryResult {

@@ -20,6 +20,7 @@ pub(crate) async fn handle(context: Context, request: ElectLeadersRequest) -> El
     let Some(election_type) = ElectionType::from_code(request.election_type) else {
         return rejected(&context, &request, ErrorCode::InvalidRequest);
     };
+
     let partitions = request.topic_partitions.as_ref().map(|topics| {
         let topics = topics.iter();
         topics.map(|t| TopicPartitions { name: t.topic.clone(), partitions: t.partitions.clone() }).collect()
@@ -44,6 +45,7 @@ pub(crate) async fn handle(context: Context, request: ElectLeadersRequest) -> El
             });
             ElectLeadersResponse { replica_election_results: results.collect(), ..ElectLeadersResponse::default() }
         }
+        // Only a bug can make the controller return the result of another command.
         Ok(_) => rejected(&context, &request, ErrorCode::UnknownServerError),
         Err(code) => rejected(&context, &request, code),
     }

@@ -17,10 +17,12 @@ pub(crate) async fn handle(
         let error_code = ErrorCode::ClusterAuthorizationFailed.code();
         return ListPartitionReassignmentsResponse { error_code, ..ListPartitionReassignmentsResponse::default() };
     }
+
     let asked: Option<Vec<TopicPartitions>> = request.topics.map(|topics| {
         let topics = topics.into_iter();
         topics.map(|topic| TopicPartitions { name: topic.name, partitions: topic.partition_indexes }).collect()
     });
+
     let mut topics: Vec<Topic> = Vec::new();
     for ongoing in list_partition_reassignments(&context.node.cluster.image(), asked.as_deref()) {
         let partition = Partition {
@@ -30,6 +32,7 @@ pub(crate) async fn handle(
             removing_replicas: ongoing.removing_replicas,
             ..Partition::default()
         };
+        // Consecutive partitions of one topic share an entry.
         match topics.last_mut() {
             Some(topic) if topic.name == ongoing.topic => topic.partitions.push(partition),
             _ => topics.push(Topic { name: ongoing.topic, partitions: vec![partition], ..Topic::default() }),

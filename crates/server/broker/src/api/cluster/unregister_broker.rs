@@ -16,6 +16,7 @@ pub(crate) async fn handle(context: Context, request: UnregisterBrokerRequest) -
         match context.ask_controller(Command::UnregisterBroker(request.broker_id)).await {
             Ok(Answer::UnregisterBroker(Ok(()))) => (ErrorCode::None, None),
             Ok(Answer::UnregisterBroker(Err(refusal))) => (refusal.code, Some(refusal.message)),
+            // Only a bug can make the controller return the result of another command.
             Ok(_) => (ErrorCode::UnknownServerError, None),
             Err(code) => (code, None),
         }

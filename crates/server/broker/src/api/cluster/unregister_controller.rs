@@ -13,6 +13,7 @@ pub(crate) async fn handle(context: Context, request: UnregisterControllerReques
         (ErrorCode::ClusterAuthorizationFailed.code(), None)
     } else {
         match context.ask_controller(Command::UnregisterController(id)).await {
+            // The flag says whether the controller was registered.
             Ok(Answer::UnregisterController(Ok(true))) => (ErrorCode::None.code(), None),
             Ok(Answer::UnregisterController(Ok(false))) => {
                 let message = format!("Controller {id} is not registered.");

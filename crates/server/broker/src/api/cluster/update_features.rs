@@ -19,6 +19,7 @@ pub(crate) async fn handle(context: Context, request: UpdateFeaturesRequest) -> 
     if !context.allows(Operation::Alter, Resource::CLUSTER) {
         return to_response(&context, &request, ErrorCode::ClusterAuthorizationFailed, None);
     }
+
     let updates = request.feature_updates.iter().map(|update| {
         let upgrade_type = match (context.version(), update.allow_downgrade) {
             (0, true) => Some(UpgradeType::SafeDowngrade),
@@ -34,6 +35,7 @@ pub(crate) async fn handle(context: Context, request: UpdateFeaturesRequest) -> 
     let Some(updates) = updates.collect::<Option<Vec<_>>>() else {
         return to_response(&context, &request, ErrorCode::InvalidRequest, Some("unknown upgrade type".into()));
     };
+
     match update(&context, updates, request.validate_only).await {
         Ok(()) => to_response(&context, &request, ErrorCode::None, None),
         Err((code, message)) => to_response(&context, &request, code, message),
@@ -43,11 +45,14 @@ pub(crate) async fn handle(context: Context, request: UpdateFeaturesRequest) -> 
 /// An error code with an optional message.
 type Failure = (ErrorCode, Option<Str>);
 
+/// Applies the updates, or only validates them.
 async fn update(context: &Context, mut updates: Vec<FeatureUpdate>, validate_only: bool) -> Result<(), Failure> {
     // A second entry for `kraft.version` stays in the list, and the controller rejects it.
     if let Some(index) = updates.iter().position(|update| update.feature == KRAFT_VERSION) {
         let of_quorum = updates.remove(index);
-        submit(context, updates.clone(), true).await?;
+        // The quorum's upgrade cannot be undone, so the controller validates the other updates first.
+        let is_dry_run = true;
+        submit(context, updates.clone(), is_dry_run).await?;
         upgrade_quorum(context, &of_quorum, validate_only).await?;
     }
     // The controller responds when its whole log is committed, which includes the quorum's records.
@@ -62,6 +67,7 @@ async fn submit(context: &Context, updates: Vec<FeatureUpdate>, validate_only: b
     }
 }
 
+/// Raises `kraft.version` in the quorum, unless the metadata rules that level out.
 async fn upgrade_quorum(context: &Context, update: &FeatureUpdate, validate_only: bool) -> Result<(), Failure> {
     let level = update.level;
     let rejected = |reason: &str| {
@@ -75,6 +81,7 @@ async fn upgrade_quorum(context: &Context, update: &FeatureUpdate, validate_only
             "a voter has not reported its directory id and versions to the active controller; start all voters, and \
              try again after a few seconds",
         ),
+        // Any other failure is reported as NOT_CONTROLLER, which clients retry.
         _ => (ErrorCode::NotController, None),
     })
 }
@@ -98,10 +105,12 @@ fn obstacle(context: &Context, update: &FeatureUpdate) -> Option<String> {
     let image = cluster.image();
     let brokers = image.brokers().values().map(|broker| (broker.id, &broker.features));
     let mut nodes = brokers.chain(image.controllers().values().map(|controller| (controller.id, &controller.features)));
+    // `?` returns no obstacle if every registered node supports the level.
     let (id, _) = nodes.find(|(_, features)| !features.iter().any(supports))?;
     Some(format!("node {id} does not support that level"))
 }
 
+/// Builds the response. The updates are atomic, so every feature has the same result.
 fn to_response(
     context: &Context,
     request: &UpdateFeaturesRequest,
@@ -114,11 +123,11 @@ fn to_response(
         error_message: message.clone(),
         ..FeatureResult::default()
     });
-    let each = context.version() <= 1;
+    let has_results = context.version() <= 1;
     UpdateFeaturesResponse {
         error_code: code.code(),
         error_message: message.clone(),
-        results: if each { results.collect() } else { Vec::new() },
+        results: if has_results { results.collect() } else { Vec::new() },
         ..UpdateFeaturesResponse::default()
     }
 }

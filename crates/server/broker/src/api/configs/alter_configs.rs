@@ -18,13 +18,14 @@ use super::trial;
 
 /// Checks each resource here, and passes the valid ones to the active controller.
 pub(crate) async fn handle(mut context: Context, request: AlterConfigsRequest) -> AlterConfigsResponse {
-    let mut asked = Vec::new();
+    // The valid resources in two forms: as a command for this node's controller, and as a request for a remote one.
+    let mut to_submit = Vec::new();
     let mut to_forward = Vec::new();
     let forwards = context.forwards();
     // The flag marks a response that the controller's result still has to replace.
     let mut responses: Vec<(Response, bool)> = Vec::with_capacity(request.resources.len());
     // Validate the node's settings only once, even if the request names it repeatedly.
-    let mut tried = None;
+    let mut node_check = None;
 
     for resource in request.resources {
         let copy = forwards.then(|| resource.clone());
@@ -33,38 +34,44 @@ pub(crate) async fn handle(mut context: Context, request: AlterConfigsRequest) -
         let configs = resource.configs.into_iter().map(|config| (config.name, config.value)).collect();
         let whole = ResourceConfigs { resource: ConfigResource { kind, name: name.clone() }, configs };
 
-        let mut allowed = authorize(&context, Operation::AlterConfigs, kind, &name)
+        let mut verdict = authorize(&context, Operation::AlterConfigs, kind, &name)
             .and_then(|()| check_alterable(kind))
             .and_then(|()| check_node(&context, kind, &name));
         for (key, value) in &whole.configs {
-            allowed = allowed.and_then(|()| check_group_value(&context, &whole.resource, key, value.as_ref()));
-            allowed =
-                allowed.and_then(|()| check_schema_validation(&context.node, &whole.resource, key, value.as_ref()));
+            // Of the values, only a group's dead letter topic and a topic's schema validation are checked before the
+            // controller.
+            verdict = verdict.and_then(|()| check_group_value(&context, &whole.resource, key, value.as_ref()));
+            verdict =
+                verdict.and_then(|()| check_schema_validation(&context.node, &whole.resource, key, value.as_ref()));
         }
 
-        if allowed.is_ok() && trial::is_due(&context, &whole.resource) {
-            allowed = match tried {
+        // If the resource is this node, it tries the TLS settings against its own files.
+        if verdict.is_ok() && trial::is_due(&context, &whole.resource) {
+            verdict = match node_check {
                 Some(before) => before,
                 None => trial::of_whole(&context, &whole).await,
             };
-            tried = Some(allowed.clone());
+            node_check = Some(verdict.clone());
         }
 
-        if allowed.is_ok() {
+        if verdict.is_ok() {
+            // Reject a change that would lose records which are only in the object store. The closure gives the configs
+            // after the change: this API replaces all of them.
             let given =
                 whole.configs.iter().filter_map(|(key, value)| Some((key.to_string(), value.as_ref()?.to_string())));
             let given = given.collect();
-            allowed = check_tiering(&context, &whole.resource, |set| *set = given).await;
+            verdict = check_tiering(&context, &whole.resource, |set| *set = given).await;
         }
 
-        let awaits_controller = allowed.is_ok();
-        responses.push((to_response(kind, &name, allowed.err()), awaits_controller));
+        let awaits_controller = verdict.is_ok();
+        responses.push((to_response(kind, &name, verdict.err()), awaits_controller));
         to_forward.extend(copy.filter(|_| awaits_controller));
         if awaits_controller {
-            asked.push(whole);
+            to_submit.push(whole);
         }
     }
 
+    // A remote controller responds for the valid resources, and the local rejections are appended.
     let remote =
         AlterConfigsRequest { resources: to_forward, validate_only: request.validate_only, ..Default::default() };
     if !remote.resources.is_empty()
@@ -76,10 +83,13 @@ pub(crate) async fn handle(mut context: Context, request: AlterConfigsRequest) -
         return response;
     }
 
+    // This node is the active controller, or forwarding has failed, in which case `ask_controller` returns that error.
+    // `failure` is the error of each resource without a result.
     let mut results = Vec::new();
     let mut failure = ErrorCode::UnknownServerError;
-    if !asked.is_empty() {
-        let command = Command::AlterConfigs(AlterConfigs { resources: asked, validate_only: request.validate_only });
+    if !to_submit.is_empty() {
+        let command =
+            Command::AlterConfigs(AlterConfigs { resources: to_submit, validate_only: request.validate_only });
         match context.ask_controller(command).await {
             Ok(Answer::AlterConfigs(answers)) => results = answers,
             Ok(_) => {}
@@ -87,6 +97,7 @@ pub(crate) async fn handle(mut context: Context, request: AlterConfigsRequest) -
         }
     }
 
+    // The controller's results are in the order of the submitted resources.
     let mut results = results.into_iter();
     let responses = responses.into_iter().map(|(response, awaits_controller)| {
         if !awaits_controller {

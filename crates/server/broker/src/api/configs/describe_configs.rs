@@ -30,12 +30,15 @@ const MAX_UNCONFIGURED_GROUPS: usize = 10_000;
 
 pub(crate) async fn handle(context: Context, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
     let mut unset_groups = 0;
-    let mut room = context.node.memory.work.large_limit().bytes();
+    // The response must fit into the memory for large work. The resources beyond that fail.
+    let mut bytes_left = context.node.memory.work.large_limit().bytes();
+    // A topic's lineage is its history of restores and mirrors, which is shown as read-only entries.
     let lineage = Lineage::default();
     let resources = once(&request.resources, |resource| (resource.resource_type, resource.resource_name.as_str()));
     let results = resources.into_iter().map(|asked| {
-        let described = match room {
+        let described = match bytes_left {
             0 => {
+                // This counts the rejection, so that the broker can report the limit as a problem.
                 context.node.surveyed.rejections.note(&state_machine::limits::WORK_MEMORY);
                 Err((ErrorCode::PolicyViolation, "too many resources in one request (vltava.work.memory.bytes)".into()))
             }
@@ -45,7 +48,8 @@ pub(crate) async fn handle(context: Context, request: DescribeConfigsRequest) ->
             Ok(configs) => (ErrorCode::None, None, configs),
             Err((code, message)) => (code, Some(message), Vec::new()),
         };
-        room = room.saturating_sub(configs.iter().map(memory).sum());
+        bytes_left = bytes_left.saturating_sub(configs.iter().map(memory).sum());
+        // A success has an empty message instead of null.
         ResourceResult {
             error_code: code.code(),
             error_message: message.or_else(|| Some(Str::EMPTY).filter(|_| code.is_none())),
@@ -61,10 +65,12 @@ pub(crate) async fn handle(context: Context, request: DescribeConfigsRequest) ->
 /// The approximate memory of one config in the response, as a struct and encoded.
 fn memory(config: &Config) -> usize {
     let length = |text: &Option<Str>| text.as_ref().map_or(0, |text| text.len());
+    // Each synonym is assumed to be as long as the value.
     let texts = length(&config.documentation) + length(&config.value) * (1 + config.synonyms.len());
     ELEMENT_BYTES + 2 * texts
 }
 
+/// Describes one resource. `unset_groups` counts the request's groups that have no configs of their own.
 fn describe(
     context: &Context,
     asked: &Asked,
@@ -80,6 +86,7 @@ fn describe(
 
     let node = &context.node;
     let image = node.cluster.image();
+    // The layers are the sources of a broker's value: its dynamic configs, the cluster-wide defaults and its file.
     let live = LiveConfig::of(&image, node.id);
     let layers = live.layers(&node.settings);
     let resource = ConfigResource { kind, name: asked.resource_name.clone() };
@@ -88,6 +95,7 @@ fn describe(
         None | Some([]) => true,
         Some(keys) => keys.iter().any(|key| key == name),
     };
+    // Internal keys are listed only if the request names them.
     let names = |scope: Scope| {
         let asked_for_all = matches!(asked.configuration_keys.as_deref(), None | Some([]));
         config::keys(scope)
@@ -102,7 +110,11 @@ fn describe(
                 return Err((ErrorCode::InvalidTopicException, "invalid topic name".into()));
             }
             image.topic(&asked.resource_name).ok_or((ErrorCode::UnknownTopicOrPartition, Str::EMPTY))?;
+            // A value that only follows from another config is shown as a default, so that tools do not keep removing
+            // it.
             let set = remote_storage::topic_rules::without_implied(set_for(&image, &resource));
+            // Some keys are listed only if the topic sets them, so that the list equals Kafka's on a node without an
+            // object store.
             let is_listed = |name: &&str| {
                 set.contains_key(*name) || config::find(Scope::Topic, name).is_some_and(|key| node.settings.lists(key))
             };
@@ -113,6 +125,7 @@ fn describe(
                 .chain(lineage.into_iter().filter(|(name, _)| wanted(name)).map(read_only))
                 .collect()
         }
+        // The empty name selects the cluster-wide defaults.
         ConfigResourceType::BROKER if asked.resource_name.is_empty() => {
             let set = live.for_all().keys().filter(|name| wanted(name));
             set.filter_map(|name| config::resolve_broker(name, &layers)).map(as_set_for_all).collect()
@@ -123,6 +136,7 @@ fn describe(
                 let message = format!("this is broker {}; send the request to broker {}", node.id, asked.resource_name);
                 return Err((ErrorCode::InvalidRequest, message.into()));
             }
+            // The keys that are set with a listener's prefix.
             let of_listeners = layers.of_listeners().into_iter().filter(|name| wanted(name));
             let is_listed = |name: &&str| config::find(Scope::Broker, name).is_some_and(|key| node.settings.lists(key));
             let resolved =
@@ -187,6 +201,7 @@ fn as_set_for_all(mut resolved: Resolved) -> Resolved {
     resolved
 }
 
+/// Converts a resolved config for the response. Its type and its documentation (`words`) exist from version 3 on.
 fn to_config(context: &Context, resolved: Resolved, request: &DescribeConfigsRequest) -> Config {
     let synonyms = resolved.synonyms.into_iter().map(|synonym| Synonym {
         name: synonym.name.into(),

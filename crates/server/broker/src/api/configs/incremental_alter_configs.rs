@@ -32,7 +32,8 @@ pub(crate) async fn handle(
         *occurrences.entry((resource.resource_type, resource.resource_name.clone())).or_default() += 1;
     }
 
-    let mut asked = Vec::new();
+    // The valid resources in two forms: as a command for this node's controller, and as a request for a remote one.
+    let mut to_submit = Vec::new();
     let mut to_forward = Vec::new();
     let forwards = context.forwards();
     // The flag marks a response that the controller's result still has to replace.
@@ -42,6 +43,7 @@ pub(crate) async fn handle(
         let name = resource.resource_name.clone();
         let copy = forwards.then(|| resource.clone());
         let is_repeated = occurrences[&(kind, name.clone())] > 1;
+        // `Ok(Some(_))` has changes for the controller, and `Ok(None)` means that this node has handled the resource.
         let result = if is_repeated {
             Err((ErrorCode::InvalidRequest, "the resource appears more than once in the request".into()))
         } else if kind == ConfigResourceType::BROKER_LOGGER.0 {
@@ -54,12 +56,13 @@ pub(crate) async fn handle(
             Ok(changes) => {
                 responses.push((to_response(kind, &name, None), changes.is_some()));
                 to_forward.extend(copy.filter(|_| changes.is_some()));
-                asked.extend(changes);
+                to_submit.extend(changes);
             }
             Err(rejection) => responses.push((to_response(kind, &name, Some(rejection)), false)),
         }
     }
 
+    // A remote controller responds for the valid resources, and the local results are appended.
     let remote = IncrementalAlterConfigsRequest {
         resources: to_forward,
         validate_only: request.validate_only,
@@ -74,10 +77,12 @@ pub(crate) async fn handle(
         return response;
     }
 
+    // This node is the active controller, or forwarding has failed, in which case `ask_controller` returns that error.
+    // `failure` is the error of each resource without a result.
     let mut results = Vec::new();
     let mut failure = ErrorCode::UnknownServerError;
-    if !asked.is_empty() {
-        let changes = IncrementalAlterConfigs { resources: asked, validate_only: request.validate_only };
+    if !to_submit.is_empty() {
+        let changes = IncrementalAlterConfigs { resources: to_submit, validate_only: request.validate_only };
         match context.ask_controller(Command::IncrementalAlterConfigs(changes)).await {
             Ok(Answer::IncrementalAlterConfigs(answers)) => results = answers,
             Ok(_) => {}
@@ -85,6 +90,7 @@ pub(crate) async fn handle(
         }
     }
 
+    // The controller's results are in the order of the submitted resources.
     let mut results = results.into_iter();
     let responses = responses.into_iter().map(|(response, awaits_controller)| {
         if !awaits_controller {
@@ -100,6 +106,7 @@ pub(crate) async fn handle(
     IncrementalAlterConfigsResponse { responses: responses.collect(), ..IncrementalAlterConfigsResponse::default() }
 }
 
+/// Authorizes one resource, converts its changes for the controller, and runs the checks that the controller cannot.
 async fn changes(context: &Context, asked: Asked) -> Result<ResourceChanges, Refused> {
     let kind = ConfigResourceType(asked.resource_type);
     authorize(context, Operation::AlterConfigs, kind, &asked.resource_name)?;
@@ -116,11 +123,14 @@ async fn changes(context: &Context, asked: Asked) -> Result<ResourceChanges, Ref
     let changes: Result<Vec<_>, Refused> = changes.collect();
     let changes = ResourceChanges { resource: ConfigResource { kind, name: asked.resource_name }, changes: changes? };
 
+    // A group's dead letter topic must be writable, and every node must be able to enforce a topic's schema validation.
     for change in changes.changes.iter().filter(|change| change.operation == ConfigOperation::Set) {
         check_group_value(context, &changes.resource, &change.name, change.value.as_ref())?;
         check_schema_validation(&context.node, &changes.resource, &change.name, change.value.as_ref())?;
     }
 
+    // Reject a change that would lose records which are only in the object store. The closure applies the changes to
+    // the topic's present configs.
     check_tiering(context, &changes.resource, |set| {
         for change in &changes.changes {
             let present = set.remove(change.name.as_str()).unwrap_or_default();
@@ -130,6 +140,7 @@ async fn changes(context: &Context, asked: Asked) -> Result<ResourceChanges, Ref
     })
     .await?;
 
+    // If the resource is this node, it tries the TLS settings against its own files.
     if trial::is_due(context, &changes.resource) {
         trial::of_changes(context, &changes).await?;
     }

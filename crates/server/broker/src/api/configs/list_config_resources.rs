@@ -22,6 +22,7 @@ pub(crate) async fn handle(context: Context, request: ListConfigResourcesRequest
     if !context.allows(Operation::DescribeConfigs, Resource::CLUSTER) {
         return rejected(ErrorCode::ClusterAuthorizationFailed);
     }
+
     let types: Vec<ConfigResourceType> = match (context.version(), request.resource_types.as_slice()) {
         (0, _) => vec![ConfigResourceType::CLIENT_METRICS],
         (_, []) => TYPES.to_vec(),
@@ -31,6 +32,7 @@ pub(crate) async fn handle(context: Context, request: ListConfigResourcesRequest
         // List each type once, even if the request repeats it.
         (_, asked) => TYPES.into_iter().filter(|kind| asked.contains(&kind.0)).collect(),
     };
+
     let image = context.node.cluster.image();
     let mut resources = Vec::new();
     for kind in types {
@@ -39,6 +41,7 @@ pub(crate) async fn handle(context: Context, request: ListConfigResourcesRequest
             ConfigResourceType::BROKER | ConfigResourceType::BROKER_LOGGER => {
                 image.brokers().keys().map(|id| Str::from(id.to_string())).collect()
             }
+            // Groups and subscriptions are listed only if they have configs.
             _ => image
                 .configs()
                 .keys()

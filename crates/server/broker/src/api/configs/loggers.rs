@@ -43,6 +43,7 @@ pub(super) fn alter(context: &Context, asked: &Altered, validate_only: bool) -> 
     authorize(context, Operation::AlterConfigs, ConfigResourceType::BROKER_LOGGER, &asked.resource_name)?;
     check_is_this_node(context, &asked.resource_name)?;
 
+    // Validate all changes before any is applied. `None` removes a logger's own level.
     let mut changes: BTreeMap<&str, Option<Level>> = BTreeMap::new();
     for config in &asked.configs {
         let name = config.name.as_str();

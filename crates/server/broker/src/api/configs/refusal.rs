@@ -28,6 +28,7 @@ pub(super) fn authorize(
         _ => return Err((ErrorCode::InvalidRequest, "unknown config resource type".into())),
     };
     let alters_topic = kind == ConfigResourceType::TOPIC && operation == Operation::AlterConfigs;
+    // The topic with the history of changes also needs a permission on the cluster.
     let is_allowed = context.allows(operation, resource) && (!alters_topic || context.may_administer_topic(name));
     if is_allowed { Ok(()) } else { Err((code, Str::EMPTY)) }
 }
@@ -58,6 +59,7 @@ pub(super) fn check_group_value(
     };
     let image = context.node.cluster.image();
     match check_dead_letter_topic(value.trim(), &image, &context.node.settings) {
+        // A value that is stored already passes, so that the group's other keys can change.
         Err(error) if image.config(resource, key) != Some(value) => {
             Err((ErrorCode::InvalidConfig, format!("{key}: {error}").into()))
         }
@@ -67,6 +69,7 @@ pub(super) fn check_group_value(
 
 /// Converts the controller's error into the one that a broker returns: an invalid node config is an invalid request.
 pub(super) fn as_broker_error(context: &Context, kind: ConfigResourceType, refusal: Refusal) -> Refused {
+    // The client has sent the request to a broker: to this one, or to one that has forwarded it.
     let is_of_node =
         kind == ConfigResourceType::BROKER && (context.is_forwarded() || !context.session.is_for_controllers());
     match refusal.code {
@@ -77,6 +80,7 @@ pub(super) fn as_broker_error(context: &Context, kind: ConfigResourceType, refus
 
 /// Rejects a change of a topic that would lose records which are only in the object store. Only a broker can ask the
 /// leaders.
+/// `change` turns the topic's present configs into the requested ones.
 pub(super) async fn check_tiering(
     context: &Context,
     resource: &ConfigResource,
@@ -86,7 +90,11 @@ pub(super) async fn check_tiering(
     if resource.kind != ConfigResourceType::TOPIC || was_checked_by_sender(context) {
         return Ok(());
     }
+    // `None` unless the change deletes the topic's remote segments. Otherwise it says what could be lost: the keys of a
+    // compacted topic, or records that a full disk has evicted.
     let at_stake = ends_tiering(&node.cluster.announced().1, (node.id, &node.settings), &resource.name, change);
+    // The second value is this broker's access to the object store, which a controller or a broker without a store
+    // lacks.
     let checked = match (at_stake, node.broker.as_ref().and_then(|broker| broker.remote.as_ref())) {
         (Some(AtStake::Keys), Some(remote)) => Box::pin(remote.check_all_keys_local(&resource.name)).await,
         (Some(AtStake::Records), Some(remote)) => Box::pin(remote.check_all_records_local(&resource.name)).await,
@@ -101,7 +109,8 @@ pub(super) async fn check_tiering(
     checked.map_err(|message| (ErrorCode::InvalidConfig, message.into()))
 }
 
-/// Brokers of Apache Kafka and of release 0.1.0 forward such a change without that check.
+/// Whether a broker has run `check_tiering` before it forwarded the request. Brokers of Apache Kafka and of release
+/// 0.1.0 forward such a change without that check.
 fn was_checked_by_sender(context: &Context) -> bool {
     let session = &context.session;
     context.is_forwarded()

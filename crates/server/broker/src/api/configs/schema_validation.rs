@@ -21,6 +21,7 @@ pub(crate) fn check_schema_validation(
     if resource.kind != ConfigResourceType::TOPIC || !turns_on(value) {
         return Ok(());
     }
+    // The nodes that have not registered the feature for schema validation, each as a text such as `broker 2`.
     let lacking = node.nodes_without(FEATURE);
     if lacking.is_empty() || turns_on(node.cluster.image().config(resource, key)) {
         return Ok(());

@@ -17,7 +17,7 @@ use types::ErrorCode;
 
 use super::refusal::Refused;
 
-/// Returns true if the resource is this node.
+/// Whether this node must validate the change: the resource is this node, and no broker has forwarded the request.
 pub(super) fn is_due(context: &Context, resource: &ConfigResource) -> bool {
     !context.is_forwarded() && *resource == ConfigResource::broker(context.node.id)
 }
@@ -27,6 +27,7 @@ pub(super) async fn of_whole(context: &Context, asked: &ResourceConfigs) -> Resu
     let given = asked.configs.iter().filter_map(|(name, value)| Some((name.to_string(), value.as_ref()?.to_string())));
     let own = BTreeMap::from_iter(given);
     let before = set_for(&context.node.cluster.image(), &asked.resource);
+    // The replacement removes the keys that it omits, so those concern their listeners too.
     let listener_security = concerned(context, own.keys().chain(before.keys()).map(String::as_str));
     of(context, listener_security, own).await
 }
@@ -38,11 +39,13 @@ pub(super) async fn of_changes(context: &Context, asked: &ResourceChanges) -> Re
     let listener_security = concerned(context, changes.keys().copied());
     let mut own = set_for(&context.node.cluster.image(), &asked.resource);
     for (name, change) in changes {
+        // A list without a dynamic value starts from the value in the configuration file.
         let present = own.remove(name).or_else(|| match change.operation {
             ConfigOperation::Append | ConfigOperation::Subtract => in_file(&context.node.settings, name),
             ConfigOperation::Set | ConfigOperation::Delete => None,
         });
         let value = change.operation.applied(&present.unwrap_or_default(), change.value.as_deref().unwrap_or_default());
+        // A deletion leaves no value.
         own.extend(value.map(|value| (name.to_owned(), value)));
     }
     of(context, listener_security, own).await
@@ -55,7 +58,8 @@ fn concerned<'k>(context: &Context, keys: impl Iterator<Item = &'k str> + Clone)
     context.node.listener_security.iter().filter(is_concerned).cloned().collect()
 }
 
-/// Only the node knows its `log.dirs`. A value that is stored already must not keep other keys from changing.
+/// Rejects a cordoned directory that the node does not have. Only the node knows its `log.dirs`. A value that is stored
+/// already must not keep other keys from changing.
 fn check_cordoned(context: &Context, own: &BTreeMap<String, String>) -> Result<(), Refused> {
     const KEY: &str = "cordoned.log.dirs";
     let node = &context.node;
@@ -71,6 +75,8 @@ fn check_cordoned(context: &Context, own: &BTreeMap<String, String>) -> Result<(
     Err((ErrorCode::InvalidRequest, message.into()))
 }
 
+/// Validates `own`, which has all dynamic settings that the node would have. Each of the given listeners loads its TLS
+/// files with them, without applying the result.
 async fn of(
     context: &Context,
     listener_security: Vec<Arc<ListenerSecurity>>,
@@ -80,10 +86,12 @@ async fn of(
     if listener_security.is_empty() {
         return Ok(());
     }
+
     let node = context.node.clone();
-    let aside = context.node.memory.work.reserve_blocking_thread().await;
+    // The permit for slow work moves into the closure, so that it is held until the files have been read.
+    let permit = context.node.memory.work.reserve_blocking_thread().await;
     let tried = tasks::blocking(move || {
-        let _aside = aside;
+        let _permit = permit;
         // No TLS key can be set cluster-wide. The controller rejects invalid values.
         let Ok(settings) = node.settings.overlaid(&BTreeMap::new(), &own) else { return Ok(()) };
         listener_security

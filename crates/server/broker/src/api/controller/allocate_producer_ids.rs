@@ -35,6 +35,7 @@ pub(crate) async fn handle(context: Context, request: AllocateProducerIdsRequest
     }
 
     let command = AllocateProducerIds { broker_id: request.broker_id, broker_epoch: request.broker_epoch };
+    // `pick` extracts this command's result from the controller's answer.
     let pick = |answer| if let Answer::AllocateProducerIds(result) = answer { Some(result) } else { None };
     let result = super::submit(&context, Command::AllocateProducerIds(command), pick).await;
     let (producer_id_start, producer_id_len) = result.as_ref().map_or((0, 0), |block| (block.first, block.length));
@@ -46,6 +47,7 @@ pub(crate) async fn handle(context: Context, request: AllocateProducerIdsRequest
     }
 }
 
+/// Passes a broker's call, which may have its load report, to the balancer. Returns the balancer's status as JSON.
 fn call_balancer(context: &Context, json: &[u8]) -> Result<Vec<u8>, ErrorCode> {
     context.require_cluster_action()?;
     if !context.node.kraft.is_active_here() {
@@ -55,14 +57,17 @@ fn call_balancer(context: &Context, json: &[u8]) -> Result<Vec<u8>, ErrorCode> {
     serde_json::to_vec(&context.node.balancer.respond(call)).map_err(|_| ErrorCode::UnknownServerError)
 }
 
+/// Records in the metadata log which object store the cluster uses. `text` is the encoded claim to that store.
 async fn remember_store(context: &Context, text: &[u8]) -> Result<(), Refusal> {
     context.require_cluster_action().map_err(|code| Refusal::new(code, ""))?;
     let claim = std::str::from_utf8(text).ok().and_then(StoreClaim::decode);
     let claim = claim.ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, ""))?;
+    // The command returns no data, so its answer is `NoOp`.
     let pick = |answer| if let Answer::NoOp(result) = answer { Some(result) } else { None };
     super::submit(context, Command::RememberStore(Box::new(claim)), pick).await
 }
 
+/// Submits a broker's change of a mirror to the controller. It returns no data, so its answer is `NoOp`.
 async fn update_mirror(context: &Context, request: &AllocateProducerIdsRequest) -> Result<(), Refusal> {
     context
         .require_cluster_action()

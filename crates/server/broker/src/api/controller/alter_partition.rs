@@ -15,9 +15,12 @@ pub(crate) async fn handle(context: Context, request: AlterPartitionRequest) -> 
     });
     let command =
         AlterPartition { broker_id: request.broker_id, broker_epoch: request.broker_epoch, topics: topics.collect() };
+
+    // `submit` checks ClusterAction, and `pick` extracts this command's result from the controller's answer.
     let pick = |answer| if let Answer::AlterPartition(result) = answer { Some(result) } else { None };
     let result = super::submit(&context, Command::AlterPartition(command), pick).await;
     let error_code = super::code_of(&result);
+
     let topics = result.unwrap_or_default().into_iter().map(|topic| Topic {
         topic_id: topic.topic_id,
         partitions: topic.partitions.into_iter().map(altered).collect(),
@@ -26,6 +29,8 @@ pub(crate) async fn handle(context: Context, request: AlterPartitionRequest) -> 
     AlterPartitionResponse { error_code, topics: topics.collect(), ..Default::default() }
 }
 
+/// Converts the state that the leader proposes. Version 2 fills only the ISR without broker epochs, which become -1,
+/// and version 3 only the other list.
 fn new_state(partition: alter_partition_request::Partition) -> NewPartitionState {
     let without_epochs = partition.new_isr.iter().map(|&broker_id| IsrMember { broker_id, broker_epoch: -1 });
     let with_epochs = partition
@@ -41,15 +46,17 @@ fn new_state(partition: alter_partition_request::Partition) -> NewPartitionState
     }
 }
 
+/// Builds a partition's response: its error, or its state after the change.
 fn altered(AlteredPartition { partition, result }: AlteredPartition) -> Partition {
-    let failed = Partition { partition_index: partition, error_code: super::code_of(&result), ..Default::default() };
-    let Ok(state) = result else { return failed };
+    let without_state =
+        Partition { partition_index: partition, error_code: super::code_of(&result), ..Default::default() };
+    let Ok(state) = result else { return without_state };
     Partition {
         leader_id: state.leader,
         leader_epoch: state.leader_epoch,
         isr: state.isr,
         leader_recovery_state: state.leader_recovery_state.code(),
         partition_epoch: state.partition_epoch,
-        ..failed
+        ..without_state
     }
 }

@@ -14,12 +14,15 @@ pub(crate) async fn handle(context: Context, request: AssignReplicasToDirsReques
         });
         DirectoryAssignment { directory: directory.id, topics: topics.collect() }
     });
+
     let broker_id = request.broker_id;
     let broker_epoch = request.broker_epoch;
     let command = AssignReplicasToDirs { broker_id, broker_epoch, directories: directories.collect() };
+    // `submit` checks ClusterAction, and `pick` extracts this command's result from the controller's answer.
     let pick = |answer| if let Answer::AssignReplicasToDirs(result) = answer { Some(result) } else { None };
     let result = super::submit(&context, Command::AssignReplicasToDirs(command), pick).await;
     let error_code = super::code_of(&result);
+
     let directories = result.unwrap_or_default().into_iter().map(|reported| Directory {
         id: reported.directory,
         topics: reported.topics.iter().map(assigned).collect(),

@@ -12,8 +12,13 @@ pub(crate) async fn handle(context: Context, request: BrokerHeartbeatRequest) ->
     if let Err(code) = context.require_cluster_action() {
         return BrokerHeartbeatResponse { error_code: code.code(), ..Default::default() };
     }
+
+    // The controller watches this connection. If a broker closes all such connections, it is fenced without waiting for
+    // its session to expire.
     context.session.peer().shows_presence(|| context.node.liveness.attach(request.broker_id));
+    // A Vltava broker can add a report on its logs in a tagged field.
     let report = report_tag::read(&request);
+    // The controller's thread fills in `next_offset`, the position in the metadata log, when it runs the command.
     let command = BrokerHeartbeat {
         broker_id: request.broker_id,
         broker_epoch: request.broker_epoch,
@@ -24,6 +29,7 @@ pub(crate) async fn handle(context: Context, request: BrokerHeartbeatRequest) ->
         cordoned_log_dirs: request.cordoned_log_dirs,
         next_offset: 0,
     };
+
     let pick = |answer| if let Answer::BrokerHeartbeat(result) = answer { Some(result) } else { None };
     match super::submit(&context, Command::heartbeat(command, report), pick).await {
         Ok(reply) => BrokerHeartbeatResponse {

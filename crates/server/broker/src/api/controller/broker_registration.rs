@@ -18,12 +18,15 @@ pub(crate) async fn handle(context: Context, request: BrokerRegistrationRequest)
     if let Err(code) = context.require_cluster_action() {
         return rejected(code);
     }
+    // Vltava does not support the migration from ZooKeeper.
     if request.is_migrating_zk_broker {
         return rejected(ErrorCode::BrokerIdNotRegistered);
     }
     if request.listeners.len().max(request.features.len()).max(request.log_dirs.len()) > MAX_ENTRIES {
         return rejected(ErrorCode::InvalidRegistration);
     }
+
+    // The metadata keeps these strings, so `detached` copies them out of the request's buffer.
     let endpoints = request.listeners.iter().map(|listener| Endpoint {
         listener: listener.name.detached(),
         host: listener.host.detached(),
@@ -35,7 +38,10 @@ pub(crate) async fn handle(context: Context, request: BrokerRegistrationRequest)
         minimum: feature.min_supported_version,
         maximum: feature.max_supported_version,
     });
+
+    // In a tagged field, a Vltava broker can name the epoch of the registration that it replaces.
     let replacement = request.replacement();
+    // The controller's thread fills in `next_offset`, the position in the metadata log, when it runs the command.
     let command = RegisterBroker {
         broker_id: request.broker_id,
         cluster_id: request.cluster_id,
@@ -48,13 +54,16 @@ pub(crate) async fn handle(context: Context, request: BrokerRegistrationRequest)
         next_offset: 0,
     };
     let command = match replacement {
+        // The broker's logs are intact, although its previous process did not shut down cleanly.
         Some(replaced) if replaced.is_intact == Some(1) => Command::ReplaceIntactBroker(command, replaced.broker_epoch),
         Some(replaced) => Command::ReplaceBroker(command, replaced.broker_epoch),
         None => Command::RegisterBroker(command),
     };
+
     let pick = |answer| if let Answer::RegisterBroker(result) = answer { Some(result) } else { None };
     match super::submit(&context, command, pick).await {
         Ok(broker_epoch) => BrokerRegistrationResponse { broker_epoch, ..Default::default() },
+        // This only redirects the broker to the active controller, so it is not logged.
         Err(refusal) if refusal.code == ErrorCode::NotController => rejected(refusal.code),
         Err(refusal) => {
             // The response has no field for the reason.

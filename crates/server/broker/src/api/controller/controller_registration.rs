@@ -11,9 +11,12 @@ use super::broker_registration::MAX_ENTRIES;
 
 pub(crate) async fn handle(context: Context, request: ControllerRegistrationRequest) -> ControllerRegistrationResponse {
     if request.controller_id < 0 || request.listeners.len().max(request.features.len()) > MAX_ENTRIES {
+        // An unauthorized caller gets the authorization error first. For a valid request, `submit` checks that.
         let code = context.require_cluster_action().err().unwrap_or(ErrorCode::InvalidRegistration);
         return ControllerRegistrationResponse { error_code: code.code(), ..Default::default() };
     }
+
+    // The metadata keeps these strings, so `detached` copies them out of the request's buffer.
     let endpoints = request.listeners.iter().map(|listener| Endpoint {
         listener: listener.name.detached(),
         host: listener.host.detached(),
@@ -31,6 +34,7 @@ pub(crate) async fn handle(context: Context, request: ControllerRegistrationRequ
         endpoints: endpoints.collect(),
         features: features.collect(),
     };
+
     let pick = |answer| if let Answer::RegisterController(result) = answer { Some(result) } else { None };
     let result = super::submit(&context, Command::RegisterController(command), pick).await;
     ControllerRegistrationResponse {

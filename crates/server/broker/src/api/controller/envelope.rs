@@ -23,14 +23,17 @@ pub(crate) async fn handle(context: Context, request: EnvelopeRequest) -> Envelo
     }
 }
 
+/// Checks the envelope and starts the inner request's handler. Returns the client's identity, which also builds the
+/// outer response, and the future of the inner response.
 fn start(context: &Context, request: EnvelopeRequest) -> Result<(Arc<Forwarded>, Reply), ErrorCode> {
     context.require_cluster_action()?;
     let forwarded = Arc::new(Forwarded::of(&request)?);
     let bytes = request.request_data.len();
     let (api, header, body) = frame::split_request(request.request_data).map_err(|_| ErrorCode::InvalidRequest)?;
+    // The row is the API's entry in the table of handlers.
     let row = crate::api::own_row(api).filter(|_| is_forwardable(api)).ok_or(ErrorCode::InvalidRequest)?;
 
-    // A broker of Apache Kafka 3 forwards a request in its client's version.
+    // A broker of Apache Kafka 3 forwards a request in its client's version, which Kafka 4 may have removed.
     let is_removed = removed_versions::is_served(api, header.request_api_version);
     if !is_removed && !api.stable_versions().contains(&header.request_api_version) {
         return Err(ErrorCode::UnsupportedVersion);
@@ -77,6 +80,7 @@ fn is_forwardable(api: Api) -> bool {
 /// The header and body of the inner response; `None` if the inner request was malformed.
 fn inner_response(answer: Answer) -> Option<Bytes> {
     match answer {
+        // The throttle time is already in the inner response, and must not pause the broker's connection.
         Answer::Throttle(answer, _) => inner_response(*answer),
         Answer::Send(segments) => {
             let mut frame = BytesMut::new();
@@ -84,6 +88,7 @@ fn inner_response(answer: Answer) -> Option<Bytes> {
                 let ResponsePart::Bytes(bytes) = segment else { return None };
                 frame.extend_from_slice(&bytes);
             }
+            // The envelope carries the response without the frame's length prefix.
             Some(frame.freeze().slice(LENGTH_SIZE..))
         }
         Answer::Last(_) | Answer::Nothing | Answer::Close => None,

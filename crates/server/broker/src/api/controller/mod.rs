@@ -22,7 +22,8 @@ async fn submit<T>(
     let failed = |code: ErrorCode| Refusal::new(code, code.to_string());
     context.require_cluster_action().map_err(failed)?;
     // These commands take no share of the memory for administrative requests, so they never wait behind those.
-    let (answer, _) = context.node.kraft.ask_controller(command, None).await.map_err(failed)?;
+    let no_memory_permit = None;
+    let (answer, _) = context.node.kraft.ask_controller(command, no_memory_permit).await.map_err(failed)?;
     pick(answer).unwrap_or_else(|| Err(failed(ErrorCode::UnknownServerError)))
 }
 

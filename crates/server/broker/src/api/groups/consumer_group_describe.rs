@@ -23,10 +23,11 @@ const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
 
 pub(crate) async fn handle(context: Context, request: ConsumerGroupDescribeRequest) -> ConsumerGroupDescribeResponse {
+    // Each group is described once, and up to `AT_ONCE` of them concurrently.
     let named = once(&request.group_ids, |group_id| group_id.as_str());
     let mut groups = Vec::with_capacity(named.len());
-    for some in named.chunks(AT_ONCE) {
-        let descriptions: Vec<_> = some.iter().map(|&group_id| describe(&context, group_id.clone())).collect();
+    for chunk in named.chunks(AT_ONCE) {
+        let descriptions: Vec<_> = chunk.iter().map(|&group_id| describe(&context, group_id.clone())).collect();
         groups.extend(together(descriptions).await);
     }
     if request.include_authorized_operations {
@@ -37,6 +38,7 @@ pub(crate) async fn handle(context: Context, request: ConsumerGroupDescribeReque
     ConsumerGroupDescribeResponse { groups, ..ConsumerGroupDescribeResponse::default() }
 }
 
+/// Authorizes one group, and requests its description from its coordinator on this broker.
 async fn describe(context: &Context, group_id: Str) -> Group {
     if !ask::serves_consumer_protocol(context) {
         return rejected(group_id, ErrorCode::UnsupportedVersion, None);
@@ -53,24 +55,29 @@ async fn describe(context: &Context, group_id: Str) -> Group {
             Some(described) => to_group(context, described),
             None => rejected(group_id, ask::UNEXPECTED, None),
         },
+        // `UNEXPECTED` is the error for a result of the wrong type, which only a bug can cause.
         Ok(_) => rejected(group_id, ask::UNEXPECTED, None),
         Err(code) => rejected(group_id, code, None),
     }
 }
 
+/// Converts a group for the response. The client must be allowed to describe every topic that a member subscribes to,
+/// has, or is meant to get.
 fn to_group(context: &Context, group: ConsumerGroupDescription) -> Group {
     if !group.error.is_none() {
         return rejected(group.group_id, group.error, group.error_message);
     }
+
     let members: Vec<Member> = group.members.into_iter().map(|member| member_of(context, member)).collect();
     let assigned = members.iter().flat_map(|member| &member.assignment.topic_partitions).map(|topic| &topic.topic_name);
     let target = members.iter().flat_map(|member| &member.target_assignment.topic_partitions);
     let named = assigned.chain(target.map(|topic| &topic.topic_name));
-    let mut read = members.iter().flat_map(|member| &member.subscribed_topic_names).chain(named);
-    if read.any(|topic| !context.would_allow(Operation::Describe, Resource::topic(topic))) {
+    let mut topics = members.iter().flat_map(|member| &member.subscribed_topic_names).chain(named);
+    if topics.any(|topic| !context.would_allow(Operation::Describe, Resource::topic(topic))) {
         let message = "The group has described topic(s) that the client is not authorized to describe.";
         return rejected(group.group_id, ErrorCode::TopicAuthorizationFailed, Some(Str::from_static(message)));
     }
+
     Group {
         group_id: group.group_id,
         group_state: Str::from_static(group.state.name()),
@@ -82,6 +89,7 @@ fn to_group(context: &Context, group: ConsumerGroupDescription) -> Group {
     }
 }
 
+/// Converts a member, with the partitions that it has and those that the target assignment gives it.
 fn member_of(context: &Context, described: ConsumerMemberDescription) -> Member {
     let member = described.member;
     let assigned = named(context, &described.assigned).map(|(topic_id, topic_name, partitions)| {
@@ -106,7 +114,7 @@ fn member_of(context: &Context, described: ConsumerMemberDescription) -> Member 
     }
 }
 
-/// Topics that are gone have no name and are left out.
+/// Adds each topic's name to its id and partitions. Topics that are gone have no name and are left out.
 fn named<'p>(context: &Context, partitions: &'p Partitions) -> impl Iterator<Item = (Uuid, Str, Vec<i32>)> + use<'p> {
     let image = context.node.cluster.image().clone();
     partitions.iter().filter_map(move |(&topic_id, numbers)| {

@@ -30,18 +30,24 @@ pub(crate) async fn handle(
     if names.into_iter().any(|name| !context.allows(Operation::Describe, Resource::topic(name))) {
         return rejected(ErrorCode::TopicAuthorizationFailed);
     }
+
     // Copy the ids, so that a delayed response does not keep the request's buffer allocated.
     let group_id = request.group_id.detached();
     let member_id = request.member_id.detached();
     let command = Command::ConsumerHeartbeat(command(&context, request));
     match heartbeat::answered(&context, group_id, member_id, command).await {
+        // `held` is the time for which the coordinator has delayed the response. The request metrics leave it out.
         Ok((Answer::ConsumerHeartbeat(answer), held)) => Outcome::RespondDelayed(to_response(answer), held),
+        // `Done` is a result that has only an error code.
         Ok((Answer::Done(code), _)) | Err(code) => rejected(code),
         Ok(_) => rejected(ask::UNEXPECTED),
     }
 }
 
+/// Converts the request for the coordinator. A rebalance timeout of -1 means that it is unchanged. `new_member_id` is
+/// for a member that joins without an id, and `is_own_client` means Vltava's client library.
 fn command(context: &Context, request: ConsumerGroupHeartbeatRequest) -> ConsumerHeartbeat {
+    // The partitions that the member says it has.
     let owned = request.topic_partitions.map(|topics| {
         topics.into_iter().map(|topic| (topic.topic_id, topic.partitions)).collect::<Vec<(Uuid, Vec<i32>)>>()
     });

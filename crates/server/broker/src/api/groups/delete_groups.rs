@@ -16,17 +16,22 @@ pub(crate) async fn handle(context: Context, request: DeleteGroupsRequest) -> De
     // A second deletion of a group would fail, and a client would take that for the result.
     let named = once(&request.groups_names, |group_id| group_id.as_str());
     let mut results = Vec::with_capacity(named.len());
-    for some in named.chunks(AT_ONCE) {
-        let deletions: Vec<_> = some.iter().map(|&group_id| delete(&context, group_id.clone())).collect();
+    // Up to `AT_ONCE` deletions run concurrently, so that a coordinator commits their records together.
+    for chunk in named.chunks(AT_ONCE) {
+        let deletions: Vec<_> = chunk.iter().map(|&group_id| delete(&context, group_id.clone())).collect();
         results.extend(together(deletions).await);
     }
     DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() }
 }
 
+/// The mirror that would copy the group's offsets from its source cluster again, if there is one.
 fn mirror_of(context: &Context, group_id: &str) -> Option<Str> {
-    mirrors::mirror_of_group(&context.node.cluster.image(), group_id, None)
+    let any_topic = None;
+    mirrors::mirror_of_group(&context.node.cluster.image(), group_id, any_topic)
 }
 
+/// Deletes one group. A share group's state in the share coordinators is deleted first, and a failure there keeps the
+/// group.
 async fn delete(context: &Context, group_id: Str) -> Deleted {
     let code = if !context.allows(Operation::Delete, Resource::group(&group_id)) {
         ErrorCode::GroupAuthorizationFailed

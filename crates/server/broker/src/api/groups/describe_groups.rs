@@ -15,10 +15,11 @@ use crate::api::once::once;
 use crate::api::together::{AT_ONCE, together};
 
 pub(crate) async fn handle(context: Context, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
+    // Each group is described once, and up to `AT_ONCE` of them concurrently.
     let named = once(&request.groups, |group_id| group_id.as_str());
     let mut groups = Vec::with_capacity(named.len());
-    for some in named.chunks(AT_ONCE) {
-        let descriptions: Vec<_> = some.iter().map(|&group_id| describe(&context, group_id.clone())).collect();
+    for chunk in named.chunks(AT_ONCE) {
+        let descriptions: Vec<_> = chunk.iter().map(|&group_id| describe(&context, group_id.clone())).collect();
         groups.extend(together(descriptions).await);
     }
     if request.include_authorized_operations {
@@ -30,6 +31,7 @@ pub(crate) async fn handle(context: Context, request: DescribeGroupsRequest) -> 
     DescribeGroupsResponse { groups, ..DescribeGroupsResponse::default() }
 }
 
+/// Authorizes one group, and requests its description from its coordinator on this broker.
 async fn describe(context: &Context, group_id: Str) -> Group {
     if !context.allows(Operation::Describe, Resource::group(&group_id)) {
         return rejected(group_id, ErrorCode::GroupAuthorizationFailed);
@@ -43,13 +45,15 @@ async fn describe(context: &Context, group_id: Str) -> Group {
             Some(described) => to_group(described),
             None => rejected(group_id, ask::UNEXPECTED),
         },
+        // `UNEXPECTED` is the error for a result of the wrong type, which only a bug can cause.
         Ok(_) => rejected(group_id, ask::UNEXPECTED),
         Err(code) => rejected(group_id, code),
     }
 }
 
 fn to_group(group: DescribedGroup) -> Group {
-    let known = matches!(group.error, ErrorCode::None | ErrorCode::GroupIdNotFound);
+    // A missing group has a state too, which is "Dead".
+    let has_state = matches!(group.error, ErrorCode::None | ErrorCode::GroupIdNotFound);
     let members = group.members.into_iter().map(|member| Member {
         member_id: member.member_id,
         group_instance_id: member.instance_id,
@@ -61,7 +65,7 @@ fn to_group(group: DescribedGroup) -> Group {
     });
     Group {
         error_message: group.error_message,
-        group_state: if known { Str::from_static(group.state.name()) } else { Str::EMPTY },
+        group_state: if has_state { Str::from_static(group.state.name()) } else { Str::EMPTY },
         protocol_type: group.protocol_type,
         protocol_data: group.protocol_name,
         members: members.collect(),
@@ -69,6 +73,7 @@ fn to_group(group: DescribedGroup) -> Group {
     }
 }
 
+/// A group with only its id and error code. `i32::MIN` is the protocol's value for omitted authorized operations.
 fn rejected(group_id: Str, code: ErrorCode) -> Group {
     Group { error_code: code.code(), group_id, authorized_operations: i32::MIN, ..Group::default() }
 }

@@ -29,10 +29,13 @@ pub(crate) async fn handle(context: Context, request: FindCoordinatorRequest) ->
     // it fails the queued commit while it connects, discards the coordinator and starts again. Behind a parked fetch,
     // every lookup would be that late. Other requests release no fetch, so an idle consumer cannot spin.
     context.session.release_fetches();
+    // If this broker has just lost its connection to another one, wait briefly until that is fenced, so that the
+    // response does not name a dead coordinator.
     let delay = context.node.lost_brokers.await_failover().await;
     Outcome::RespondDelayed(respond(&context, request).await, delay)
 }
 
+/// Looks up all keys. Before version 4 there is one key, whose result is in the top-level fields.
 async fn respond(context: &Context, request: FindCoordinatorRequest) -> FindCoordinatorResponse {
     if context.version() >= 4 {
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
@@ -80,8 +83,11 @@ async fn find(context: &Context, key_type: i8, key: Str) -> Coordinator {
     }
 }
 
+/// The coordinator's node id, host and port.
 type CoordinatorAddress = (i32, Str, i32);
 
+/// Authorizes the key, and returns the leader of its partition of the coordinators' internal topic. Creates that topic
+/// if it is missing.
 async fn look_up(context: &Context, key_type: i8, key: &str) -> Result<CoordinatorAddress, (ErrorCode, &'static str)> {
     let topic = match key_type {
         GROUP if context.allows(Operation::Describe, Resource::group(key)) => CONSUMER_OFFSETS,
@@ -105,6 +111,7 @@ async fn look_up(context: &Context, key_type: i8, key: &str) -> Result<Coordinat
     let node = &context.node;
     if node.cluster.image().topic(topic).is_none() {
         let code = auto_create(context, topic).await;
+        // The cluster has too few brokers for the topic, which the broker reports to the operator as a problem.
         if code == ErrorCode::InvalidReplicationFactor {
             survey::note_missing_topic(node, topic, &auto_create::topic(&node.settings, topic));
         }

@@ -23,6 +23,7 @@ pub(crate) async fn handle(context: Context, request: HeartbeatRequest) -> Outco
     let group_id = request.group_id.detached();
     let member_id = request.member_id.detached();
     match answered(&context, group_id, member_id, command(&context, request)).await {
+        // `held` is the time for which the coordinator has delayed the response. The request metrics leave it out.
         Ok((Answer::Heartbeat(code) | Answer::Done(code), held)) => Outcome::RespondDelayed(response(code), held),
         Ok(_) => response(ask::UNEXPECTED).into(),
         // A member of a loading group cannot time out, because its session starts after the load.
@@ -38,8 +39,10 @@ pub(super) async fn answered(
     member_id: Str,
     heartbeat: Command,
 ) -> Result<(Answer, Duration), ErrorCode> {
+    // Count the connection's requests before the heartbeat starts, so that no later one is missed.
     let seen = context.session.arrivals();
     let mut asked = ask::start(context, &group_id, heartbeat)?;
+    // The coordinator has not chosen to delay the response, which can then wait only for the log.
     if !asked.is_deferred {
         return Ok((asked.answer().await, Duration::ZERO));
     }
@@ -51,6 +54,9 @@ pub(super) async fn answered(
         answer = asked.answered() => return Ok((answer, held())),
         () = context.session.another_after(seen) => {}
     }
+
+    // Another request has arrived, whose response cannot overtake this one. Release the heartbeat that has this ticket.
+    // Its response still comes through `asked`, so the release's own is not awaited.
     let release = Command::ReleaseHeartbeat { group_id: group_id.clone(), member_id, held: asked.ticket };
     ask::start(context, &group_id, release)?;
     Ok((asked.answer().await, held()))

@@ -22,11 +22,14 @@ pub(crate) async fn handle(context: Context, request: JoinGroupRequest) -> JoinG
     let command = command(&context, request);
     match ask::ask(&context, &group_id, command).await {
         Ok(Answer::Join(answer)) => to_response(&context, answer),
+        // `UNEXPECTED` is the error for a result of the wrong type, which only a bug can cause.
         Ok(_) => rejected(&context, ask::UNEXPECTED, member_id),
         Err(code) => rejected(&context, code, member_id),
     }
 }
 
+/// Converts the request for the coordinator. `new_member_id` is used only if the member has no id yet. The host has a
+/// leading slash, as in Kafka.
 fn command(context: &Context, request: JoinGroupRequest) -> Command {
     let random = context.node.random.next_16();
     Command::Join(JoinGroup {

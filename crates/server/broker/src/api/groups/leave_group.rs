@@ -28,6 +28,7 @@ pub(crate) async fn handle(context: Context, request: LeaveGroupRequest) -> Leav
     let command = Command::Leave(LeaveGroup { group_id: request.group_id, members });
     match ask::ask(&context, &group_id, command).await {
         Ok(Answer::Leave(answer)) => {
+            // The record of rebalances shows why members have left.
             let log = &context.node.broker().groups.counted().decisions.log;
             // Before version 3, the request has no list of members.
             let reasons = reasons.into_iter().chain([None]);
@@ -35,6 +36,8 @@ pub(crate) async fn handle(context: Context, request: LeaveGroupRequest) -> Leav
                 if let Some(reason) = reason.filter(|reason| !reason.is_empty()) {
                     log.left(&group_id, &member.member_id, &reason, context.node.clock.monotonic());
                 } else if !context.session.is_librdkafka() && !context.session.is_own_client() {
+                    // Some other clients send something else than their poll interval as the rebalance timeout.
+                    // aiokafka sends its session timeout, and Sarama has no poll interval.
                     log.rebalances.forget_poll_interval(&group_id, &member.member_id);
                 }
             }
@@ -45,8 +48,8 @@ pub(crate) async fn handle(context: Context, request: LeaveGroupRequest) -> Leav
     }
 }
 
-fn to_response(answer: LeaveAnswer, several: bool) -> LeaveGroupResponse {
-    if !several {
+fn to_response(answer: LeaveAnswer, has_member_list: bool) -> LeaveGroupResponse {
+    if !has_member_list {
         // With one member there is one error: the request's or the member's.
         let member = answer.members.first().map_or(ErrorCode::None, |member| member.error);
         return rejected(if answer.error.is_none() { member } else { answer.error });
@@ -60,6 +63,7 @@ fn to_response(answer: LeaveAnswer, several: bool) -> LeaveGroupResponse {
     LeaveGroupResponse { members: members.collect(), ..rejected(answer.error) }
 }
 
+/// A response with only a top-level code, which can also be that of a success.
 fn rejected(code: ErrorCode) -> LeaveGroupResponse {
     LeaveGroupResponse { error_code: code.code(), ..LeaveGroupResponse::default() }
 }

@@ -12,8 +12,11 @@ use wire::{ListGroupsRequest, ListGroupsResponse};
 
 pub(crate) async fn handle(context: Context, request: ListGroupsRequest) -> ListGroupsResponse {
     let command = Command::List(ListGroups { states: request.states_filter, types: request.types_filter });
+    // Each led partition of the offsets topic has a coordinator. If one is loading or fails, the response has an error,
+    // and still lists the groups of the others.
     let (answers, loading) = context.node.broker().groups.ask_all(command).await;
     let mut error = if loading { ErrorCode::CoordinatorLoadInProgress } else { ErrorCode::None };
+
     let mut groups = Vec::new();
     for answer in answers {
         match answer {
@@ -22,6 +25,7 @@ pub(crate) async fn handle(context: Context, request: ListGroupsRequest) -> List
             _ => error = request_path::api::groups::ask::UNEXPECTED,
         }
     }
+
     let sees_all = context.would_allow(Operation::Describe, Resource::CLUSTER);
     let groups = groups
         .into_iter()

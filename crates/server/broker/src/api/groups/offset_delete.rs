@@ -19,15 +19,16 @@ pub(crate) async fn handle(context: Context, request: OffsetDeleteRequest) -> Of
     }
 
     let image = context.node.cluster.image();
-    // A mirror would restore these offsets.
-    let mut copied: BTreeSet<_> = request.topics.iter().map(|topic| &topic.name).collect();
-    copied.retain(|topic| mirrors::mirror_of_group(&image, &request.group_id, Some(topic)).is_some());
+    // A mirror would restore the offsets of these topics from its source cluster.
+    let mut mirrored: BTreeSet<_> = request.topics.iter().map(|topic| &topic.name).collect();
+    mirrored.retain(|topic| mirrors::mirror_of_group(&image, &request.group_id, Some(topic)).is_some());
+    // The error with which this broker rejects a partition before it reaches the coordinator.
     let refusal = |topic: &Asked, partition: i32| {
         if !context.allows(Operation::Read, Resource::topic(&topic.name)) {
             Some(ErrorCode::TopicAuthorizationFailed)
         } else if image.partition(&topic.name, partition).is_none() {
             Some(ErrorCode::UnknownTopicOrPartition)
-        } else if copied.contains(&topic.name) {
+        } else if mirrored.contains(&topic.name) {
             Some(ErrorCode::PolicyViolation)
         } else {
             None
@@ -47,6 +48,7 @@ pub(crate) async fn handle(context: Context, request: OffsetDeleteRequest) -> Of
         Err(code) => return rejected(code),
     };
 
+    // Respond in the order of the request. A partition has its error from here, or else the coordinator's result.
     let outcome: HashMap<_, _> = answer
         .topics
         .iter()

@@ -21,15 +21,18 @@ use crate::api::together::{AT_ONCE, together};
 
 pub(crate) async fn handle(context: Context, request: OffsetFetchRequest) -> OffsetFetchResponse {
     if context.version() >= 8 {
+        // Each group is fetched once, and up to `AT_ONCE` of them concurrently.
         let named = once(&request.groups, |group| group.group_id.as_str());
         let mut groups = Vec::with_capacity(named.len());
-        for some in named.chunks(AT_ONCE) {
-            let fetches = some.iter().map(|&asked| fetch(&context, wanted(asked), request.require_stable));
+        for chunk in named.chunks(AT_ONCE) {
+            let fetches = chunk.iter().map(|&asked| fetch(&context, wanted(asked), request.require_stable));
             let fetches: Vec<_> = fetches.collect();
             groups.extend(together(fetches).await.into_iter().map(to_group));
         }
         return OffsetFetchResponse { groups, ..OffsetFetchResponse::default() };
     }
+
+    // Earlier versions have one group, no topic ids (`Uuid::ZERO`), and no member to validate (no id, and epoch -1).
     let topics = request.topics.map(|topics| {
         let topics = topics.into_iter();
         topics.map(|t| FetchTopic { name: t.name, topic_id: Uuid::ZERO, partitions: t.partition_indexes }).collect()
@@ -106,6 +109,8 @@ fn to_group(fetched: FetchedGroup) -> Group {
     Group { group_id: fetched.group_id, topics: topics.collect(), error_code: fetched.error.code(), ..Group::default() }
 }
 
+/// Fetches the offsets of one group in the topics that the caller may describe. With `require_stable`, a partition with
+/// a pending transactional commit gets an error instead of its offset.
 async fn fetch(context: &Context, mut group: FetchGroup, require_stable: bool) -> FetchedGroup {
     let group_id = group.group_id.clone();
     if !context.allows(Operation::Describe, Resource::group(&group_id)) {
@@ -113,6 +118,7 @@ async fn fetch(context: &Context, mut group: FetchGroup, require_stable: bool) -
     }
 
     if let Some(mut topics) = group.topics.take() {
+        // Keep only the first occurrence of each partition.
         let mut seen = Seen::default();
         for topic in &mut topics {
             let seen = seen.of((topic.name.clone(), topic.topic_id));
@@ -121,6 +127,7 @@ async fn fetch(context: &Context, mut group: FetchGroup, require_stable: bool) -
 
         let (visible, hidden) = visible(context, topics);
         group.topics = Some(visible);
+        // A failed group lists no topics, so the rejected ones are added only after a success.
         let mut fetched = fetch_group(context, group, require_stable).await;
         if fetched.error.is_none() {
             fetched.topics.extend(hidden);
@@ -136,6 +143,7 @@ async fn fetch(context: &Context, mut group: FetchGroup, require_stable: bool) -
 }
 
 /// Splits the topics into those for the coordinator and those that fail here.
+/// From version 10 on, it also resolves each topic id to the name, which authorization needs.
 fn visible(context: &Context, topics: Vec<FetchTopic>) -> (Vec<FetchTopic>, Vec<FetchedTopic>) {
     let image = context.node.cluster.image();
     let by_id = context.version() >= 10;
@@ -160,6 +168,7 @@ fn visible(context: &Context, topics: Vec<FetchTopic>) -> (Vec<FetchTopic>, Vec<
     (asked, hidden)
 }
 
+/// Sends the fetch to the group's coordinator. `UNEXPECTED` is the error for a result of the wrong type.
 async fn fetch_group(context: &Context, group: FetchGroup, require_stable: bool) -> FetchedGroup {
     let group_id = group.group_id.clone();
     let command = Command::FetchOffsets(FetchOffsets { groups: vec![group], require_stable });

@@ -15,14 +15,16 @@ use wire::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
 use crate::api::once::once;
 use crate::api::together::{AT_ONCE, together};
 
+/// The status that tells a client which has requested the topology description that none is stored.
 const DESCRIPTION_NOT_STORED: i8 = 1;
 
 pub(crate) async fn handle(context: Context, request: StreamsGroupDescribeRequest) -> StreamsGroupDescribeResponse {
+    // Each group is described once, and up to `AT_ONCE` of them concurrently.
     let named = once(&request.group_ids, |group_id| group_id.as_str());
     let mut groups = Vec::with_capacity(named.len());
-    for some in named.chunks(AT_ONCE) {
-        let descriptions = together(some.iter().map(|&group_id| describe(&context, group_id)).collect()).await;
-        groups.extend(some.iter().zip(descriptions).map(|(&group_id, described)| match described {
+    for chunk in named.chunks(AT_ONCE) {
+        let descriptions = together(chunk.iter().map(|&group_id| describe(&context, group_id)).collect()).await;
+        groups.extend(chunk.iter().zip(descriptions).map(|(&group_id, described)| match described {
             Ok(group) if request.include_topology_description => {
                 Group { topology_description_status: DESCRIPTION_NOT_STORED, ..to_group(group_id.clone(), group) }
             }
@@ -40,6 +42,8 @@ pub(crate) async fn handle(context: Context, request: StreamsGroupDescribeReques
     StreamsGroupDescribeResponse { groups, ..Default::default() }
 }
 
+/// Requests a group's description from its coordinator. Fails unless the client may describe the group and every topic
+/// of its topology.
 async fn describe(context: &Context, group_id: &Str) -> Result<StreamsGroupDescription, (ErrorCode, Option<Str>)> {
     if !ask::serves_streams_protocol(context) {
         return Err((ErrorCode::UnsupportedVersion, Some(Str::from_static(ask::STREAMS_DISABLED))));
@@ -47,11 +51,13 @@ async fn describe(context: &Context, group_id: &Str) -> Result<StreamsGroupDescr
     if !context.allows(Operation::Describe, Resource::group(group_id)) {
         return Err((ErrorCode::GroupAuthorizationFailed, None));
     }
+
     let group = match ask::ask(context, group_id, Command::DescribeStreams(group_id.clone())).await {
         Ok(Answer::DescribeStreams(described)) => described?,
         Ok(_) => return Err((ask::UNEXPECTED, None)),
         Err(code) => return Err((code, None)),
     };
+
     let may_describe = |subtopology: &Subtopology| {
         let internal =
             subtopology.repartition_source_topics.iter().chain(&subtopology.changelog_topics).map(|topic| &topic.name);
@@ -130,6 +136,7 @@ macro_rules! tasks {
     };
 }
 
+/// Converts a member, with the tasks that it has and those that the target assignment gives it.
 fn to_member(member: StreamsMemberDescription) -> response::Member {
     let metadata = member.metadata;
     let endpoint = metadata.user_endpoint.map(|endpoint| response::UserEndpoint {

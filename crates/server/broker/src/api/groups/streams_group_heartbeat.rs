@@ -46,6 +46,8 @@ pub(crate) async fn handle(context: Context, request: StreamsGroupHeartbeatReque
         Ok(()) => submit(&context, request).await,
         Err((error, message)) => failed(error, message),
     };
+
+    // The coordinator only names the internal topics that are missing. This handler creates them.
     if let Some(failure) = create_topics(&context, std::mem::take(&mut answer.missing_topics)).await {
         let missing = answer.statuses.iter_mut().filter(|(status, _)| *status == StreamsStatus::MissingInternalTopics);
         for (_, detail) in missing {
@@ -53,7 +55,9 @@ pub(crate) async fn handle(context: Context, request: StreamsGroupHeartbeatReque
         }
         answer.heartbeat_interval_ms = answer.heartbeat_interval_ms.max(CREATE_RETRY_MS);
     }
+
     let mut response = to_response(answer);
+    // A negative epoch means that the member has left.
     if context.version() >= 1 && response.error_code == 0 && response.member_epoch >= 0 {
         let status = missing_tags(&context, &group_id, &response.member_id);
         response.status.get_or_insert_default().extend(status);
@@ -66,6 +70,7 @@ fn missing_tags(context: &Context, group_id: &Str, member_id: &str) -> Option<re
     let node = &context.node;
     let image = context.node.cluster.image();
     let own = image.configs_of(&ConfigResource::group(group_id.clone()));
+    // The group's own config overrides the broker's.
     let mut tags: BTreeSet<&str> = match own.and_then(|own| own.get("streams.rack.aware.assignment.tags")) {
         Some(list) => list.split(',').map(str::trim).filter(|tag| !tag.is_empty()).collect(),
         None => node.settings.get_list("group.streams.rack.aware.assignment.tags").iter().map(String::as_str).collect(),
@@ -73,8 +78,10 @@ fn missing_tags(context: &Context, group_id: &Str, member_id: &str) -> Option<re
     if tags.is_empty() {
         return None;
     }
+
     let groups = &node.broker().groups;
     let partitions = image.topic(CONSUMER_OFFSETS)?.partitions.len();
+    // Remove the tags that the member has. There is no status if the group or the member is not found here.
     for key in
         groups.look_at(group_id, partitions, |ledger, _| ledger.streams_group(group_id)?.client_tag_keys(member_id))?
     {
@@ -116,6 +123,7 @@ fn check(context: &Context, request: &StreamsGroupHeartbeatRequest) -> Result<()
         return Err((ErrorCode::TopicAuthorizationFailed, None));
     }
 
+    // Each violation is a condition with its message, and the first one that holds is reported.
     let lists = [request.active_tasks.is_some(), request.standby_tasks.is_some(), request.warmup_tasks.is_some()];
     let active: usize = request.active_tasks.iter().flatten().map(|tasks| tasks.partitions.len()).sum();
     let standby: usize = request.standby_tasks.iter().flatten().map(|tasks| tasks.partitions.len()).sum();
@@ -134,12 +142,16 @@ fn check(context: &Context, request: &StreamsGroupHeartbeatRequest) -> Result<()
     }
 }
 
+/// Converts the request and sends it to the group's coordinator. A rebalance timeout of -1 means that it is unchanged.
 async fn submit(context: &Context, request: StreamsGroupHeartbeatRequest) -> StreamsHeartbeatAnswer {
+    // A task is a subtopology id with a partition. `owned` has the tasks that the member reports, if it sends any
+    // lists.
     let tasks = |id: Str, partitions: Vec<i32>| partitions.into_iter().map(move |partition| (id.clone(), partition));
     let owned = request.active_tasks.zip(request.standby_tasks).map(|(active, standby)| TaskSets {
         active: active.into_iter().flat_map(|ids| tasks(ids.subtopology_id, ids.partitions)).collect(),
         standby: standby.into_iter().flat_map(|ids| tasks(ids.subtopology_id, ids.partitions)).collect(),
     });
+
     let heartbeat = StreamsHeartbeat {
         group_id: request.group_id.clone(),
         member_id: request.member_id,
@@ -183,6 +195,7 @@ macro_rules! stored_topics {
     };
 }
 
+/// Converts the request's topology into the record that the coordinator stores.
 fn to_stored(topology: Topology) -> StreamsGroupTopologyValue {
     let subtopologies = topology.subtopologies.into_iter().map(|subtopology| {
         let groups = subtopology.copartition_groups.into_iter().map(|group| stored::CopartitionGroup {
@@ -217,9 +230,11 @@ async fn create_topics(context: &Context, topics: Vec<InternalTopic>) -> Option<
         return None;
     }
     let creations = topics.into_iter().take(AT_ONCE).map(|topic| create_topic(context, topic)).collect();
+    // A timeout is not a failure: the topics may still be created, and the next heartbeat checks again.
     tasks::timeout(CREATE_TIMEOUT, together(creations)).await?.into_iter().find_map(Result::err)
 }
 
+/// Creates one internal topic with the member's permissions. The error is a sentence for the member's status.
 async fn create_topic(context: &Context, topic: InternalTopic) -> Result<(), String> {
     let name = topic.name;
     if !context.would_allow(Operation::Create, Resource::CLUSTER)
@@ -227,9 +242,11 @@ async fn create_topic(context: &Context, topic: InternalTopic) -> Result<(), Str
     {
         return Err(format!("The client is not authorized to create {name}."));
     }
+
     let config =
         |(name, value): (String, String)| Config { name: name.into(), value: Some(value.into()), ..Default::default() };
     let defaults = auto_create::topic(&context.node.settings, &name);
+    // A topology that sets no replication factor gets that of an automatically created topic.
     let topic = Topic {
         num_partitions: topic.partitions,
         replication_factor: if topic.replication_factor > 0 {
@@ -240,6 +257,7 @@ async fn create_topic(context: &Context, topic: InternalTopic) -> Result<(), Str
         configs: topic.configs.into_iter().map(config).collect(),
         ..defaults
     };
+
     match auto_create::create(context, topic).await.unwrap_or_else(|code| (code, None)) {
         (ErrorCode::None | ErrorCode::TopicAlreadyExists, _) => Ok(()),
         (code, None) => Err(format!("Creating {name} failed with {code}.")),
@@ -257,6 +275,7 @@ macro_rules! list {
     };
 }
 
+/// Converts the coordinator's result. Its task lists are either all null or all present, with no warm-up tasks.
 fn to_response(answer: StreamsHeartbeatAnswer) -> StreamsGroupHeartbeatResponse {
     let statuses = answer.statuses.into_iter().map(|(status, detail)| response::Status {
         status_code: status as i8,
@@ -266,6 +285,7 @@ fn to_response(answer: StreamsHeartbeatAnswer) -> StreamsGroupHeartbeatResponse 
     let grouped = |tasks: &BTreeSet<Task>| TaskSets::by_subtopology(tasks).into_iter();
     let listed =
         |topics: BTreeMap<Str, BTreeSet<i32>>| topics.into_iter().map(|(topic, set)| (topic, Vec::from_iter(set)));
+    // The partitions behind each member's endpoint, with which an application routes interactive queries.
     let endpoint =
         |((host, port), partitions): ((Str, u16), groups::EndpointPartitions)| response::PartitionsByUserEndpoint {
             user_endpoint: response::UserEndpoint { host, port, ..Default::default() },

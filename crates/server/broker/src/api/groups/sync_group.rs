@@ -29,6 +29,7 @@ pub(crate) async fn handle(context: Context, request: SyncGroupRequest) -> SyncG
             assignment: answer.assignment,
             ..SyncGroupResponse::default()
         },
+        // `UNEXPECTED` is the error for a result of the wrong type, which only a bug can cause.
         Ok(_) => rejected(ask::UNEXPECTED),
         Err(code) => rejected(code),
     }

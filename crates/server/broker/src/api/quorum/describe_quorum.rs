@@ -18,6 +18,7 @@ pub(crate) async fn handle(context: Context, request: DescribeQuorumRequest) -> 
     }
     match context.node.kraft.ask_quorum(context.session.listener(), Request::DescribeQuorum).await {
         Ok(Response::DescribeQuorum(status)) => status.to_wire(context.version()),
+        // Only a bug can make the quorum return the response to another request.
         Ok(_) => Status::top_level_error(ErrorCode::UnknownServerError),
         Err(code) => Status::top_level_error(code),
     }

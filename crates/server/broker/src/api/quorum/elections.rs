@@ -1,6 +1,9 @@
 //! Vote (52), BeginQuorumEpoch (53) and EndQuorumEpoch (54): the election of the quorum's leader.
 //!
 //! Version notes: Vote 2 has pre-votes (KIP-996). Authorization: ClusterAction on the cluster.
+//!
+//! In each handler, `sender` is the summary of its metadata log that a Vltava peer adds in a tagged field. `serve`
+//! authorizes the request and passes it to the quorum, and the closure returns `None` for a response of the wrong type.
 
 use quorum::message::{self, LogSummary, Request, Response};
 use request_path::request::{Context, Outcome};

@@ -19,16 +19,23 @@ pub(crate) async fn handle(context: Context, request: FetchRequest) -> Outcome<F
     } else {
         message::FetchRequest::from_wire(&request, version)
     };
+    // A Vltava peer adds a summary of its metadata log in a tagged field.
     let sender = request.log_summary().and_then(LogSummary::decode);
     // A parked fetch must not hold the buffer that it came in.
     drop(request);
+
     let fetch = context.require_cluster_action().and(fetch).map(|mut fetch| {
+        // The controller watches this connection: a broker that closes all of its connections is fenced early. A node
+        // of another cluster must not count as the broker with its id.
         if fetch.cluster_id.as_ref().is_none_or(|id| *id == context.node.cluster_id) {
             context.session.peer().shows_presence(|| context.node.liveness.attach(fetch.replica.id));
         }
+        // The id still points into the request's buffer, so it is copied.
         fetch.cluster_id = fetch.cluster_id.map(|id| id.detached());
         Request::Fetch(fetch)
     });
+
+    // `serve` passes the request to the quorum. The closure returns `None` for a response of the wrong type.
     serve(&context, sender, fetch, message::FetchResponse::top_level_error, |response| match response {
         Response::Fetch(response) => {
             let records = match &response.records {
@@ -42,6 +49,7 @@ pub(crate) async fn handle(context: Context, request: FetchRequest) -> Outcome<F
     .await
 }
 
+/// Handles FetchSnapshot, with which a replica that is behind the log start reads a part of a snapshot.
 pub(crate) async fn snapshot(context: Context, request: FetchSnapshotRequest) -> Outcome<FetchSnapshotResponse> {
     let sender = request.log_summary().and_then(LogSummary::decode);
     let request = message::FetchSnapshotRequest::from_wire(&request).map(Request::FetchSnapshot);

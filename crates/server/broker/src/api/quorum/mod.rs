@@ -12,6 +12,8 @@ use types::ErrorCode;
 
 /// Checks ClusterAction and passes a request to the quorum. `convert` makes the response, and `rejected` the one with
 /// a top-level error. A peer that sends the summary of its log gets this node's.
+/// That summary is `sender`. `request` is an error if it could not be converted, and `convert` returns `None` for a
+/// response of the wrong type.
 async fn serve<M: Tagged>(
     context: &Context,
     sender: Option<LogSummary>,
@@ -23,13 +25,14 @@ async fn serve<M: Tagged>(
         Ok(request) => request,
         Err(code) => return Outcome::Respond(rejected(code)),
     };
+
     let kraft = &context.node.kraft;
     let is_tagged = sender.is_some();
     let mut response = match kraft.ask_quorum_from(context.session.listener(), request, sender).await {
         Ok(response) => convert(response).unwrap_or_else(|| rejected(ErrorCode::UnknownServerError)),
-        // Apache Kafka's nodes expect this error code only from their own network layer.
+        // Apache Kafka's nodes expect this error code only from their own network layer, so close the connection.
         Err(ErrorCode::BrokerNotAvailable) => return Outcome::Close,
-        // This log cannot be compared with that of another cluster.
+        // This log cannot be compared with that of another cluster, so the response has no summary.
         Err(code @ ErrorCode::InconsistentClusterId) => return Outcome::Respond(rejected(code)),
         Err(code) => rejected(code),
     };

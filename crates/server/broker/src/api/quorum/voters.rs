@@ -26,6 +26,8 @@ pub(crate) async fn remove(context: Context, request: RemoveRaftVoterRequest) ->
 }
 
 pub(crate) async fn update(context: Context, request: UpdateRaftVoterRequest) -> Outcome<UpdateRaftVoterResponse> {
+    // A Vltava peer adds a summary of its metadata log in a tagged field. `serve` checks ClusterAction and passes the
+    // request to the quorum.
     let sender = request.log_summary().and_then(LogSummary::decode);
     let request = Ok(Request::UpdateVoter(message::UpdateVoterRequest::from_wire(&request)));
     serve(&context, sender, request, message::UpdateVoterResponse::top_level_error, |response| match response {
@@ -35,6 +37,7 @@ pub(crate) async fn update(context: Context, request: UpdateRaftVoterRequest) ->
     .await
 }
 
+/// Passes an operator's change of the voters to the quorum, if the caller may alter the cluster.
 async fn alter(context: &Context, request: Request) -> Result<Response, ErrorCode> {
     if !context.allows(Operation::Alter, Resource::CLUSTER) {
         return Err(ErrorCode::ClusterAuthorizationFailed);
@@ -42,6 +45,7 @@ async fn alter(context: &Context, request: Request) -> Result<Response, ErrorCod
     context.node.kraft.ask_quorum(context.session.listener(), request).await
 }
 
+/// The error code of a result without the expected response. A response of another type is a bug.
 fn code_of(result: Result<Response, ErrorCode>) -> i16 {
     result.err().unwrap_or(ErrorCode::UnknownServerError).code()
 }

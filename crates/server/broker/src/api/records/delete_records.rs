@@ -19,6 +19,7 @@ use wire::delete_records_response::{Partition as PartitionResponse, Topic};
 use wire::{DeleteRecordsRequest, DeleteRecordsResponse};
 
 pub(crate) async fn handle(context: Context, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
+    // The partitions whose log start offset must be made durable.
     let mut changed = Vec::new();
     let deadline = context.node.deadline_in(request.timeout_ms);
 
@@ -29,6 +30,8 @@ pub(crate) async fn handle(context: Context, request: DeleteRecordsRequest) -> D
             let partition = found.as_ref().and_then(|topic| topic.partition(asked.partition_index));
             let result = match partition {
                 _ if !allowed => Err(ErrorCode::TopicAuthorizationFailed),
+                // The catalog topic lists the segments in the object store, and is protected like Kafka's internal
+                // topics.
                 _ if types::is_internal(&topic.name) || topic.name == CATALOG_TOPIC => {
                     Err(ErrorCode::InvalidTopicException)
                 }
@@ -54,6 +57,7 @@ pub(crate) async fn handle(context: Context, request: DeleteRecordsRequest) -> D
 
     if !changed.is_empty() {
         let node = context.node.clone();
+        // If the work fails as a whole, every changed partition counts as failed.
         let all: Vec<_> = changed.iter().map(|partition| partition.log().partition().clone()).collect();
         // An error means that the work panicked, which was reported when it happened.
         let failed = tasks::blocking(move || settle(&node, &changed)).await.unwrap_or(all);
@@ -72,6 +76,8 @@ pub(crate) async fn handle(context: Context, request: DeleteRecordsRequest) -> D
     response
 }
 
+/// Waits until the followers that could be elected have stored each new log start offset. A partition for which that
+/// fails or misses the deadline gets the error.
 async fn await_followers(node: &Node, response: &mut DeleteRecordsResponse, deadline: tokio::time::Instant) {
     for topic in &mut response.topics {
         let Some(found) = node.broker().partitions.topic(&topic.name) else { continue };
@@ -90,6 +96,7 @@ async fn await_followers(node: &Node, response: &mut DeleteRecordsResponse, dead
 /// could not be written. Directories without a changed partition are not touched.
 fn settle(node: &Node, changed: &[Arc<Partition>]) -> Vec<TopicPartition> {
     let mut failed = Vec::new();
+    // A directory's checkpoint covers all of its logs, not only the changed ones.
     for (directory, logs) in node.directories.grouped(&node.broker().partitions.all()) {
         let here = |partition: &&Arc<Partition>| logs.iter().any(|log| Arc::ptr_eq(log, partition.log()));
         let concerned: Vec<_> = changed.iter().filter(here).collect();
@@ -101,6 +108,8 @@ fn settle(node: &Node, changed: &[Arc<Partition>]) -> Vec<TopicPartition> {
             failed.extend(concerned.iter().map(|partition| partition.log().partition().clone()));
         }
     }
+
+    // Delete the segments before the new start, and then let consumers and followers see that offset.
     for partition in changed {
         node.directories.retain(partition.log(), node.clock.now_ms());
         partition.announce_log_start();

@@ -19,12 +19,14 @@ pub(crate) async fn handle(context: Context, request: DescribeProducersRequest) 
         let is_valid = types::validate_topic_name(&topic.name).is_ok();
         let found = context.node.broker().partitions.topic(&topic.name);
         let seen = seen.of(topic.name.clone());
+        // `insert` is false for a partition that the request has named before.
         let numbers = topic.partition_indexes.into_iter().filter(|number| seen.insert(*number));
         let partitions = numbers.map(|number| {
             let partition = found.as_ref().and_then(|topic| topic.partition(number));
             let result = match partition {
                 _ if !is_valid => Err(ErrorCode::InvalidTopicException),
                 _ if !allowed => Err(ErrorCode::TopicAuthorizationFailed),
+                // There is no local replica. The error says whether the partition is unknown, elsewhere or offline.
                 None => Err(context.node.why_missing(&topic.name, number)),
                 Some(partition) => Ok(partition.producers()),
             };

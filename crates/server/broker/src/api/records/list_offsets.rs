@@ -39,7 +39,9 @@ const DEBUGGING: i32 = -2;
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) async fn handle(context: Context, request: ListOffsetsRequest) -> ListOffsetsResponse {
+    // Isolation level 1 is read-committed.
     let isolation = if request.isolation_level == 1 { Isolation::Committed } else { Isolation::Uncommitted };
+    // Any client can send a replica id, so only one with ClusterAction counts as a broker.
     let is_follower = request.replica_id >= 0 && context.would_allow(Operation::ClusterAction, Resource::CLUSTER);
     if is_follower && let Some(response) = crate::lag::respond(&context.node, &request) {
         return response;
@@ -64,6 +66,7 @@ pub(crate) async fn handle(context: Context, request: ListOffsetsRequest) -> Lis
                 partition.ok_or_else(|| context.node.why_unreadable(&topic.name, number))
             };
 
+            // Note the topic, so that the broker can tell whether a service is writing its table.
             if number == 0
                 && asked.timestamp == EARLIEST
                 && request.isolation_level == 1
@@ -73,6 +76,8 @@ pub(crate) async fn handle(context: Context, request: ListOffsetsRequest) -> Lis
                 context.node.activity.polled_by_tables.lock().insert(partition.topic_id());
             }
 
+            // A tiered partition has segments in the object store. Its lookup is deferred, and a placeholder keeps its
+            // position in the response.
             let is_tiered = partition.as_ref().is_ok_and(|partition| partition.log().is_tiered());
             let response = respond(&context, partition, asked, request.replica_id, is_follower, isolation);
             if is_tiered {
@@ -95,6 +100,7 @@ pub(crate) async fn handle(context: Context, request: ListOffsetsRequest) -> Lis
     ListOffsetsResponse { topics, ..ListOffsetsResponse::default() }
 }
 
+/// Builds the response for one partition. A follower can request more about tiered storage in tagged fields.
 async fn respond(
     context: &Context,
     partition: Result<Arc<Partition>, ErrorCode>,
@@ -109,6 +115,7 @@ async fn respond(
         Err(code) => return with(Err(code)),
     };
     let found = look_up(context, &partition, &asked, replica_id, isolation).await;
+    // The stored end is the offset below which the object store has all records.
     if is_follower
         && asked.wants_stored_end()
         && let Some(stored_end) = remote_storage::wal::stored_end(&partition)
@@ -117,6 +124,7 @@ async fn respond(
         response.set_stored_end(stored_end);
         return response;
     }
+    // The start state is the leader's state at the first segment that awaits its upload.
     if found.is_err() || !is_follower || !asked.wants_start_state() {
         return with(found);
     }
@@ -129,12 +137,16 @@ async fn tiered_end(context: &Context, partition: &Partition) -> Result<Option<O
     let Some(remote) = context.node.broker().remote.as_ref().filter(|_| partition.log().is_tiered()) else {
         return Ok(None);
     };
+    // The result of the wait is not needed: without a loaded catalog there is no end, and the client gets a retriable
+    // error.
     Box::pin(tasks::timeout(CATALOG_TIMEOUT, remote.catalog.loaded(partition.key()))).await;
     remote.tiered_end(partition).map(Some).ok_or(ErrorCode::OffsetNotAvailable)
 }
 
+/// The offset, its timestamp and its leader epoch; `None` if no record matches.
 type Found = Option<(Offset, TimestampMs, LeaderEpoch)>;
 
+/// Resolves a timestamp, or one of the special negative values, to an offset that the caller may see.
 pub(super) async fn look_up(
     context: &Context,
     partition: &Partition,
@@ -160,9 +172,11 @@ pub(super) async fn look_up(
 
     let is_consumer = replica_id == CONSUMER;
     // Checked before the end is read: a high watermark that is known stays known.
+    // A new leader does not know what is committed until its high watermark reaches its own epoch (KIP-207).
     let is_end_known = !is_consumer || partition.knows_high_watermark();
     let end = if is_consumer { partition.readable_end(isolation) } else { partition.log_end() };
     let work = &context.node.memory.work;
+    // An offset that was not found by time has no timestamp.
     let at = |(offset, epoch): (Offset, LeaderEpoch)| (offset, NO_TIMESTAMP, epoch);
 
     let found = match asked.timestamp {
@@ -172,17 +186,22 @@ pub(super) async fn look_up(
         }
         EARLIEST | EARLIEST_LOCAL => return Ok(Some(at(partition.earliest()))),
         LATEST_TIERED => {
+            // The last uploaded offset is the one before the tiered end, unless retention has deleted it.
             let end = tiered_end(context, partition).await?.filter(|&end| end > partition.log_start());
             return Ok(end.map(|end| at(partition.with_epoch(end - 1))));
         }
         EARLIEST_PENDING_UPLOAD => {
             return Ok(tiered_end(context, partition).await?.map(|end| at(partition.with_epoch(end))));
         }
+        // The end is unknown, which becomes an error below.
         LATEST => None,
+        // Without a timestamp, the search finds the record with the highest one.
         MAX_TIMESTAMP => partition.search(None, work).await?,
         timestamp => partition.search(Some(timestamp), work).await?,
     };
 
+    // A record at or beyond the visible end does not count. While that end is unknown, an empty result could be wrong,
+    // so the client must retry.
     match found.filter(|&(offset, ..)| offset < end) {
         None if !is_end_known && context.version() >= 5 => Err(ErrorCode::OffsetNotAvailable),
         None if !is_end_known => Err(ErrorCode::LeaderNotAvailable),

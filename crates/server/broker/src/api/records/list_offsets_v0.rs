@@ -101,6 +101,8 @@ pub(crate) async fn handle(context: Context, request: Request) -> Response {
     Response { topics }
 }
 
+/// Returns at most two offsets, highest first: the one for the timestamp, and the log start offset if that is lower. A
+/// negative timestamp stands for the latest or the earliest offset.
 async fn offsets(
     context: &Context,
     topic: &Str,
@@ -124,13 +126,14 @@ async fn offsets(
     Ok(offsets)
 }
 
-/// The result of the later versions.
+/// The offset that the later versions return for this timestamp; `None` if no record is that new.
 async fn offset(
     context: &Context,
     partition: &Partition,
     timestamp: TimestampMs,
     replica_id: i32,
 ) -> Result<Option<Offset>, ErrorCode> {
+    // Version 0 has neither a leader epoch to check nor an isolation level.
     let query = list_offsets_request::Partition { timestamp, current_leader_epoch: NO_EPOCH, ..Default::default() };
     let found = look_up(context, partition, &query, replica_id, Isolation::Uncommitted).await?;
     Ok(found.map(|(offset, ..)| offset))

@@ -11,19 +11,22 @@ use wire::offset_for_leader_epoch_response::{Partition, Topic};
 use wire::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 
 pub(crate) async fn handle(context: Context, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
+    // Vltava's replicas send their queries for compaction, repairs and eviction in a tagged field of this API.
     if let Ok(query) = request.replica_query() {
         let report = super::replica_query::handle(context, query).await;
         let mut response = OffsetForLeaderEpochResponse::default();
         response.set_replica_report(&report);
         return response;
     }
-    let node = context.would_allow(Operation::ClusterAction, Resource::CLUSTER);
+
+    let is_broker = context.would_allow(Operation::ClusterAction, Resource::CLUSTER);
     let topics = request.topics.into_iter().map(|topic| {
-        let allowed = node || context.allows(Operation::Describe, Resource::topic(&topic.topic));
+        let allowed = is_broker || context.allows(Operation::Describe, Resource::topic(&topic.topic));
         let found = context.node.broker().partitions.topic(&topic.topic);
         let partitions = topic.partitions.into_iter().map(|asked| {
             let partition = found.as_ref().and_then(|topic| topic.partition(asked.partition));
             let result = if allowed {
+                // Without a local replica, the error says whether the partition is unknown, elsewhere or offline.
                 let missing = || context.node.why_missing(&topic.topic, asked.partition);
                 partition.ok_or_else(missing).and_then(|partition| {
                     partition.check_leader(asked.current_leader_epoch)?;

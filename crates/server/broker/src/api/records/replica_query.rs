@@ -14,6 +14,8 @@ use storage::{Gaps, StorageError, Verified};
 use types::ErrorCode;
 use wire::{ReplicaQuery, ReplicaReport};
 
+/// Handles one of four queries: adopt a follower's log start offset, upload segments early, report this replica's
+/// progress, or verify a range of the log.
 pub(crate) async fn handle(context: Context, request: ReplicaQuery) -> ReplicaReport {
     if !context.allows(Operation::ClusterAction, Resource::CLUSTER) {
         return failed(ErrorCode::ClusterAuthorizationFailed);
@@ -30,15 +32,17 @@ pub(crate) async fn handle(context: Context, request: ReplicaQuery) -> ReplicaRe
     let durability = Durability::named(context.node.settings.get_str(config::key!("vltava.durability")));
     let directory = context.node.directories.at(partition.directory()).cloned();
     let result = tasks::blocking(move || {
+        // A follower's disk is running short, and it can evict only records that the leader has uploaded.
         if let Some(offset) = request.upload_before() {
             return evict::upload_before(&partition, offset).map(|()| ReplicaReport::default());
         }
+        // A query without a start offset requests the progress.
         if request.start_offset < 0 {
             return progress(&partition, durability);
         }
 
         let mut report = read(&partition, &request).unwrap_or_else(|error| failed(error.code()));
-        // An empty range is the query for the limits.
+        // An empty range is the query for the gap limits, which say where offsets without a batch are not a loss.
         if request.start_offset == request.end_offset {
             report.set_gap_limits(gaps::to_field(gaps::explained(partition.log(), directory.as_deref())?));
         }
@@ -49,6 +53,8 @@ pub(crate) async fn handle(context: Context, request: ReplicaQuery) -> ReplicaRe
         .map_or(failed(ErrorCode::KafkaStorageError), |report| report.unwrap_or_else(|error| failed(error.code())))
 }
 
+/// Moves the leader's log start offset towards a follower's, as far as those records are deleted or have expired. The
+/// report has the resulting offset, with the deletion that explains it.
 async fn adopt_log_start(
     context: &Context,
     partition: Arc<Partition>,
@@ -66,6 +72,8 @@ fn failed(code: ErrorCode) -> ReplicaReport {
     ReplicaReport { error_code: code.code(), ..Default::default() }
 }
 
+/// Reports this replica's high watermark, and the leader epoch of the record before it. The log is first fsynced up to
+/// there, unless `vltava.durability` selects Kafka's behaviour.
 fn progress(partition: &Partition, durability: Durability) -> Result<ReplicaReport, StorageError> {
     let next_offset = partition.high_watermark();
     if durability != Durability::Kafka {
@@ -74,8 +82,11 @@ fn progress(partition: &Partition, durability: Durability) -> Result<ReplicaRepo
     Ok(ReplicaReport { next_offset, last_epoch: partition.epoch_before(next_offset)?, ..Default::default() })
 }
 
+/// Verifies the batches in the queried range, up to `READ_BYTES`. The report says how far it got, and has the records
+/// if they were requested.
 fn read(partition: &Partition, request: &ReplicaQuery) -> Result<ReplicaReport, StorageError> {
     let log = partition.log();
+    // A gap is a range of offsets without a batch. If gaps are rejected, each counts as lost records.
     let gaps = if request.rejects_gaps { Gaps::Rejected } else { Gaps::Allowed };
     match log.read_verified(request.start_offset..request.end_offset, READ_BYTES, gaps)? {
         Verified::Intact { records, next_offset } => {
@@ -83,6 +94,7 @@ fn read(partition: &Partition, request: &ReplicaQuery) -> Result<ReplicaReport, 
             Ok(ReplicaReport { next_offset, records, ..Default::default() })
         }
         Verified::Corrupt { reason, .. } => {
+            // Start a repair of this replica, unless the query's stricter rule for gaps may have caused the failure.
             if let Some(segment) = log.segment_range(request.start_offset).filter(|_| gaps == Gaps::Allowed) {
                 partition.note_corruption(segment.start, gaps, &reason);
             }

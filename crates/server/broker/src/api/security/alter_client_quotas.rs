@@ -15,14 +15,17 @@ use wire::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 
 pub(crate) async fn handle(context: Context, request: AlterClientQuotasRequest) -> AlterClientQuotasResponse {
     let entries: Vec<QuotaChanges> = request.entries.into_iter().map(read).collect();
+    // The entries move into the command, so keep their entities for an error response.
     let entities: Vec<QuotaEntity> = entries.iter().map(|entry| entry.entity.clone()).collect();
     let refuse_all = |code: ErrorCode, message: &'static str| {
         let results = entities.into_iter().map(|entity| result_entry(entity, code, Some(message.into())));
         AlterClientQuotasResponse { entries: results.collect(), ..AlterClientQuotasResponse::default() }
     };
+
     if !context.allows(Operation::AlterConfigs, Resource::CLUSTER) {
         return refuse_all(ErrorCode::ClusterAuthorizationFailed, "Cluster authorization failed.");
     }
+
     let command = AlterClientQuotas { entries, validate_only: request.validate_only };
     match context.ask_controller(Command::AlterClientQuotas(command)).await {
         Ok(Answer::AlterClientQuotas(altered)) => {
@@ -37,6 +40,7 @@ pub(crate) async fn handle(context: Context, request: AlterClientQuotasRequest) 
     }
 }
 
+/// Converts an entry for the controller. A change without a value removes the quota.
 fn read(entry: Entry) -> QuotaChanges {
     QuotaChanges {
         entity: QuotaEntity(entry.entity.into_iter().map(|part| (part.entity_type, part.entity_name)).collect()),

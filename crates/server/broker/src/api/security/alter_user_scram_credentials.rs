@@ -15,11 +15,13 @@ use wire::alter_user_scram_credentials_request::Upsertion;
 use wire::alter_user_scram_credentials_response::Result as Altered;
 use wire::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
 
-/// The client's broker checks this too, because the controller may be one that would end the old password at once.
+/// Whether the request may be forwarded. The client's broker checks this too, because the controller may be one that
+/// would end the old password at once.
 pub(crate) fn is_admitted(context: &Context, request: &AlterUserScramCredentialsRequest) -> bool {
     nodes_that_would_ignore(context, request).is_empty()
 }
 
+/// If the request keeps an old password valid beside the new one, returns the nodes that lack that feature.
 fn nodes_that_would_ignore(context: &Context, request: &AlterUserScramCredentialsRequest) -> Vec<String> {
     if !request.upsertions.iter().any(Upsertion::has_keep_old_ms) {
         return Vec::new();
@@ -39,6 +41,7 @@ pub(crate) async fn handle(
         let results = users.into_iter().map(|user| user_result(user, code, Some(message.clone())));
         AlterUserScramCredentialsResponse { results: results.collect(), ..AlterUserScramCredentialsResponse::default() }
     };
+
     if !context.allows(Operation::Alter, Resource::CLUSTER) {
         let code = ErrorCode::ClusterAuthorizationFailed;
         return reject_all(code, code.name().into());
@@ -74,6 +77,7 @@ pub(crate) async fn handle(
 /// Derives the keys for the metadata log, so that the salted password never leaves this function.
 fn derived(upsertion: Upsertion) -> NewScramCredential {
     let rounds = u32::try_from(upsertion.iterations).unwrap_or(0);
+    // An unknown mechanism gives no credential, and the controller rejects it.
     let credential = ScramHash::from_code(upsertion.mechanism)
         .map(|hash| ScramCredential::of_salted_password(hash, &upsertion.salted_password, &upsertion.salt, rounds));
     // The controller rejects 0, so a malformed time does not end the old password.

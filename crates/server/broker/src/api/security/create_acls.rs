@@ -14,11 +14,14 @@ use wire::create_acls_request::Creation;
 use wire::create_acls_response::Result as Created;
 use wire::{CreateAclsRequest, CreateAclsResponse};
 
-/// The client's broker checks this, because the controller may be one that does not know groups.
+/// Whether the request may be forwarded. The client's broker checks this, because the controller may be one that does
+/// not know groups.
 pub(crate) fn is_admitted(context: &Context, request: &CreateAclsRequest) -> bool {
     broker_that_would_ignore(context, request).is_none()
 }
 
+/// If the request denies something to a group of principals, returns a broker that does not apply such groups and so
+/// would not enforce the denial.
 fn broker_that_would_ignore(context: &Context, request: &CreateAclsRequest) -> Option<NodeId> {
     let denies_group = |creation: &Creation| read(creation.clone()).is_ok_and(|acl| acl.denied_group().is_some());
     let ignoring = groups::ignoring(&context.node.cluster.image()).first().copied();
@@ -44,11 +47,13 @@ pub(crate) async fn handle(context: Context, request: CreateAclsRequest) -> Crea
         return refuse_all(ErrorCode::InvalidRequest, &message);
     }
 
+    // Only the valid ACLs go to the controller. `failure` is the error of each one that gets no result.
     let read: Vec<Result<Acl, &'static str>> = request.creations.into_iter().map(read).collect();
     let acls: Vec<Acl> = read.iter().filter_map(|acl| acl.as_ref().ok().cloned()).collect();
     let mut results = Vec::new();
     let mut failure = ErrorCode::UnknownServerError;
     if !acls.is_empty() {
+        // The controller derives the ids of the ACLs from the seed.
         let seed = u128::from_le_bytes(context.node.random.next_16());
         match context.ask_controller(Command::CreateAcls(CreateAcls { acls, seed })).await {
             Ok(Answer::CreateAcls(answers)) => results = answers,
@@ -57,6 +62,7 @@ pub(crate) async fn handle(context: Context, request: CreateAclsRequest) -> Crea
         }
     }
 
+    // The controller's results are in the order of the valid ACLs.
     let mut results = results.into_iter();
     let results = read.into_iter().map(|read| match read {
         Err(part) => acl_result(ErrorCode::InvalidRequest, Some(format!("the ACL has an invalid {part}").into())),
@@ -69,6 +75,7 @@ pub(crate) async fn handle(context: Context, request: CreateAclsRequest) -> Crea
     CreateAclsResponse { results: results.collect(), ..CreateAclsResponse::default() }
 }
 
+/// Converts an ACL of the request. The error names the field that has an unknown code.
 fn read(creation: Creation) -> Result<Acl, &'static str> {
     Ok(Acl {
         kind: ResourceType::from_code(creation.resource_type).ok_or("resource type")?,

@@ -17,13 +17,15 @@ use super::tokens::{REQUESTER_SINCE, allows_token_requests};
 /// The only kind of principal that may renew a token.
 const USER: &str = "User";
 
-/// A delegation token has no groups, so a member of a group could use one to escape the group's denials.
+/// Whether this client may create the token. A delegation token has no groups, so a principal that is a member of a
+/// group cannot create one for itself: it could use that to escape the group's denials.
 pub(crate) fn is_admitted(context: &Context, request: &CreateDelegationTokenRequest) -> bool {
     let is_owner = |requester: &Principal| named_owner(request).is_none_or(|owner| owner == *requester);
     allows_token_requests(context)
         && !context.principal().is_some_and(|principal| !principal.groups().is_empty() && is_owner(principal))
 }
 
+/// The owner that the request names; `None` means that the requester is the owner.
 fn named_owner(request: &CreateDelegationTokenRequest) -> Option<Principal> {
     let name = request.owner_principal_name.as_deref().filter(|name| !name.is_empty())?;
     Some(Principal::new(request.owner_principal_type.as_deref().unwrap_or_default(), name))
@@ -34,6 +36,7 @@ pub(crate) async fn handle(context: Context, request: CreateDelegationTokenReque
     let owner = named_owner(&request).unwrap_or_else(|| requester.clone());
     // Older versions have no such field.
     let shown_requester = (context.version() >= REQUESTER_SINCE).then_some(&requester);
+    // A response without a token, whose times are -1. A success fills in the rest.
     let respond = |code: ErrorCode| CreateDelegationTokenResponse {
         error_code: code.code(),
         principal_type: owner.kind().into(),
@@ -46,8 +49,8 @@ pub(crate) async fn handle(context: Context, request: CreateDelegationTokenReque
         ..CreateDelegationTokenResponse::default()
     };
 
-    let text = owner.to_string();
-    let user = Resource { kind: ResourceType::User, name: &text };
+    let owner_name = owner.to_string();
+    let user = Resource { kind: ResourceType::User, name: &owner_name };
     if !is_admitted(&context, &request) {
         return respond(ErrorCode::DelegationTokenRequestNotAllowed);
     }
@@ -59,12 +62,13 @@ pub(crate) async fn handle(context: Context, request: CreateDelegationTokenReque
     }
 
     let token_id = Str::from(Uuid::from_bytes(context.node.random.next_16()).to_string());
+    // The HMAC is the token's password. It cannot be computed on a node without the secret key for tokens.
     let Some(hmac) = context.node.tokens.hmac(&token_id) else {
         return respond(ErrorCode::DelegationTokenAuthDisabled);
     };
     let command = CreateDelegationToken {
         token_id: token_id.clone(),
-        owner: text.as_str().into(),
+        owner: owner_name.as_str().into(),
         requester: requester.to_string().into(),
         renewers: request.renewers.iter().map(|renewer| format!("{USER}:{}", renewer.principal_name).into()).collect(),
         max_lifetime_ms: request.max_lifetime_ms,

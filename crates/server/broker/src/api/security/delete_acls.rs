@@ -18,12 +18,15 @@ pub(crate) async fn handle(context: Context, request: DeleteAclsRequest) -> Dele
         filter_results: request.filters.iter().map(|_| rejected(code, Some(message.into()))).collect(),
         ..DeleteAclsResponse::default()
     };
+
     if !context.allows(Operation::Alter, Resource::CLUSTER) {
         return refuse_all(ErrorCode::ClusterAuthorizationFailed, "Cluster authorization failed.");
     }
     if !context.node.authorization.is_enforced() {
         return refuse_all(ErrorCode::SecurityDisabled, "No Authorizer is configured.");
     }
+
+    // Only the valid filters go to the controller. `failure` is the error of each one that gets no result.
     let read: Vec<Result<AclFilter, &'static str>> = request.filters.into_iter().map(read).collect();
     let filters: Vec<AclFilter> = read.iter().filter_map(|filter| filter.as_ref().ok().cloned()).collect();
     let mut results = Vec::new();
@@ -35,12 +38,14 @@ pub(crate) async fn handle(context: Context, request: DeleteAclsRequest) -> Dele
             Err(code) => failure = code,
         }
     }
+
+    // The controller's results are in the order of the valid filters.
     let mut results = results.into_iter();
     let results = read.into_iter().map(|read| match read {
         Err(part) => rejected(ErrorCode::InvalidRequest, Some(format!("the filter's {part} is unknown").into())),
         Ok(_) => match results.next() {
-            Some(Ok(gone)) => FilterResult {
-                matching_acls: gone.into_iter().map(to_matching_acl).collect(),
+            Some(Ok(removed)) => FilterResult {
+                matching_acls: removed.into_iter().map(to_matching_acl).collect(),
                 ..FilterResult::default()
             },
             Some(Err(refusal)) => rejected(refusal.code, Some(refusal.message)),
@@ -50,6 +55,7 @@ pub(crate) async fn handle(context: Context, request: DeleteAclsRequest) -> Dele
     DeleteAclsResponse { filter_results: results.collect(), ..DeleteAclsResponse::default() }
 }
 
+/// Converts a filter of the request. The error names the field that has an unknown code.
 fn read(filter: Filter) -> Result<AclFilter, &'static str> {
     AclFilter::read(RawFilter {
         resource_type: filter.resource_type_filter,

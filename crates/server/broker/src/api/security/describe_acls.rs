@@ -18,6 +18,7 @@ pub(crate) async fn handle(context: Context, request: DescribeAclsRequest) -> De
     if !context.node.authorization.is_enforced() {
         return rejected(ErrorCode::SecurityDisabled, "No Authorizer is configured on the broker".into());
     }
+
     let filter = AclFilter::read(RawFilter {
         resource_type: request.resource_type_filter,
         resource_name: request.resource_name_filter,
@@ -31,7 +32,9 @@ pub(crate) async fn handle(context: Context, request: DescribeAclsRequest) -> De
         Ok(filter) => filter,
         Err(part) => return rejected(ErrorCode::InvalidRequest, format!("the filter's {part} is unknown").into()),
     };
+
     let image = context.node.cluster.image();
+    // The key is the resource type, the pattern type and the resource name.
     let mut resources: BTreeMap<(i8, i8, Str), Vec<AclDescription>> = BTreeMap::new();
     for acl in image.matching_acls(&filter) {
         let resource = (acl.kind.code(), acl.pattern.code(), acl.name.clone());

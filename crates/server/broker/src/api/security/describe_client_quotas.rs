@@ -51,6 +51,7 @@ fn rejected((code, message): Refused) -> DescribeClientQuotasResponse {
     }
 }
 
+/// Validates the request's components, and returns how each entity type must match.
 fn filter(components: Vec<Component>) -> Result<BTreeMap<Str, Match>, Refused> {
     let invalid = |message: String| Err((ErrorCode::InvalidRequest, Str::from(message)));
     let mut filter = BTreeMap::new();
@@ -62,6 +63,7 @@ fn filter(components: Vec<Component>) -> Result<BTreeMap<Str, Match>, Refused> {
         if !TYPES.contains(&kind.as_str()) {
             return Err((ErrorCode::UnsupportedVersion, format!("Unsupported entity type {kind}").into()));
         }
+        // The protocol's match types are 0 for an exact name, 1 for the default entity and 2 for any name.
         let wanted = match (component.match_type, component.match_) {
             (0, Some(name)) => Match::Exactly(name),
             (1, None) => Match::Default,
@@ -92,10 +94,12 @@ fn entries(image: &ClusterImage, filter: &BTreeMap<Str, Match>, strict: bool) ->
         .collect()
 }
 
+/// Whether an entity matches every component of the filter and, if `strict`, has no other component.
 fn fits(entity: &QuotaEntity, filter: &BTreeMap<Str, Match>, strict: bool) -> bool {
     let every = filter.iter().all(|(kind, wanted)| match (wanted, entity.0.get(kind)) {
         (_, None) => false,
         (Match::Any, Some(_)) => true,
+        // The default entity of a type has no name.
         (Match::Default, Some(name)) => name.is_none(),
         (Match::Exactly(wanted), Some(name)) => name.as_ref() == Some(wanted),
     });

@@ -25,24 +25,29 @@ pub(crate) async fn handle(
         tokens,
         ..DescribeDelegationTokenResponse::default()
     };
+    // The client must have authenticated, and not with a delegation token.
     if !allows_token_requests(&context) {
         return respond(ErrorCode::DelegationTokenRequestNotAllowed, Vec::new());
     }
     if !context.node.tokens.are_enabled() {
         return respond(ErrorCode::DelegationTokenAuthDisabled, Vec::new());
     }
+
     let owners = request.owners.map(|owners| {
         let owners = owners.into_iter();
         owners.map(|owner| format!("{}:{}", owner.principal_type, owner.principal_name)).collect::<HashSet<String>>()
     });
+
     let image = context.node.cluster.image();
     let records = image.delegation_tokens().values().map(|token| &token.0);
+    // A named principal also matches the tokens that it has requested or may renew.
     let asked = records
         .filter(|record| owners.as_ref().is_none_or(|owners| holders(record).any(|holder| owners.contains(holder))));
     let seen = asked.filter(|record| may_see(&context, record));
     respond(ErrorCode::None, seen.map(|record| token(&context, record)).collect())
 }
 
+/// The token's owner, its requester and its renewers, each as `TYPE:NAME`.
 fn holders(record: &DelegationTokenRecord) -> impl Iterator<Item = &str> {
     [&record.owner, &record.requester].into_iter().chain(&record.renewers).map(|principal| principal.as_str())
 }
@@ -56,7 +61,9 @@ fn may_see(context: &Context, record: &DelegationTokenRecord) -> bool {
         || context.would_allow(Operation::DescribeTokens, owner)
 }
 
+/// Converts a stored token for the response. Its HMAC is not stored, and is computed from the token's id.
 fn token(context: &Context, record: &DelegationTokenRecord) -> Token {
+    // Splits a principal into its type and its name.
     let parts = |text: &Str| match Principal::parse(text) {
         Ok(principal) => (Str::from(principal.kind()), Str::from(principal.name())),
         Err(_) => (Str::EMPTY, text.clone()),

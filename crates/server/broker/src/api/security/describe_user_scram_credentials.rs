@@ -23,6 +23,7 @@ pub(crate) async fn handle(
             ..DescribeUserScramCredentialsResponse::default()
         };
     }
+
     let image = context.node.cluster.image();
     let asked: Vec<Str> = request.users.unwrap_or_default().into_iter().map(|user| user.name).collect();
     let stored = image.scram_credentials();
@@ -31,6 +32,7 @@ pub(crate) async fn handle(
         credentials.extend(stored);
     }
     for user in &asked {
+        // The credentials are sorted by user and mechanism, so this is the lowest key that the user can have.
         let first = metadata::image::ScramKey { user: user.clone(), mechanism: i8::MIN };
         credentials.extend(stored.iter_from(&first).take_while(|(key, _)| key.user == *user));
     }
@@ -41,6 +43,7 @@ pub(crate) async fn handle(
         let info = CredentialInfo { mechanism: key.mechanism, iterations, ..CredentialInfo::default() };
         known.entry(key.user.clone()).or_default().push(info);
     }
+
     let results = if asked.is_empty() {
         known.into_iter().map(|(user, infos)| user_result(user, infos)).collect()
     } else {
@@ -53,6 +56,7 @@ pub(crate) async fn handle(
     DescribeUserScramCredentialsResponse { results, ..DescribeUserScramCredentialsResponse::default() }
 }
 
+/// The result for a user that the request names `count` times. Takes the user's credentials out of `known`.
 fn one(user: Str, count: usize, known: &mut BTreeMap<Str, Vec<CredentialInfo>>) -> Described {
     if count > 1 {
         let message = "Cannot describe SCRAM credentials for the same user twice in a single request: ";

@@ -11,22 +11,27 @@ use wire::{ExpireDelegationTokenRequest, ExpireDelegationTokenResponse};
 use super::tokens::change;
 
 pub(crate) async fn handle(context: Context, request: ExpireDelegationTokenRequest) -> ExpireDelegationTokenResponse {
+    // An error has the expiry time -1.
     let respond = |(code, expiry_timestamp_ms): (ErrorCode, i64)| ExpireDelegationTokenResponse {
         error_code: code.code(),
         expiry_timestamp_ms,
         ..ExpireDelegationTokenResponse::default()
     };
+    // `change` checks the client, and finds the token by its HMAC.
     let mut command = match change(&context, &request.hmac, request.expiry_time_period_ms) {
         Ok(command) => command,
         Err(code) => return respond((code, -1)),
     };
-    // Otherwise the tokens of a deleted user could never be revoked. A period could also extend a token.
+
+    // An administrator may expire any token at once, in the name of its owner. Otherwise the tokens of a deleted user
+    // could never be revoked. This does not apply to a period, which could also extend a token.
     if command.period_ms < 0
         && context.is_administrator()
         && let Some(token) = context.node.cluster.image().delegation_tokens().get(&command.token_id)
     {
         command.requester = token.0.owner.clone();
     }
+
     respond(match context.ask_controller(Command::ExpireDelegationToken(command)).await {
         Ok(Answer::ExpireDelegationToken(Ok(until_ms))) => (ErrorCode::None, until_ms),
         Ok(Answer::ExpireDelegationToken(Err(refusal))) => (refusal.code, -1),

@@ -10,11 +10,13 @@ use wire::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
 use super::tokens::change;
 
 pub(crate) async fn handle(context: Context, request: RenewDelegationTokenRequest) -> RenewDelegationTokenResponse {
+    // An error has the expiry time -1.
     let respond = |(code, expiry_timestamp_ms): (ErrorCode, i64)| RenewDelegationTokenResponse {
         error_code: code.code(),
         expiry_timestamp_ms,
         ..RenewDelegationTokenResponse::default()
     };
+    // `change` checks the client, and finds the token by its HMAC. The controller checks that the client may renew it.
     let command = match change(&context, &request.hmac, request.renew_period_ms) {
         Ok(command) => command,
         Err(code) => return respond((code, -1)),

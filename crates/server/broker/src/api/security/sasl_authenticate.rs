@@ -32,14 +32,19 @@ const MAX_SEARCHED_CREDENTIALS: usize = 1_000;
 
 pub(crate) async fn handle(context: Context, request: SaslAuthenticateRequest) -> Outcome<SaslAuthenticateResponse> {
     let session = &context.session;
+    // The exchange itself cannot wait, so the slow steps come first: refreshing the signing keys for an OAUTHBEARER
+    // token, and verifying a Kerberos ticket.
     session.security().prepare_for(&request.auth_bytes).await;
     session.authentication().verify_ticket(session.security(), &request.auth_bytes).await;
 
     let now = context.node.clock.monotonic();
-    match process_token(&context.node, session, &request.auth_bytes, now, context.version() > 0) {
+    // Version 0 has no session lifetime, so its clients do not know when to re-authenticate.
+    let can_renew = context.version() > 0;
+    match process_token(&context.node, session, &request.auth_bytes, now, can_renew) {
         Heard::Challenge(token) | Heard::RefusedByMechanism { token, .. } => Outcome::Respond(answer(token, None)),
         Heard::Done { token, lifetime } => {
             let mut response = answer(token, lifetime);
+            // `member` is the principal with the groups from its token, if it has any.
             let member = session.member();
             let principal = member.as_deref().or(session.authentication().principal());
             // A service or tool can request its principal, so that it need not derive it from a token.
@@ -57,7 +62,9 @@ pub(crate) async fn handle(context: Context, request: SaslAuthenticateRequest) -
             ErrorCode::IllegalSaslState,
             "SaslAuthenticate request received after successful authentication".into(),
         )),
+        // No exchange is in progress.
         Heard::OutOfPlace => Outcome::Close,
+        // The token could not be validated. Closing without a response makes the client try again.
         Heard::Retry { .. } => {
             tasks::sleep(session.security().failure_delay).await;
             Outcome::Close
@@ -74,10 +81,12 @@ pub(crate) async fn handle(context: Context, request: SaslAuthenticateRequest) -
 pub(crate) fn bare_token(node: NodeRef, session: Arc<Session>, token: Bytes, now: Duration) -> Reply {
     Box::pin(async move {
         session.authentication().verify_ticket(session.security(), &token).await;
-        match process_token(&node, &session, &token, now, false) {
+        let can_renew = false;
+        match process_token(&node, &session, &token, now, can_renew) {
             // GSSAPI ends without a last token, and its clients would read an empty one as their next response.
             Heard::Done { .. } if session.authentication().uses_gssapi() => Answer::Nothing,
             Heard::Challenge(token) | Heard::RefusedByMechanism { token, .. } | Heard::Done { token, .. } => {
+                // The frame is only a 4-byte length and the token.
                 let mut frame = Vec::with_capacity(4 + token.len());
                 frame.extend_from_slice(&(token.len() as u32).to_be_bytes());
                 frame.extend_from_slice(&token);
@@ -96,6 +105,8 @@ pub(crate) fn bare_token(node: NodeRef, session: Arc<Session>, token: Bytes, now
 /// re-authenticate when its session expires.
 fn process_token(node: &Node, session: &Session, bytes: &[u8], now: Duration, can_renew: bool) -> Heard {
     let image = node.cluster.image();
+    // The exchange calls these closures for what it needs from the node. This one returns an unexpired delegation token
+    // with its remaining lifetime.
     let token = |id: &str| {
         let record = &image.delegation_tokens().get(id)?.0;
         let left_ms = record.expiration_timestamp.checked_sub(node.clock.now_ms()).filter(|left| *left > 0)?;
@@ -106,6 +117,8 @@ fn process_token(node: &Node, session: &Session, bytes: &[u8], now: Duration, ca
         Some(TokenOwner { principal: Principal::parse(&record.owner).ok()?, valid_for })
     };
 
+    // The SCRAM credentials of a user or a delegation token. An unknown user gets a decoy, a made-up credential with
+    // which the exchange fails only at the password.
     let passwords = |hash: ScramHash, name: ScramName<'_>| {
         let user = match name {
             ScramName::User(user) => user,
@@ -117,13 +130,16 @@ fn process_token(node: &Node, session: &Session, bytes: &[u8], now: Duration, ca
         let decoy = decoy_credential(node, &image, hash, user);
         let key = ScramKey { user: user.into(), mechanism: hash.code() };
         let Some(stored) = image.scram_credentials().get(&key) else { return Some(ScramPasswords::from(decoy)) };
+        // During a rotation, the old password is accepted too.
         let old = stored.valid_old(node.clock.now_ms()).map(|old| old.credential);
         Some(ScramPasswords { current: stored.current(), old })
     };
 
     let is_renewal = session.authentication().principal().is_some();
     let mut groups = None;
+    // True if a rejection may be caused by missing signing keys and not by the token.
     let mut is_undecided = false;
+    // Validates an OAUTHBEARER token, and extracts the principal's groups if a claim is configured for them.
     let judge = |token: &str| {
         // An outage of the provider must not close a connection, so old keys still serve for re-authentication.
         if !is_renewal && session.security().bearer().is_some_and(Bearer::has_stale_keys) {
@@ -139,6 +155,7 @@ fn process_token(node: &Node, session: &Session, bytes: &[u8], now: Duration, ca
         Ok(accepted)
     };
 
+    // `hear` advances the exchange by this one token.
     let heard = match session.authentication().hear(session.security(), bytes, now, passwords, owner, judge) {
         Heard::RefusedByMechanism { reason, .. } if is_undecided => {
             Heard::Retry { reason: format!("{reason}; the signing keys cannot be loaded, so the client may retry") }
@@ -151,6 +168,7 @@ fn process_token(node: &Node, session: &Session, bytes: &[u8], now: Duration, ca
             if let Some(groups) = &groups {
                 session.set_groups(groups);
             }
+            // During a password rotation, the broker tracks which clients still use the old password.
             if let Some(password) = session.authentication().password() {
                 node.activity.old_password_logins.record(password, now, || session.client());
             }
@@ -175,15 +193,17 @@ fn process_token(node: &Node, session: &Session, bytes: &[u8], now: Duration, ca
 fn decoy_credential(node: &Node, image: &ClusterImage, hash: ScramHash, user: &str) -> ScramCredential {
     let known =
         image.scram_credentials().iter().take(MAX_SEARCHED_CREDENTIALS).find(|(key, _)| key.mechanism == hash.code());
-    let like = known.map(|(_, known)| (&known.0.salt[..], u32::try_from(known.0.iterations).unwrap_or(0)));
+    // The decoy copies the form of this salt and this number of iterations.
+    let model = known.map(|(_, known)| (&known.0.salt[..], u32::try_from(known.0.iterations).unwrap_or(0)));
     // All brokers use the same secret. Otherwise two of them would return different salts for unknown users only.
     let secret =
         image.brokers().values().find_map(|broker| broker.log_dirs.first().copied()).unwrap_or(node.directory_id);
-    ScramCredential::of_nobody(hash, user, &secret.to_bytes(), like)
+    ScramCredential::of_nobody(hash, user, &secret.to_bytes(), model)
 }
 
 /// Records a failed authentication.
 pub(crate) fn note_failure(node: &Node, session: &Session, reason: &str) {
+    // The flag says whether it was a re-authentication.
     node.metrics.logins.failed(session.authentication().principal().is_some());
     static LINE: RateLimitedLog = RateLimitedLog::new();
     LINE.log(node.clock.monotonic(), |left_out| {
@@ -193,6 +213,7 @@ pub(crate) fn note_failure(node: &Node, session: &Session, reason: &str) {
     });
 }
 
+/// A successful response with the next token. A session lifetime of 0 means that there is no limit.
 fn answer(token: Vec<u8>, lifetime: Option<Duration>) -> SaslAuthenticateResponse {
     SaslAuthenticateResponse {
         auth_bytes: Bytes::from(token),

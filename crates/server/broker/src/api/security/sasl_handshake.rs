@@ -19,7 +19,9 @@ pub(crate) async fn handle(context: Context, request: SaslHandshakeRequest) -> O
     let names = session.security().mechanism_names();
     match handshake {
         Handshake::Agreed => Outcome::Respond(to_response(ErrorCode::None, names)),
+        // No handshake is expected now, and the connection stays open.
         Handshake::NotNow => Outcome::Respond(to_response(ErrorCode::IllegalSaslState, Vec::new())),
+        // The handshake has arrived during an exchange. `RespondLast` closes the connection after the response.
         Handshake::OutOfPlace => Outcome::RespondLast(to_response(ErrorCode::IllegalSaslState, Vec::new())),
         Handshake::Unsupported => {
             super::sasl_authenticate::note_failure(&context.node, session, "the mechanism is not enabled");

@@ -19,6 +19,7 @@ pub(crate) fn allows_token_requests(context: &Context) -> bool {
     }
     match context.session.security().protocol {
         SecurityProtocol::Plaintext => false,
+        // A TLS client has authenticated only if it has presented a certificate.
         SecurityProtocol::Ssl => !is_anonymous,
         SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl => !context.session.authentication().is_by_token(),
     }

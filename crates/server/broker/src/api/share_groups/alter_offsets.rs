@@ -27,6 +27,7 @@ pub(crate) async fn handle(context: Context, request: AlterShareGroupOffsetsRequ
     }
 }
 
+/// Sets the offsets of the valid partitions, and returns a result for every partition of the request.
 async fn alter(context: &Context, request: &AlterShareGroupOffsetsRequest) -> Result<Vec<Response>, Error> {
     ask::check(context, Operation::Read, &request.group_id)?;
     let mut offsets = BTreeMap::new();
@@ -35,6 +36,8 @@ async fn alter(context: &Context, request: &AlterShareGroupOffsetsRequest) -> Re
         return Err((ErrorCode::CoordinatorNotAvailable, Some(Str::from_static(NO_STATE_TOPIC))));
     }
 
+    // In a mirrored topic, the reset must be recorded first. Otherwise the mirror's first copy of the offsets would
+    // replace it.
     let preparation = mirrors::prepare_share_reset(&context.node.cluster.image(), &offsets);
     if let Some(command) = preparation {
         ask::change(context, &request.group_id, command).await?;
@@ -52,10 +55,11 @@ async fn alter(context: &Context, request: &AlterShareGroupOffsetsRequest) -> Re
     Ok(responses)
 }
 
-/// Adds the valid partitions to `offsets`.
+/// Builds a topic's response with the errors that this broker can find, and adds the valid partitions to `offsets`.
 fn check_topic(context: &Context, topic: &Topic, offsets: &mut BTreeMap<(Uuid, i32), Offset>) -> Response {
     let image = context.node.cluster.image();
     let is_allowed = context.allows(Operation::Read, Resource::topic(&topic.topic_name));
+    // An unauthorized caller must not learn whether the topic exists, or its id.
     let found = image.topic(&topic.topic_name).filter(|_| is_allowed);
     let topic_id = found.map_or(Uuid::ZERO, |topic| topic.id);
     let partitions = topic.partitions.iter().map(|partition| {

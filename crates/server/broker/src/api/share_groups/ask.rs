@@ -26,7 +26,10 @@ pub(super) fn check(context: &Context, operation: Operation, group_id: &str) -> 
     }
 }
 
+/// Sends a command to the group's coordinator on this broker, and turns an error result into `Err`. `UNEXPECTED` stands
+/// for a result of the wrong type, which only a bug can cause.
 pub(super) async fn ask(context: &Context, group_id: &Str, command: ShareCommand) -> Result<ShareAnswer, Error> {
+    // The coordinator validates a heartbeat's fields itself.
     if group_id.is_empty() && !matches!(command, ShareCommand::Heartbeat(_)) {
         return Err((ErrorCode::InvalidGroupId, None));
     }
@@ -45,7 +48,7 @@ pub(super) async fn group(context: &Context, group_id: &Str) -> Result<ShareGrou
     }
 }
 
-/// Alters or deletes offsets.
+/// Alters or deletes offsets. Returns the partitions whose share state could not be changed, with their errors.
 pub(super) async fn change(context: &Context, group_id: &Str, command: ShareCommand) -> Result<StateFailures, Error> {
     match ask(context, group_id, command).await? {
         ShareAnswer::Changed(failures) => Ok(failures),
@@ -57,15 +60,20 @@ pub(super) async fn change(context: &Context, group_id: &Str, command: ShareComm
 pub(crate) async fn delete_state(context: &Context, group_id: &Str) -> Result<(), ErrorCode> {
     let partitions = context.node.cluster.image().topic(CONSUMER_OFFSETS).map_or(0, |topic| topic.partitions.len());
     let groups = &context.node.broker().groups;
+    // There is no such share group, or its coordinator is not loaded on this broker.
     if groups.look_at(group_id, partitions, |ledger, _| ledger.share_group(group_id).map(|_| ())).is_none() {
         return Ok(());
     }
-    let failures = change(context, group_id, ShareCommand::DeleteOffsets(None)).await.map_err(|(code, _)| code)?;
+    let all_topics = None;
+    let failures =
+        change(context, group_id, ShareCommand::DeleteOffsets(all_topics)).await.map_err(|(code, _)| code)?;
+    // The error is retriable, so that the client repeats the deletion.
     if failures.is_empty() { Ok(()) } else { Err(ErrorCode::CoordinatorNotAvailable) }
 }
 
 /// Creates `__share_group_state` for the first share group. Returns whether it exists.
 pub(super) async fn create_state_topic(context: &Context) -> bool {
     let exists = context.node.cluster.image().topic(SHARE_GROUP_STATE).is_some();
+    // `is_none` tests for the error code NONE, which is a success.
     exists || auto_create(context, SHARE_GROUP_STATE).await.is_none()
 }

@@ -27,13 +27,16 @@ pub(crate) async fn handle(
     }
 }
 
+/// Deletes the state of the valid topics, and returns a result for every topic of the request.
 async fn delete(context: &Context, request: &DeleteShareGroupOffsetsRequest) -> Result<Vec<Response>, Error> {
     ask::check(context, Operation::Delete, &request.group_id)?;
     let ids: Vec<_> =
         request.topics.iter().map(|topic| topic_id(context, &request.group_id, &topic.topic_name)).collect();
     let command = ShareCommand::DeleteOffsets(Some(ids.iter().flatten().copied().collect()));
     let failures = ask::change(context, &request.group_id, command).await?;
+
     let responses = request.topics.iter().zip(ids).map(|(topic, id)| {
+        // The failures are by partition, and a topic reports the first of its own.
         let failure = id.ok().and_then(|id| failures.range((id, 0)..=(id, i32::MAX)).next()).map(|(_, code)| *code);
         Response {
             topic_name: topic.topic_name.clone(),
@@ -50,6 +53,7 @@ async fn delete(context: &Context, request: &DeleteShareGroupOffsetsRequest) -> 
     Ok(responses.collect())
 }
 
+/// The id of a topic whose offsets the caller may delete, or the error for that topic.
 fn topic_id(context: &Context, group_id: &str, name: &str) -> Result<Uuid, ErrorCode> {
     if !context.allows(Operation::Read, Resource::topic(name)) {
         return Err(ErrorCode::TopicAuthorizationFailed);

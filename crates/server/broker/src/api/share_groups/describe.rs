@@ -15,11 +15,12 @@ use crate::api::once::once;
 use crate::api::together::{AT_ONCE, together};
 
 pub(crate) async fn handle(context: Context, request: ShareGroupDescribeRequest) -> ShareGroupDescribeResponse {
+    // Each group is described once, and up to `AT_ONCE` of them concurrently.
     let named = once(&request.group_ids, |group_id| group_id.as_str());
     let mut groups = Vec::with_capacity(named.len());
-    for some in named.chunks(AT_ONCE) {
-        let descriptions: Vec<_> = some.iter().map(|&group_id| describe(&context, group_id)).collect();
-        for (result, &group_id) in together(descriptions).await.into_iter().zip(some) {
+    for chunk in named.chunks(AT_ONCE) {
+        let descriptions: Vec<_> = chunk.iter().map(|&group_id| describe(&context, group_id)).collect();
+        for (result, &group_id) in together(descriptions).await.into_iter().zip(chunk) {
             let group = match result {
                 Ok(group) if request.include_authorized_operations => {
                     Group { authorized_operations: context.allowed_bits(Resource::group(group_id)), ..group }
@@ -33,17 +34,21 @@ pub(crate) async fn handle(context: Context, request: ShareGroupDescribeRequest)
     ShareGroupDescribeResponse { groups, ..Default::default() }
 }
 
+/// Describes one group, except for its id. Fails unless the client may describe every topic that a member subscribes to
+/// or is assigned.
 async fn describe(context: &Context, group_id: &Str) -> Result<Group, Error> {
     ask::check(context, Operation::Describe, group_id)?;
     let group = ask::group(context, group_id).await?;
     let image = context.node.cluster.image();
     let members: Vec<_> = group.members.iter().map(|(id, state)| member(&image, &group, id, state)).collect();
+
     let assigned = members.iter().flat_map(|member| &member.assignment.topic_partitions).map(|topic| &topic.topic_name);
-    let mut read = members.iter().flat_map(|member| &member.subscribed_topic_names).chain(assigned);
-    if read.any(|topic| !context.would_allow(Operation::Describe, Resource::topic(topic))) {
+    let mut topics = members.iter().flat_map(|member| &member.subscribed_topic_names).chain(assigned);
+    if topics.any(|topic| !context.would_allow(Operation::Describe, Resource::topic(topic))) {
         let message = "The group reads topics that the client is not authorized to describe.";
         return Err((ErrorCode::TopicAuthorizationFailed, Some(Str::from_static(message))));
     }
+
     Ok(Group {
         group_state: Str::from_static(group.state()),
         // A group that AlterShareGroupOffsets created may have no record of an epoch. Kafka reports 1 then.
@@ -55,6 +60,7 @@ async fn describe(context: &Context, group_id: &Str) -> Result<Group, Error> {
     })
 }
 
+/// Converts a member for the response. Assigned topics that have been deleted are left out.
 fn member(image: &ClusterImage, group: &ShareGroup, id: &Str, member: &ShareMember) -> Member {
     let assignment = group.assignments.get(id).cloned().unwrap_or_default();
     let topics = assignment.partitions.iter().filter_map(|(&topic_id, numbers)| {

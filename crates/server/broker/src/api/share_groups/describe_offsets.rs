@@ -45,6 +45,8 @@ async fn requested(context: &Context, asked: &request::Group) -> Result<Vec<Topi
         }
         return Ok(named.iter().map(|(name, numbers)| topic(context, name, numbers)).collect());
     }
+
+    // Without a list, the response has all partitions whose share state is initialized. An unknown group has none.
     let group = match ask::group(context, &asked.group_id).await {
         Err((ErrorCode::GroupIdNotFound, _)) => return Ok(Vec::new()),
         result => result?,
@@ -55,6 +57,8 @@ async fn requested(context: &Context, asked: &request::Group) -> Result<Vec<Topi
     Ok(visible.map(|(name, numbers)| topic(context, name, numbers)).collect())
 }
 
+/// A topic whose partitions have no offsets yet. Its id is zero if it is unknown or may not be described, so `existing`
+/// skips it.
 fn topic(context: &Context, name: &Str, numbers: &BTreeSet<i32>) -> Topic {
     let (topic_id, code) = match context.allows(Operation::Describe, Resource::topic(name)) {
         true => (context.node.cluster.image().topic(name).map_or(Uuid::ZERO, |topic| topic.id), ErrorCode::None),
@@ -65,7 +69,8 @@ fn topic(context: &Context, name: &Str, numbers: &BTreeSet<i32>) -> Topic {
     Topic { topic_name: name.clone(), topic_id, partitions: partitions.collect(), ..Topic::default() }
 }
 
-/// The partitions that exist and may be described, with their keys.
+/// The partitions that exist and may be described: their keys in the share coordinator, and in the same order their
+/// topic ids and their entries in the response.
 fn existing<'a>(context: &Context, groups: &'a mut [Group]) -> (Vec<ShareKey>, Vec<(Uuid, &'a mut Partition)>) {
     let image = context.node.cluster.image();
     let mut keys = Vec::new();
@@ -90,6 +95,7 @@ fn existing<'a>(context: &Context, groups: &'a mut [Group]) -> (Vec<ShareKey>, V
     (keys, partitions)
 }
 
+/// Adds the start offsets from the share coordinators, and then the lag, for which it queries the partitions' leaders.
 async fn fill_in(context: &Context, groups: &mut [Group]) {
     let (keys, partitions) = existing(context, groups);
     let summaries = context.node.broker().persister.summaries(keys).await;
@@ -100,6 +106,8 @@ async fn fill_in(context: &Context, groups: &mut [Group]) {
             Ok(state) => {
                 partition.start_offset = state.start_offset;
                 partition.leader_epoch = state.leader_epoch.max(0);
+                // `complete_count` is the number of finished records from the start offset on, or -1 if that is
+                // unknown. Adding it to the start offset leaves the lag as the distance to the log's end.
                 if context.version() >= 1 && state.start_offset >= 0 && state.complete_count >= 0 {
                     let finished = state.start_offset.saturating_add(state.complete_count.into());
                     lagging.push(((topic_id, partition.partition_index), finished, partition));
@@ -109,13 +117,14 @@ async fn fill_in(context: &Context, groups: &mut [Group]) {
         }
     }
 
-    let wanted = lagging.iter().map(|(place, ..)| *place).collect();
+    let wanted = lagging.iter().map(|(id, ..)| *id).collect();
     let broker = context.node.broker();
     let list = |end| broker.share_partitions.log_offsets(&broker.coordinators, end, &wanted);
     let (earliest, latest) = tokio::join!(biased; list(LogEnd::Earliest), list(LogEnd::Latest));
-    for (place, finished, partition) in lagging {
-        // The stored start offset follows a deletion within seconds.
-        let finished = earliest.get(&place).map_or(finished, |start| finished.max(*start));
-        partition.lag = latest.get(&place).map_or(-1, |end| end.saturating_sub(finished).max(0));
+    for (id, finished, partition) in lagging {
+        // Deleted records are no lag. The stored start offset follows a deletion within seconds.
+        let finished = earliest.get(&id).map_or(finished, |start| finished.max(*start));
+        // The lag is -1 if the leader has not responded.
+        partition.lag = latest.get(&id).map_or(-1, |end| end.saturating_sub(finished).max(0));
     }
 }

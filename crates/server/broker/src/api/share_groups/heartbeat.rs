@@ -19,6 +19,7 @@ pub(crate) async fn handle(context: Context, request: ShareGroupHeartbeatRequest
     })
 }
 
+/// Authorizes the heartbeat and sends it to the group's coordinator. The first one also creates the share state topic.
 async fn heartbeat(
     context: &Context,
     request: ShareGroupHeartbeatRequest,
@@ -32,6 +33,7 @@ async fn heartbeat(
     {
         return Err((ErrorCode::TopicAuthorizationFailed, None));
     }
+
     let command = ShareCommand::Heartbeat(ShareHeartbeat {
         member_id: request.member_id.clone(),
         member_epoch: request.member_epoch,
@@ -46,7 +48,8 @@ async fn heartbeat(
     else {
         return Err((ErrorCode::UnknownServerError, None));
     };
-    // Without the topic the member gets no partitions, and its next heartbeat tries again.
+
+    // The result is ignored: without the topic the member gets no partitions, and its next heartbeat tries again.
     ask::create_state_topic(context).await;
     Ok(ShareGroupHeartbeatResponse {
         member_id: Some(request.member_id),

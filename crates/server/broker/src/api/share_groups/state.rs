@@ -1,6 +1,9 @@
 //! The share coordinator's APIs, which only brokers call: InitializeShareGroupState (83), ReadShareGroupState (84),
 //! WriteShareGroupState (85), DeleteShareGroupState (86) and ReadShareGroupStateSummary (87).
 //!
+//! An order is the group coordinator's log position, in a tagged field of Vltava. The share coordinator uses it to
+//! fence a delayed initialization or deletion.
+//!
 //! Version notes: 1 of Write and ReadSummary has the number of finished records (KIP-1226).
 //! Authorization: ClusterAction on the cluster.
 
@@ -70,6 +73,8 @@ fn read_result(state: &ShareState) -> was_read::Partition {
         state_batches: encode_batches!(state.batches, was_read),
         ..Default::default()
     };
+    // Vltava's tagged fields: the leader epoch of the log that the offsets refer to, and the account of deleted
+    // records.
     result.set_share_log_epoch(state.log_epoch.map(LogEpoch::to_field));
     result.set_share_deleted_records(state.deleted.map(DeletedRecords::to_field));
     result
@@ -111,6 +116,7 @@ handler! {
 }
 
 /// With Vltava's tagged field, a share coordinator asks this broker to load share partitions that it leads.
+/// The response to that is empty. Any other request gets the summaries, or the authorization error.
 pub(crate) async fn read_summary(
     context: Context,
     request: wire::ReadShareGroupStateSummaryRequest,
@@ -127,6 +133,7 @@ pub(crate) async fn read_summary(
 }
 
 /// The results are in the order of the operations. `None` stands for an invalid one.
+/// Each entry is a topic id, a partition, the operation and its order. Up to `AT_ONCE` of them run concurrently.
 async fn run_all(
     context: &Context,
     group: &Str,
@@ -142,6 +149,7 @@ async fn run_all(
         // Repeated reads would multiply the size of the response. The caller retries them.
         let is_repeated = matches!(operation, Some(Operation::Read(_))) && !were_read.insert((topic_id, partition));
         let operation = if is_repeated {
+            // This code is used only because it is retriable.
             Err(ErrorCode::CoordinatorLoadInProgress)
         } else {
             operation.filter(|_| partition >= 0).ok_or(ErrorCode::InvalidRequest)

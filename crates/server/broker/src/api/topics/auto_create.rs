@@ -25,6 +25,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const MIN_SEGMENT_BYTES: i32 = 1 << 20;
 
 /// Creates a topic and waits until this broker's metadata has it. It may also exist already.
+/// Returns the error code for the client, which is NONE if the topic is usable.
 pub(crate) async fn auto_create(context: &Context, name: &str) -> ErrorCode {
     let node = &*context.node;
     let created = async {
@@ -43,20 +44,25 @@ pub(crate) async fn auto_create(context: &Context, name: &str) -> ErrorCode {
         code
     };
     match tasks::timeout(TIMEOUT, created).await {
+        // The outcome is unknown or the controller has changed, and clients retry this error.
         None | Some(ErrorCode::NotController | ErrorCode::RequestTimedOut) => ErrorCode::LeaderNotAvailable,
         Some(code) => code,
     }
 }
 
 /// Creates one topic, and returns the error code and message of the controller.
+/// `Err` means that there is no result from a controller.
 pub(crate) async fn create(context: &Context, topic: Topic) -> Result<(ErrorCode, Option<Str>), ErrorCode> {
     if types::is_internal(&topic.name) {
         return create_internal(&context.node, topic).await;
     }
+    // The history of changes records the creation as the client's.
     let pending = changes::begin_auto_creation(context, &topic);
     let name = topic.name.clone();
     let request = request_for(topic);
 
+    // The client's request was of another API, so its version does not apply. `remote` is `None` if this node is the
+    // controller.
     let created = match context.forward_version(*Api::CreateTopics.stable_versions().end(), &request).await {
         Ok(remote) => finish(&context.node, request, remote).await,
         Err(code) => Err(code),
@@ -68,9 +74,10 @@ pub(crate) async fn create(context: &Context, topic: Topic) -> Result<(ErrorCode
     created
 }
 
-/// The same as the node's own request.
+/// Like `create`, but as the node's own request, without a client's principal.
 pub(crate) async fn create_internal(node: &Node, topic: Topic) -> Result<(ErrorCode, Option<Str>), ErrorCode> {
     let request = request_for(topic);
+    // This tells the link to the controller when it has reached the wrong node.
     let is_not_controller = |response: &CreateTopicsResponse| {
         response.topics.iter().any(|topic| topic.error_code == ErrorCode::NotController.code())
     };
@@ -85,7 +92,7 @@ fn request_for(topic: Topic) -> CreateTopicsRequest {
     CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT.as_millis() as i32, ..Default::default() }
 }
 
-/// Reads a remote controller's response. Without one, this node is the controller.
+/// Reads a remote controller's response. Without one, this node is the controller, and creates the topic here.
 async fn finish(
     node: &Node,
     request: CreateTopicsRequest,
@@ -95,17 +102,21 @@ async fn finish(
         let topic = response.topics.into_iter().next().ok_or(ErrorCode::UnknownServerError)?;
         return Ok((ErrorCode::from_code(topic.error_code), topic.error_message));
     }
+
     let topics = request.topics.into_iter().map(new_topic).collect();
+    // The controller derives the topic id and the placement of the replicas from the seed.
     let seed = u128::from_le_bytes(node.random.next_16());
     let command = Command::CreateTopics(CreateTopics { topics, validate_only: false, seed });
-    let (Answer::CreateTopics(mut results), _) = node.controller.ask_here(command, None).await? else {
+    let no_memory_permit = None;
+    let (Answer::CreateTopics(mut results), _) = node.controller.ask_here(command, no_memory_permit).await? else {
         return Err(ErrorCode::UnknownServerError);
     };
     let result = results.pop().ok_or(ErrorCode::UnknownServerError)?.result;
     Ok(result.map_or_else(|refusal| (refusal.code, Some(refusal.message)), |_| (ErrorCode::None, None)))
 }
 
-/// A client's topic gets the defaults. The internal topics have their own settings.
+/// The request entry that creates a topic. A client's topic gets the defaults. The internal topics have their own
+/// settings.
 pub(crate) fn topic(settings: &Settings, name: &str) -> Topic {
     let number = |key: &str| settings.get_int(key);
     let segment_bytes = |key: &str| ("segment.bytes", number(key).max(MIN_SEGMENT_BYTES).to_string());
@@ -144,6 +155,7 @@ pub(crate) fn topic(settings: &Settings, name: &str) -> Topic {
                 segment_bytes("share.coordinator.state.topic.segment.bytes"),
             ],
         ),
+        // The history of administrative changes has one partition, and is protected against deletion.
         CHANGE_HISTORY => (
             1,
             number("offsets.topic.replication.factor"),
@@ -160,10 +172,12 @@ pub(crate) fn topic(settings: &Settings, name: &str) -> Topic {
         ),
         // A broker's own defaults count where they are set; otherwise the controller's do.
         _ => {
+            // In the request, -1 selects the controller's default.
             let own = |key: &str| settings.explicit(key).map_or(-1, |_| number(key));
             (own("num.partitions"), own("default.replication.factor"), Vec::new())
         }
     };
+
     let config = |(name, value): (&'static str, String)| Config {
         name: Str::from_static(name),
         value: Some(value.into()),

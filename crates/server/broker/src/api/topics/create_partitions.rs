@@ -25,8 +25,10 @@ pub(crate) async fn handle(context: Context, request: CreatePartitionsRequest) -
         *occurrences.entry(topic.name.clone()).or_default() += 1;
     }
 
+    // Each new partition is charged to the client's quota for partition mutations.
     let mut mutations = Mutations::of(&context, STRICT_SINCE);
     let image = context.node.cluster.image();
+    // The request has the new total, and only the difference is charged.
     let more = |topic: &wire::create_partitions_request::Topic| {
         let present = image.topic(&topic.name).map(|known| known.partitions.len());
         let more = present.map_or(0, |present| usize::try_from(topic.count).unwrap_or(0).saturating_sub(present));
@@ -35,6 +37,8 @@ pub(crate) async fn handle(context: Context, request: CreatePartitionsRequest) -
     };
     let counts: Vec<usize> = request.topics.iter().map(more).collect();
 
+    // The error with which this broker rejects each topic, if any. The catalog topic, which lists the segments in the
+    // object store, counts as internal. A topic that passes is charged.
     let refusals: Vec<_> = request
         .topics
         .iter()
@@ -68,9 +72,11 @@ pub(crate) async fn handle(context: Context, request: CreatePartitionsRequest) -
         })
         .collect();
 
+    // `failure` is the error of each topic for which the controller returns no result.
     let mut failure = ErrorCode::UnknownServerError;
     let mut results = Vec::new();
     if !topics.is_empty() {
+        // The controller derives the placement of the replicas from the seed.
         let seed = u128::from_le_bytes(context.node.random.next_16());
         let command =
             Command::CreatePartitions(CreatePartitions { topics, validate_only: request.validate_only, seed });
@@ -81,6 +87,7 @@ pub(crate) async fn handle(context: Context, request: CreatePartitionsRequest) -
         }
     }
 
+    // The controller's results are in the order of the accepted topics. One that has failed is refunded to the quota.
     let mut results = results.into_iter();
     let results = names.into_iter().zip(refusals).zip(counts).map(|((name, refusal), count)| match refusal {
         Some((code, message)) => topic_result(name, code, Some(message.into())),
@@ -97,6 +104,7 @@ pub(crate) async fn handle(context: Context, request: CreatePartitionsRequest) -
         }
     });
     let results = results.collect();
+    // This adds the quota's throttle time.
     mutations.answer(CreatePartitionsResponse { results, ..CreatePartitionsResponse::default() })
 }
 

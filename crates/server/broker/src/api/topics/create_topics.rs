@@ -44,6 +44,7 @@ pub(crate) async fn handle(context: Context, request: CreateTopicsRequest) -> Ou
         }
     };
 
+    // Each topic that passes this broker's checks is charged to the client's quota for partition mutations.
     let mut mutations = Mutations::of(&context, STRICT_SINCE);
     let counts: Vec<usize> = request.topics.iter().map(|topic| new_partitions(&context, topic)).collect();
     let asked = request.topics.iter().zip(&counts);
@@ -58,8 +59,10 @@ pub(crate) async fn handle(context: Context, request: CreateTopicsRequest) -> Ou
     let wanted = request.topics.into_iter().zip(&refusals).filter(|(_, refusal)| refusal.is_none());
     let topics: Vec<NewTopic> = wanted.map(|(topic, _)| new_topic(topic)).collect();
     let mut results = Vec::new();
+    // The error of each topic for which the controller returns no result.
     let mut failure = ErrorCode::UnknownServerError;
     if !topics.is_empty() {
+        // The controller derives the topic ids and the placement of the replicas from the seed.
         let seed = u128::from_le_bytes(context.node.random.next_16());
         let command = Command::CreateTopics(CreateTopics { topics, validate_only: request.validate_only, seed });
         match context.ask_controller(command).await {
@@ -69,6 +72,7 @@ pub(crate) async fn handle(context: Context, request: CreateTopicsRequest) -> Ou
         }
     }
 
+    // The controller's results are in the order of the accepted topics. One that has failed is refunded to the quota.
     let mut results = results.into_iter();
     let answers = names.into_iter().zip(refusals).zip(counts).map(|((name, refusal), count)| match refusal {
         Some((code, message)) => rejected(name, code, message),
@@ -84,9 +88,11 @@ pub(crate) async fn handle(context: Context, request: CreateTopicsRequest) -> Ou
         }
     });
     let topics = answers.collect();
+    // This adds the quota's throttle time.
     mutations.answer(CreateTopicsResponse { topics, ..CreateTopicsResponse::default() })
 }
 
+/// The error for a topic that turns on schema validation while some node would not enforce it.
 fn unenforced_validation(context: &Context, topic: &Asked) -> Option<(ErrorCode, Str)> {
     let resource = ConfigResource::topic(&topic.name);
     let mut configs = topic.configs.iter();
@@ -98,6 +104,7 @@ fn unenforced_validation(context: &Context, topic: &Asked) -> Option<(ErrorCode,
 fn new_partitions(context: &Context, topic: &Asked) -> usize {
     match topic.assignments.len() {
         _ if context.node.cluster.image().topic(&topic.name).is_some() => 0,
+        // Without assignments, the count is `num_partitions`, where a negative value selects the default.
         0 if topic.num_partitions < 0 => context.node.settings.get_int("num.partitions").max(1) as usize,
         // The controller rejects this many anyway.
         0 if topic.num_partitions as usize > MAX_PARTITIONS_PER_REQUEST => 0,
@@ -119,6 +126,7 @@ pub(super) fn new_topic(topic: Asked) -> NewTopic {
     }
 }
 
+/// Converts the controller's result. Without DescribeConfigs, the client learns only the created topic's name and id.
 fn to_topic(context: &Context, result: CreateTopicsResult) -> Topic {
     let created = match result.result {
         Ok(created) => created,

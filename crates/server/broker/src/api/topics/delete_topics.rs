@@ -28,8 +28,10 @@ pub(crate) async fn handle(context: Context, request: DeleteTopicsRequest) -> Ou
         names.map(|name| TopicSelector { name: Some(name), topic_id: Uuid::ZERO }).collect()
     };
 
+    // `None` marks a response that needs the controller's result.
     let mut responses = Vec::with_capacity(selectors.len());
     let mut asked = Vec::new();
+    // Each deleted partition is charged to the client's quota for partition mutations.
     let mut mutations = Mutations::of(&context, STRICT_SINCE);
     let may_delete_all = context.would_allow(Operation::Delete, Resource::CLUSTER);
     for selector in selectors {
@@ -48,6 +50,7 @@ pub(crate) async fn handle(context: Context, request: DeleteTopicsRequest) -> Ou
     }
 
     let counts: Vec<usize> = asked.iter().map(|selector| partitions(&context, selector)).collect();
+    // The error of each topic for which the controller returns no result.
     let mut failure = ErrorCode::UnknownServerError;
     let mut results = Vec::new();
     let count = asked.len();
@@ -59,6 +62,7 @@ pub(crate) async fn handle(context: Context, request: DeleteTopicsRequest) -> Ou
         }
     }
 
+    // The controller's results are in the order of `asked`. A failed deletion is refunded to the quota.
     let mut results = results.into_iter();
     let mut asked = asked.into_iter().zip(counts);
     let responses = responses.into_iter().filter_map(|response| {
@@ -78,6 +82,7 @@ pub(crate) async fn handle(context: Context, request: DeleteTopicsRequest) -> Ou
         })
     });
     let responses = responses.collect();
+    // This adds the quota's throttle time.
     mutations.answer(DeleteTopicsResponse { responses, ..DeleteTopicsResponse::default() })
 }
 
@@ -91,20 +96,25 @@ fn partitions(context: &Context, selector: &TopicSelector) -> usize {
     topic.map_or(0, |topic| topic.partitions.len())
 }
 
+/// The error with which this broker rejects a deletion; `None` passes it to the controller.
 fn refusal(context: &Context, selector: &TopicSelector, may_delete_all: bool) -> Option<(ErrorCode, Option<Str>)> {
     let image = context.node.cluster.image();
     let name = match &selector.name {
         Some(name) => name,
+        // An unknown id has no name to authorize, and the controller reports it.
         None => &image.topic_by_id(selector.topic_id)?.name,
     };
     let is_allowed = may_delete_all || context.allows(Operation::Delete, Resource::topic(name));
+    // The topic with the history of changes also needs a permission on the cluster.
     if !is_allowed || !context.may_administer_topic(name) {
         return Some((ErrorCode::TopicAuthorizationFailed, None));
     }
+    // The catalog topic lists the segments in the object store, so it cannot be deleted while the cluster needs it.
     let reason = (name == CATALOG_TOPIC).then(|| catalog_topic::why_needed(&image, context.client_id())).flatten()?;
     Some((ErrorCode::PolicyViolation, Some(reason.into())))
 }
 
+/// Builds a topic's result. An error without a message gets the name of its code.
 fn topic_result(name: Option<Str>, topic_id: Uuid, code: ErrorCode, message: Option<Str>) -> Response {
     let message = message.or_else(|| (!code.is_none()).then(|| code.name().into()));
     Response { name, topic_id, error_code: code.code(), error_message: message, ..Response::default() }

@@ -34,15 +34,19 @@ pub(crate) async fn handle(
     };
 
     let configured = context.node.settings.get_int("max.request.partition.size.limit").max(1);
+    // The number of partitions that still fit into this page. Both limits are at least 1, so that every page makes
+    // progress.
     let mut remaining = configured.min(request.response_partition_limit.max(1)) as usize;
     let mut answer = DescribeTopicPartitionsResponse::default();
     for name in names {
+        // The first partition to list. The topics before the cursor were on earlier pages.
         let first = match &request.cursor {
             Some(cursor) if name < cursor.topic_name => continue,
             Some(cursor) if name == cursor.topic_name => cursor.partition_index,
             _ => 0,
         };
         if !context.allows(Operation::Describe, Resource::topic(&name)) {
+            // A request for all topics must not reveal the names of the others.
             if !lists_all {
                 answer.topics.push(rejected(name, ErrorCode::TopicAuthorizationFailed));
             }
@@ -89,6 +93,7 @@ fn rejected(name: Str, code: ErrorCode) -> response::Topic {
     response::Topic { error_code: code.code(), name: Some(name), ..response::Topic::default() }
 }
 
+/// Describes at most `remaining` partitions of a topic, starting with the partition `first`.
 fn describe(context: &Context, image: &ClusterImage, topic: &Topic, first: i32, remaining: usize) -> response::Topic {
     let listener = context.session.listener();
     let partitions = topic.partitions.iter_from(&first).take(remaining).map(|(&number, partition)| {

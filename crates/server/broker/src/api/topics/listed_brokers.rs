@@ -16,6 +16,7 @@ use wire::metadata_response::Broker;
 /// Three times librdkafka's `reconnect.backoff.max.ms`.
 pub(crate) const GRACE_PERIOD: Duration = Duration::from_secs(30);
 
+/// The brokers to list, each with its endpoint for the client's listener. One without that listener is left out.
 pub(super) fn listed_brokers(context: &Context, request: &MetadataRequest) -> Vec<Broker> {
     let cluster = &context.node.cluster;
     let has_grace = request.topics.as_ref().is_some_and(|topics| !topics.is_empty()) && context.session.is_librdkafka();

@@ -34,6 +34,9 @@ pub(crate) async fn handle(context: Context, request: MetadataRequest) -> Outcom
         Some(topics) => version == 0 && topics.is_empty(),
     };
     let may_create = request.allow_auto_topic_creation || version < 4;
+
+    // If this broker has just lost its connection to another one, wait briefly until that is fenced, so that the
+    // response does not name a dead leader.
     let delay = context.node.lost_brokers.await_failover().await;
     let mut topics = Vec::new();
     if all {
@@ -49,6 +52,8 @@ pub(crate) async fn handle(context: Context, request: MetadataRequest) -> Outcom
             topics.push(one(&context, asked, &request, may_create).await);
         }
     }
+
+    // Every broker forwards to the active controller, so clients are given an active broker as the controller.
     let response = MetadataResponse {
         brokers: listed_brokers(&context, &request),
         cluster_id: Some(context.node.cluster_id.clone()),
@@ -60,6 +65,7 @@ pub(crate) async fn handle(context: Context, request: MetadataRequest) -> Outcom
     Outcome::RespondDelayed(response, delay)
 }
 
+/// Describes one requested topic, by id or by name. A topic that is missing by name is created if that is allowed.
 async fn one(context: &Context, asked: &Asked, request: &MetadataRequest, may_create: bool) -> response::Topic {
     let image = context.node.cluster.image();
     // Java consumers with a pattern subscription request topics by id, and send an empty name instead of null.
@@ -99,12 +105,16 @@ async fn one(context: &Context, asked: &Asked, request: &MetadataRequest, may_cr
     {
         return rejected(Some(name.clone()), ErrorCode::TopicAuthorizationFailed);
     }
+    // Of the internal topics, a Metadata request creates only the offsets topic. The catalog topic, which lists the
+    // segments in the object store, counts as internal.
     if types::is_internal(name) && name != CONSUMER_OFFSETS || name == CATALOG_TOPIC {
         return rejected(asked.name.clone(), ErrorCode::UnknownTopicOrPartition);
     }
 
     let partitions = context.node.settings.get_int("num.partitions").max(1) as usize;
-    let mut mutations = Mutations::of(context, 0);
+    // The partitions are charged to the client's mutation quota, which rejects them in every version of this API.
+    let strict_since = 0;
+    let mut mutations = Mutations::of(context, strict_since);
     // Metadata has no error code for an exceeded quota, so the client retries.
     if mutations.take(partitions).is_err() {
         return rejected(Some(name.clone()), ErrorCode::UnknownTopicOrPartition);
@@ -125,6 +135,7 @@ async fn one(context: &Context, asked: &Asked, request: &MetadataRequest, may_cr
     }
 }
 
+/// A topic with an error. `i32::MIN` is the protocol's value for omitted authorized operations.
 fn rejected(name: Option<Str>, code: ErrorCode) -> response::Topic {
     let is_internal = name.as_deref().is_some_and(types::is_internal);
     response::Topic {
@@ -136,6 +147,7 @@ fn rejected(name: Option<Str>, code: ErrorCode) -> response::Topic {
     }
 }
 
+/// Describes an existing topic. A partition whose leader the client cannot reach has an error and no leader.
 fn describe(context: &Context, image: &ClusterImage, topic: &Topic, request: &MetadataRequest) -> response::Topic {
     let listener = context.session.listener();
     let operations = if request.include_topic_authorized_operations {
@@ -170,6 +182,7 @@ fn describe(context: &Context, image: &ClusterImage, topic: &Topic, request: &Me
     }
 }
 
+/// The bit field of the caller's operations on the cluster: `i32::MIN` if it was not requested, and 0 without Describe.
 fn cluster_operations(context: &Context, request: &MetadataRequest) -> i32 {
     if !request.include_cluster_authorized_operations {
         return i32::MIN;

@@ -21,12 +21,15 @@ use crate::api::topics::auto_create::auto_create;
 pub(crate) async fn handle(context: Context, request: AddOffsetsToTxnRequest) -> AddOffsetsToTxnResponse {
     let code = match add(&context, request).await {
         Ok(()) => ErrorCode::None,
+        // Before version 2, PRODUCER_FENCED becomes INVALID_PRODUCER_EPOCH.
         Err(code) => ask::known_since(code, context.version(), 2),
     };
+    // This turns on the short idle timeout for librdkafka.
     context.session.set_may_hang(code.is_none() && super::needs_librdkafka_workarounds(&context));
     AddOffsetsToTxnResponse { error_code: code.code(), ..AddOffsetsToTxnResponse::default() }
 }
 
+/// Authorizes the request, and adds the group's partition of the offsets topic to the transaction.
 async fn add(context: &Context, request: AddOffsetsToTxnRequest) -> Result<(), ErrorCode> {
     if !context.allows(Operation::Write, Resource::transactional_id(&request.transactional_id)) {
         return Err(ErrorCode::TransactionalIdAuthorizationFailed);
@@ -34,7 +37,10 @@ async fn add(context: &Context, request: AddOffsetsToTxnRequest) -> Result<(), E
     if !context.allows(Operation::Read, Resource::group(&request.group_id)) {
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
+
     let number = partition_of(&request.group_id, offsets_partitions(context).await?);
+    // `client_version` is the transaction version. Clients of version 2, which bumps the epoch in each transaction, do
+    // not send this request.
     let command = Command::AddPartitions(AddPartitions {
         transactional_id: request.transactional_id.clone(),
         producer: Producer { id: request.producer_id, epoch: request.producer_epoch },
@@ -47,6 +53,7 @@ async fn add(context: &Context, request: AddOffsetsToTxnRequest) -> Result<(), E
 /// The number of partitions that the offsets topic has, or will have once it can be created.
 async fn offsets_partitions(context: &Context) -> Result<usize, ErrorCode> {
     let existing = || context.node.cluster.image().topic(CONSUMER_OFFSETS).map(|topic| topic.partitions.len());
+    // `auto_create` returns this code if the outcome of the creation is unknown.
     if existing().is_none() && auto_create(context, CONSUMER_OFFSETS).await == ErrorCode::LeaderNotAvailable {
         // The topic may exist without this broker knowing, and the transaction's markers would then skip it.
         return Err(ErrorCode::CoordinatorNotAvailable);

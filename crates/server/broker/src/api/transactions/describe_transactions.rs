@@ -15,10 +15,11 @@ use crate::api::once::once;
 use crate::api::together::{AT_ONCE, together};
 
 pub(crate) async fn handle(context: Context, request: DescribeTransactionsRequest) -> DescribeTransactionsResponse {
+    // Each id is described once, and up to `AT_ONCE` of them concurrently.
     let named = once(&request.transactional_ids, |id| id.as_str());
     let mut transaction_states = Vec::with_capacity(named.len());
-    for some in named.chunks(AT_ONCE) {
-        let descriptions: Vec<_> = some.iter().map(|&id| describe(&context, id.clone())).collect();
+    for chunk in named.chunks(AT_ONCE) {
+        let descriptions: Vec<_> = chunk.iter().map(|&id| describe(&context, id.clone())).collect();
         transaction_states.extend(together(descriptions).await);
     }
     DescribeTransactionsResponse { transaction_states, ..DescribeTransactionsResponse::default() }
@@ -31,6 +32,7 @@ async fn describe(context: &Context, transactional_id: Str) -> TransactionState 
     }
 }
 
+/// Authorizes the id, and requests its state from its coordinator on this broker.
 async fn find(context: &Context, transactional_id: &Str) -> Result<Box<Transaction>, ErrorCode> {
     if !context.allows(Operation::Describe, Resource::transactional_id(transactional_id)) {
         return Err(ErrorCode::TransactionalIdAuthorizationFailed);
@@ -41,6 +43,7 @@ async fn find(context: &Context, transactional_id: &Str) -> Result<Box<Transacti
     }
 }
 
+/// Converts a transaction for the response, without the topics that the client may not describe.
 fn described(context: &Context, transactional_id: Str, transaction: &Transaction) -> TransactionState {
     let topics = transaction.partitions.iter();
     let topics = topics.filter(|(topic, _)| context.allows(Operation::Describe, Resource::topic(topic)));

@@ -21,6 +21,7 @@ pub(crate) async fn handle(context: Context, request: InitProducerIdRequest) -> 
     };
     let (code, producer) = match result {
         Ok(producer) => (ErrorCode::None, producer),
+        // Before version 4, PRODUCER_FENCED becomes INVALID_PRODUCER_EPOCH.
         Err(code) => (ask::known_since(code, context.version(), 4), Producer { id: -1, epoch: -1 }),
     };
     InitProducerIdResponse {
@@ -31,6 +32,7 @@ pub(crate) async fn handle(context: Context, request: InitProducerIdRequest) -> 
     }
 }
 
+/// Checks the permissions and the request's fields.
 fn allowed(context: &Context, request: &InitProducerIdRequest) -> Result<(), ErrorCode> {
     match &request.transactional_id {
         Some(id) if !context.allows(Operation::Write, Resource::transactional_id(id)) => {
@@ -43,11 +45,13 @@ fn allowed(context: &Context, request: &InitProducerIdRequest) -> Result<(), Err
         }
         // Only a broken client sends an id without an epoch, or an epoch without an id.
         _ if (request.producer_id == -1) != (request.producer_epoch == -1) => Err(ErrorCode::InvalidRequest),
+        // Both flags belong to the two-phase commit.
         _ if request.enable2_pc || request.keep_prepared_txn => Err(ErrorCode::UnsupportedVersion),
         _ => Ok(()),
     }
 }
 
+/// Returns the id and the epoch that the producer must use.
 async fn producer(context: &Context, request: InitProducerIdRequest) -> Result<Producer, ErrorCode> {
     let Some(transactional_id) = request.transactional_id else {
         let id = context.node.broker().producer_ids.next(&context.node.cluster).await?;
@@ -56,7 +60,10 @@ async fn producer(context: &Context, request: InitProducerIdRequest) -> Result<P
     if transactional_id.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }
+
+    // A recovering producer sends its current id and epoch, and any other sends -1.
     let expected = Producer { id: request.producer_id, epoch: request.producer_epoch };
+    // The command may need an unused producer id, which `ask_producer` supplies.
     let command = |fresh_producer_id| {
         Command::InitProducerId(InitProducerId {
             transactional_id: transactional_id.clone(),

@@ -29,6 +29,7 @@ const MATCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) async fn handle(context: Context, request: ListTransactionsRequest) -> ListTransactionsResponse {
     let rejected = |code: ErrorCode| ListTransactionsResponse { error_code: code.code(), ..Default::default() };
+    // A request with an expression holds the permit for slow work, which one request has at a time.
     let pattern = match expression(request.transactional_id_pattern) {
         Ok(Some(text)) => Some((text, context.node.memory.work.reserve_blocking_thread().await)),
         Ok(None) => None,
@@ -37,8 +38,10 @@ pub(crate) async fn handle(context: Context, request: ListTransactionsRequest) -
 
     let (known, unknown): (Vec<Str>, Vec<Str>) =
         request.state_filters.into_iter().partition(|name| State::from_name(name).is_some());
+    // A filter with only unknown states matches nothing, whereas no filter matches everything.
     let filtered = !known.is_empty() || !unknown.is_empty();
     let states: BTreeSet<State> = known.iter().filter_map(|name| State::from_name(name)).collect();
+    // A negative duration means that there is no such filter.
     let command = Command::List(ListTransactions {
         states: filtered.then_some(states),
         producer_ids: request.producer_id_filters.into_iter().collect(),
@@ -62,6 +65,7 @@ pub(crate) async fn handle(context: Context, request: ListTransactionsRequest) -
     if let Some((text, turn)) = pattern {
         let clock = context.node.clock.clone();
         let matched = tasks::blocking(move || {
+            // The permit moves to the blocking thread, so that it is held until the matching ends.
             let _turn = turn;
             let until = clock.monotonic() + MATCH_TIMEOUT;
             matching(&text, listed, || clock.monotonic() > until)

@@ -18,14 +18,19 @@ use crate::survey;
 /// An alert names at most this many partitions.
 const MAX_NAMED: usize = 1_000;
 
-/// `None` without problems. Also brings the conditions of the logs up to date.
+/// Returns this broker's conditions (the problems that it has detected) as alerts, or `None` without problems.
+/// Also brings the conditions of the logs up to date.
 pub(super) async fn list(context: &Context) -> Option<LogAlerts> {
+    // One survey finds the strays: logs, truncated records and journals that were set aside. The other inspects the
+    // logs in use.
     // Each can take milliseconds with 10,000 partitions, so they run in parallel.
     let node = context.node.clone();
     let strays = tasks::blocking(move || survey::strays(&node));
     let node = context.node.clone();
     let mut found = tasks::blocking(move || survey::logs(&node)).await.unwrap_or_default();
     found.extend(strays.await.ok().flatten().unwrap_or_default());
+
+    // An alert covers one kind of condition, and names the other broker that causes it, if there is one.
     let mut alerts = BTreeMap::new();
     for condition in &found {
         let kind = condition.kind.name;
@@ -36,15 +41,20 @@ pub(super) async fn list(context: &Context) -> Option<LogAlerts> {
     (!alerts.is_empty()).then(|| LogAlerts { alerts: alerts.into_values().collect(), ..LogAlerts::default() })
 }
 
+/// Adds a condition to the alert of its kind. Its partition is always counted, but named only if the caller may
+/// describe the topic.
 fn add(context: &Context, alert: &mut Alert, condition: &Condition) {
+    // The cause of a failing object store can quote the node's configuration.
     if condition.kind == &STORE_FAILING && alert.cause().is_none() {
         let may_see = context.would_allow(Operation::DescribeConfigs, Resource::CLUSTER);
         let cause = if may_see { &condition.cause } else { HIDDEN_CAUSE };
         alert.set_cause(cause.to_owned());
     }
+
     let (Some(topic), Some(partition_index)) = (&condition.subject.topic, condition.subject.partition) else { return };
     alert.count += 1;
     if alert.partitions.len() < MAX_NAMED && context.would_allow(Operation::Describe, Resource::topic(topic)) {
+        // These two conditions are about a whole topic, and the partition only stands for it.
         let names_topic = [&PRODUCERS_EVICTED, &PRODUCERS_REJECTED].contains(&condition.kind);
         let path = if names_topic { Some(topic) } else { condition.subject.path.as_ref() };
         let path = path.map_or("", String::as_str).into();

@@ -28,11 +28,16 @@ const MAX_GAPS: usize = 50_000;
 
 /// The limits that remain for the other queries of a request.
 struct Budget {
+    /// The batches without readable records that the searches may still skip.
     skipped_batches: usize,
+    /// The bytes of logs that may still be read to find gaps.
     bytes: usize,
+    /// The gaps that may still be reported. A gap is a range of offsets without a record for consumers, such as a
+    /// transaction marker.
     gaps: usize,
 }
 
+/// Returns a report for each query about which this broker knows something. A report names its query by the index.
 pub(super) async fn report(context: &Context, queries: &[BacklogQuery]) -> Vec<BacklogReport> {
     let image = context.node.cluster.image();
     let mut allowed: Vec<(usize, Uuid, BacklogQuery)> = Vec::new();
@@ -57,15 +62,20 @@ pub(super) async fn report(context: &Context, queries: &[BacklogQuery]) -> Vec<B
     tasks::blocking(search).await.unwrap_or_default()
 }
 
+/// Evaluates one query, which has the first offset that a group has not read. The broker adds what it knows as a group
+/// coordinator and what it knows as the partition's leader.
 fn evaluate(node: &Node, index: usize, topic: Uuid, query: &BacklogQuery, budget: &mut Budget) -> BacklogReport {
     let id = (topic, query.partition);
     let mut report = BacklogReport { index, gaps_end: query.from, ..BacklogReport::default() };
+    // From the lag metrics' samples: since when the oldest unread record has waited, and the last time at which the log
+    // did not have it yet.
     {
         let backlogs = node.activity.lags.backlogs.lock();
         report.waiting = backlogs.waiting(id, query.from);
         report.absent_ms = backlogs.absent_at(id, query.from);
     }
 
+    // Only the leader searches the log. `unread` is the offset before which there is nothing to read.
     let Some(partition) = logs::led(node, id) else { return report };
     let Some((unread, timestamp_ms)) = logs::search(node, &partition, query.from, &mut budget.skipped_batches) else {
         return report;
@@ -73,6 +83,7 @@ fn evaluate(node: &Node, index: usize, topic: Uuid, query: &BacklogQuery, budget
     report.unread = Some(unread);
     report.timestamp_ms = timestamp_ms;
 
+    // Gaps are searched only on the local disk, not in the object store.
     let bytes = query.gap_bytes.min(MAX_GAP_BYTES_PER_QUERY).min(budget.bytes);
     if bytes > 0 && query.from >= partition.local_start() {
         find_gaps(&partition, bytes, &mut report, budget);
@@ -81,16 +92,21 @@ fn evaluate(node: &Node, index: usize, topic: Uuid, query: &BacklogQuery, budget
 }
 
 /// Advances `gaps_end` as far as the bytes allow, and not into an open transaction.
+/// Adds the gaps that it passes to the report. `None` means that a read failed or a limit was reached; the report is
+/// then still complete up to `gaps_end`.
 fn find_gaps(partition: &Partition, max_bytes: usize, report: &mut BacklogReport, budget: &mut Budget) -> Option<()> {
-    let stable = partition.readable_end(Isolation::Committed);
+    let last_stable_offset = partition.readable_end(Isolation::Committed);
     let slice = partition.read_own(report.gaps_end, max_bytes as u32).ok()??;
     let bytes = slice.read().ok()?;
     budget.bytes = budget.bytes.saturating_sub(bytes.len());
 
     // The last batch of a read can be incomplete.
-    for batch in Batches::stored(&bytes).map_while(Result::ok).take_while(|batch| batch.header().base_offset() < stable)
+    for batch in Batches::stored(&bytes)
+        .map_while(Result::ok)
+        .take_while(|batch| batch.header().base_offset() < last_stable_offset)
     {
         let end = batch.header().next_offset();
+        // The empty range at the end turns the offsets after the batch's last readable record into a gap too.
         for records in readable_offsets(partition, &bytes, &batch)?.into_iter().chain(std::iter::once(end..end)) {
             if records.start > report.gaps_end {
                 budget.gaps = budget.gaps.checked_sub(1)?;
@@ -104,6 +120,7 @@ fn find_gaps(partition: &Partition, max_bytes: usize, report: &mut BacklogReport
 
 /// The offsets of a batch that a consumer gets, in order. `None` if they cannot be read within the limits.
 fn readable_offsets(partition: &Partition, bytes: &Bytes, batch: &BatchView<'_>) -> Option<Vec<Range<Offset>>> {
+    // Messages of the legacy formats 0 and 1 are not examined, so they end the search.
     let header = Some(batch.header()).filter(|header| !header.is_legacy())?;
     let offsets = header.base_offset()..header.next_offset();
     if header.is_control() || header.count() == 0 {
@@ -114,6 +131,7 @@ fn readable_offsets(partition: &Partition, bytes: &Bytes, batch: &BatchView<'_>)
     if header.is_transactional() && partition.log().first_unread(first, &mut 0).ok()?.1.is_none() {
         return Some(Vec::new());
     }
+    // The batch has a record for each of its offsets, so the records need not be decoded.
     if i64::from(header.count()) == offsets.end - offsets.start {
         return Some(Vec::from([offsets]));
     }

@@ -23,10 +23,10 @@ pub(super) fn only_principal(context: &Context) -> Option<String> {
     (!may_see_all).then(|| context.principal().map(ToString::to_string).unwrap_or_default())
 }
 
-/// The busiest first, and whether a limit has left any out.
+/// Returns the clients that the caller may see, the busiest first, and whether a limit of the broker has left any out.
 pub(super) fn list(context: &Context, query: &ClientQuery) -> (Vec<Client>, bool) {
     let mut clients = connected(context);
-    let is_full = add_traffic(context, &mut clients);
+    let omits_traffic = add_traffic(context, &mut clients);
     add_rejections(context, &mut clients);
     add_removed_versions(context, &mut clients);
     let only_principal = only_principal(context);
@@ -47,11 +47,12 @@ pub(super) fn list(context: &Context, query: &ClientQuery) -> (Vec<Client>, bool
     }
     list.shared_sort_by(|a, b| b.bytes_per_second().total_cmp(&a.bytes_per_second()));
 
-    let is_truncated = is_full || list.len() > MAX_CLIENTS;
+    let is_truncated = omits_traffic || list.len() > MAX_CLIENTS;
     list.truncate(query.limit.min(MAX_CLIENTS));
     (list, is_truncated)
 }
 
+/// Sums up the open connections by client id, principal and host.
 fn connected(context: &Context) -> BTreeMap<Identity, Client> {
     let mut clients: BTreeMap<Identity, Client> = BTreeMap::new();
     context.node.activity.clients.for_each(&mut |connection, usage| {
@@ -67,6 +68,7 @@ fn connected(context: &Context) -> BTreeMap<Identity, Client> {
             connections: 1,
             requests: connection.requests,
             throttled_ms: connection.throttled_ms,
+            // A connection that was never throttled has no such time.
             throttled_at_ms: Some(connection.throttled_at_ms).filter(|at_ms| *at_ms != NO_TIMESTAMP),
             oldest_versions: usage.oldest_versions(),
             ..Client::default()
@@ -75,6 +77,7 @@ fn connected(context: &Context) -> BTreeMap<Identity, Client> {
     clients
 }
 
+/// Adds each client's recently rejected requests, also if it has no connection any more.
 fn add_rejections(context: &Context, clients: &mut BTreeMap<Identity, Client>) {
     let recent = context.node.activity.rejected_requests.recent(context.node.clock.monotonic());
     for (ClientName { principal, client_id, host }, requests) in recent {
@@ -82,7 +85,8 @@ fn add_rejections(context: &Context, clients: &mut BTreeMap<Identity, Client>) {
     }
 }
 
-/// These stay listed after their connections have closed.
+/// Adds the recent uses of API versions that Kafka 4 has removed. These clients stay listed after their connections
+/// have closed.
 fn add_removed_versions(context: &Context, clients: &mut BTreeMap<Identity, Client>) {
     let recent = context.node.activity.removed_versions.recent(context.node.clock.monotonic());
     for (ClientName { principal, client_id, host }, api, version) in recent {
@@ -92,13 +96,17 @@ fn add_removed_versions(context: &Context, clients: &mut BTreeMap<Identity, Clie
     }
 }
 
-/// Returns whether a limit has left traffic or topics out.
+/// Adds each client's rates, and the topics that it writes and reads. Returns whether a limit has left traffic or
+/// topics out.
 fn add_traffic(context: &Context, clients: &mut BTreeMap<Identity, Client>) -> bool {
     let image = context.node.cluster.image();
+    // Many clients can use one topic, so each topic is authorized only once.
     let mut may_describe: BTreeMap<Uuid, bool> = BTreeMap::new();
     let mut topic_bytes = 0;
 
     let rates = &context.node.activity.client_rates;
+    // `pair` is the traffic of one client in one topic. The same pair can be visited several times with parts of its
+    // rates, so they are added up.
     let is_full = rates.for_each_current(context.node.clock.now_ms(), &mut |identity, topic_id, pair| {
         let Some(name) = image.topic_by_id(topic_id).map(|topic| &topic.name) else { return };
         let is_allowed = || context.would_allow(Operation::Describe, Resource::topic(name));

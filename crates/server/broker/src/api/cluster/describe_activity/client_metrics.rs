@@ -11,17 +11,21 @@ use super::page::Selection;
 pub(super) const MAX_BYTES: usize = 1024 * 1024;
 const MAX_FILTER_WORDS: usize = 16;
 
+/// Returns the JSON object of the response. `is_complete` is false if the limit on the rows or on the bytes has left a
+/// matching series out.
 pub(super) fn json(node: &Node, request: &DescribeActivityRequest) -> String {
     let words: Vec<String> = request.filter.split_whitespace().take(MAX_FILTER_WORDS).map(str::to_lowercase).collect();
 
     let mut rows = Vec::<String>::new();
     let mut bytes = 0;
     let mut is_complete = true;
+    // A report has the metrics that one client instance has pushed (KIP-714).
     let reports = node.broker().telemetry.reports(&node.cluster.image(), node.clock.monotonic());
     'reports: for report in &reports {
         let [client_id, instance_id, principal] = &report.identity;
         for (series, value) in report.values() {
             let labels: Vec<String> = series.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
+            // The filter searches the client's identity, the name of the series and its labels.
             let text = format!("{client_id} {instance_id} {principal} {} {}", series.name, labels.join(" "));
             let text = text.to_lowercase();
             if !words.iter().all(|word| text.contains(word.as_str())) {
@@ -42,5 +46,6 @@ pub(super) fn json(node: &Node, request: &DescribeActivityRequest) -> String {
         }
     }
 
+    // The rows are JSON already, because their size had to be known.
     format!(r#"{{"is_complete":{is_complete},"series":[{}]}}"#, rows.join(","))
 }

@@ -1,5 +1,8 @@
 //! The conditions of this broker, and the reports of services. Both travel as JSON in tagged fields.
 //!
+//! A condition is a problem that holds now, and its subject is what it is about, such as a node or a topic. A service
+//! reports its conditions under an owner: the group or topic whose ACLs control access to them.
+//!
 //! Authorization: a caller sees the conditions of the subjects that it may describe. With Describe on the cluster, it
 //! also gets the number of the others. A report needs Read on the service's group, or Write on its topic.
 
@@ -24,7 +27,7 @@ pub(super) fn response_bytes(node: &Node, request: &DescribeActivityRequest) -> 
     request.conditions_filter().map_or(0, |_| node.conditions.count() * CONDITION_BYTES)
 }
 
-/// Keeps the report in a request. `None` if it has none.
+/// Stores the service's report in a request, and returns the error code for the response. `None` if it has no report.
 pub(super) fn accept(context: &Context, request: &DescribeActivityRequest) -> Option<ErrorCode> {
     let json = request.conditions_report()?;
     let report = (json.len() <= MAX_REPORT_BYTES).then(|| serde_json::from_str::<Report>(json));
@@ -36,6 +39,7 @@ pub(super) fn accept(context: &Context, request: &DescribeActivityRequest) -> Op
         Owner::Topic(name) if !context.allows(Operation::Write, Resource::topic(name)) => {
             ErrorCode::TopicAuthorizationFailed
         }
+        // Storing fails only if the broker has no memory left for the report.
         _ => context.node.conditions.accept(report).map_or(ErrorCode::ThrottlingQuotaExceeded, |()| ErrorCode::None),
     })
 }
@@ -54,6 +58,7 @@ pub(super) fn add_listing(
     }
 }
 
+/// Lists the conditions whose subject matches the filter, as the caller may see them. The empty subject matches all.
 fn listing(context: &Context, filter: &Subject) -> Listing {
     let all = context.node.conditions.list();
     let may_see_cluster = context.would_allow(Operation::Describe, Resource::CLUSTER);
@@ -61,6 +66,7 @@ fn listing(context: &Context, filter: &Subject) -> Listing {
     let counts_hidden = *filter == Subject::default() && may_see_cluster;
     let may_see_configs = context.would_allow(Operation::DescribeConfigs, Resource::CLUSTER);
 
+    // By name, the number of conditions that are only counted: those beyond a limit, and those hidden from the caller.
     let mut unlisted: BTreeMap<String, usize> = BTreeMap::new();
     unlisted.extend(all.unlisted.into_iter().filter(|_| counts_hidden).map(|entry| (entry.name, entry.count)));
     let mut visible: BTreeMap<String, Vec<Active>> = BTreeMap::new();
@@ -75,6 +81,7 @@ fn listing(context: &Context, filter: &Subject) -> Listing {
         visible.entry(active.name.clone()).or_default().push(active);
     }
 
+    // Each name gets an equal share of the limit, so that a frequent condition cannot displace the others.
     let per_name = MAX_LISTED / visible.len().max(1);
     for (name, conditions) in &mut visible {
         *unlisted.entry(name.clone()).or_default() += conditions.len().saturating_sub(per_name);
@@ -82,13 +89,18 @@ fn listing(context: &Context, filter: &Subject) -> Listing {
     }
 
     let unlisted = unlisted.into_iter().filter(|(_, count)| *count > 0).map(|(name, count)| Unlisted { name, count });
+    // `file` is the argument with which the commands in remedies find this node's configuration.
     let file = context.node.conditions.value("file").filter(|_| may_see_cluster).unwrap_or_default();
+    // The use of the log directories is for the caller's checks of free space. A filter for a topic or a group does not
+    // need it.
     let has_disks = may_see_cluster && filter.needs_cluster();
     let disks = if has_disks { context.node.surveyed.disks.lock().clone() } else { Vec::new() };
     Listing { conditions: visible.into_values().flatten().collect(), unlisted: unlisted.collect(), file, disks }
 }
 
+/// Whether the caller may describe every resource that the condition concerns.
 fn may_see(context: &Context, active: &Active) -> bool {
+    // A condition without an owner is the node's own.
     let scope = match &active.owner {
         Some(Owner::Group(id)) => Some(Resource::group(id)),
         Some(Owner::Topic(name)) => Some(Resource::topic(name)),

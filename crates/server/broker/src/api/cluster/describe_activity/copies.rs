@@ -1,5 +1,8 @@
 //! The requests of `vltava log resend` for this broker's copies of truncated records. They travel in a tagged field.
 //!
+//! A copy holds records that a replica has truncated and that the cluster may have lost. The command lists the copies,
+//! reads one, marks how far it has produced its records again, and deletes it.
+//!
 //! Authorization: Alter on the cluster, because a copy can belong to an earlier topic of the same name. Reading and
 //! marking a copy also need Read on its topic, and deleting it needs Delete. A principal that may alter the cluster
 //! can grant itself any permission, so the list hides no topic.
@@ -35,6 +38,7 @@ pub(super) async fn handle(context: &Context, request: &DescribeActivityRequest)
     response
 }
 
+/// Authorizes and runs the request's action: `list`, `read`, `mark` or `delete`.
 async fn respond(context: &Context, request: &DescribeActivityRequest) -> Result<CopyReport, Refusal> {
     if !context.allows(Operation::Alter, Resource::CLUSTER) {
         return Err(Refusal::new(ErrorCode::ClusterAuthorizationFailed, "this needs Alter on the cluster"));
@@ -48,15 +52,21 @@ async fn respond(context: &Context, request: &DescribeActivityRequest) -> Result
         _ => return Err(invalid("the action is not supported")),
     };
 
+    // The topic to authorize is known only when the copy has been found.
     let wanted = request.clone();
     let (directory, copy) = on_disk(move || find(&node, &wanted)).await?;
     if !context.allows(operation, Resource::topic(&copy.partition.topic)) {
         let message = format!("this needs {operation:?} on the topic {}", copy.partition.topic);
         return Err(Refusal::new(ErrorCode::TopicAuthorizationFailed, message));
     }
+
+    // A deletion is recorded in the history of changes. `settle_all` completes the entry with the error code, or with 0
+    // after a success.
     let mut pending = (operation == Operation::Delete).then(|| context.begin_changes()).flatten();
-    if let Some(change) =
-        pending.as_mut().and_then(|pending| pending.change("", "delete-copy", kind::TOPIC, &copy.partition.topic))
+    let only_change_key = "";
+    if let Some(change) = pending
+        .as_mut()
+        .and_then(|pending| pending.change(only_change_key, "delete-copy", kind::TOPIC, &copy.partition.topic))
     {
         change.set(&partition_key(copy.partition.partition), Some(copy.path.display().to_string()), None);
     }
@@ -68,10 +78,13 @@ async fn respond(context: &Context, request: &DescribeActivityRequest) -> Result
     result
 }
 
+/// Runs work that waits for the disk on a blocking thread.
 async fn on_disk<T: Send + 'static>(work: impl FnOnce() -> Result<T, Refusal> + Send + 'static) -> Result<T, Refusal> {
     tasks::blocking(work).await.map_err(|_| Refusal::new(ErrorCode::BrokerNotAvailable, "the broker is stopping"))?
 }
 
+/// Lists the copies in all log directories, including that of the metadata log. A failed directory is reported as
+/// offline.
 fn list(node: &Node) -> Result<CopyReport, Refusal> {
     let mut report = CopyReport::default();
     for directory in node.directories.with_metadata() {
@@ -79,6 +92,7 @@ fn list(node: &Node) -> Result<CopyReport, Refusal> {
             report.offline_directories.push(directory.path().display().to_string().into());
             continue;
         }
+        // A stray is a directory that was set aside. Only some of them are copies of truncated records.
         for stray in directory.strays().map_err(failed)? {
             let Some(copy) = directory.saved_copy(&stray.path).map_err(failed)? else { continue };
             report.items.push(Item {
@@ -96,8 +110,10 @@ fn list(node: &Node) -> Result<CopyReport, Refusal> {
     Ok(report)
 }
 
-/// A later truncation can reuse a directory. It writes another note, so a request never affects records that the
-/// client has not listed.
+/// Finds the copy with the request's path and note, which is the description that the broker wrote with the copy.
+///
+/// A later truncation can reuse a directory. It writes another note, so a request never affects records that the client
+/// has not listed.
 fn find(node: &Node, request: &CopyRequest) -> Result<(Arc<LogDirectory>, SavedCopy), Refusal> {
     for directory in node.directories.with_metadata().filter(|directory| directory.failure().is_none()) {
         let copy = directory.saved_copy(Path::new(request.path.as_str())).map_err(failed)?;
@@ -108,10 +124,13 @@ fn find(node: &Node, request: &CopyRequest) -> Result<(Arc<LogDirectory>, SavedC
     Err(invalid("the copy has been deleted or has changed; run the command again"))
 }
 
+/// Runs an authorized action on a copy. Blocks on disk I/O.
 fn apply(directory: &LogDirectory, copy: &SavedCopy, request: &CopyRequest) -> Result<CopyReport, Refusal> {
     match request.action.as_str() {
         "read" => return read(copy, request),
+        // The copy stores how far it has been sent to each topic.
         "mark" => copy.mark_sent(&request.topic, request.offset).map_err(failed)?,
+        // `respond` lets no other action than `delete` get here.
         _ => {
             directory.remove_copy(&copy.path, &copy.partition).map_err(failed)?;
             tracing::info!(copy = %copy.path.display(), "deleted a copy of truncated records for `vltava log resend`");
@@ -120,6 +139,7 @@ fn apply(directory: &LogDirectory, copy: &SavedCopy, request: &CopyRequest) -> R
     Ok(CopyReport::default())
 }
 
+/// Reads the next batches from the request's position. The report has the position from which to continue.
 fn read(copy: &SavedCopy, request: &CopyRequest) -> Result<CopyReport, Refusal> {
     let topic: &str = &copy.partition.topic;
     if types::is_internal(topic) || topic == types::CLUSTER_METADATA {

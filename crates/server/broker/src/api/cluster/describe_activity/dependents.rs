@@ -37,11 +37,15 @@ pub(super) struct Found {
 struct Search<'a> {
     node: &'a Node,
     image: &'a ClusterImage,
+    /// The topics whose dependents are requested; `None` means all.
     wanted: Option<BTreeSet<String>>,
     found: Found,
+    /// The approximate memory of the dependents that were found so far.
     bytes: usize,
 }
 
+/// Searches this broker's coordinators and its partitions of Connect's topics. A failed search has an empty result that
+/// is marked as incomplete.
 pub(super) async fn find(context: &Context, query: &UsageQuery) -> Found {
     let node = context.node.clone();
     let wanted = query.topics.clone().map(BTreeSet::from_iter);
@@ -61,6 +65,8 @@ impl Search<'_> {
         self.wanted.as_ref().is_none_or(|wanted| wanted.contains(topic)) && self.image.topic(topic).is_some()
     }
 
+    /// Adds a dependent of a wanted topic. Beyond `MAX_BYTES` it keeps only its kind and whether it has members, so
+    /// that the set merges it with similar ones.
     fn add(&mut self, topic: &str, kind: &str, name: &str, members: usize) {
         if !self.is_wanted(topic) {
             return;
@@ -78,6 +84,8 @@ impl Search<'_> {
         let mut own = Vec::new();
         for (number, state) in topic.partitions.iter() {
             self.found.is_complete &= state.has_leader();
+            // The caller compares this sum between brokers. If it differs, a partition has moved, and neither broker
+            // may have searched it.
             self.found.leader_epochs += i64::from(state.leader_epoch) + 1;
             if state.leader == self.node.id {
                 own.push(*number);
@@ -86,6 +94,7 @@ impl Search<'_> {
         own
     }
 
+    /// Adds each group that this broker coordinates to the topics that it reads or has offsets in.
     fn add_groups(&mut self) {
         let node = self.node;
         let image = self.image;
@@ -93,11 +102,13 @@ impl Search<'_> {
         let coordinators = &node.broker().groups;
 
         for number in self.own_partitions(offsets) {
+            // `None` means that the partition's coordinator is not loaded on this broker.
             let ids = coordinators.group_ids(number);
             self.found.is_complete &= ids.is_some();
 
             // Each group takes the coordinator's lock again, so that commits and heartbeats do not wait for the scan.
             for id in ids.unwrap_or_default() {
+                // `ledger` is the coordinator's replicated state, and `soft` its in-memory state.
                 let read = coordinators.look_at(&id, offsets.partitions.len(), |ledger, soft| {
                     let members = ledger.overview(soft, &id).map_or(0, |(_, members)| members);
                     let is_wanted = |topic: &str| self.is_wanted(topic);
@@ -118,10 +129,11 @@ impl Search<'_> {
         }
     }
 
+    /// Adds the connectors that are recorded in the partitions of Connect's topics which this broker leads.
     fn add_connectors(&mut self) {
         let node = self.node;
         let image = self.image;
-        // A worker does not start with another policy.
+        // Only compacted topics are searched, because a Connect worker does not start with another policy.
         let may_be_of_connect = |name: &Str| {
             let policy = image.config(&ConfigResource::topic(name), "cleanup.policy");
             policy.is_some_and(|policy| policy.trim() == "compact") && !types::is_internal(name)
@@ -138,9 +150,11 @@ impl Search<'_> {
             }
         }
 
+        // A connector has no members.
         let mut add = |topic: &str, connector: &str| self.add(topic, Dependent::CONNECTOR, connector, 0);
         let scanned = node.activity.connector_topics.for_each(&led, image, node.clock.now_ms(), &mut add);
         self.found.is_complete &= scanned.is_complete;
+        // True if a connector may use topics that its configuration does not name.
         self.found.needs_tracking = scanned.needs_tracking;
         self.found.status_topics =
             scanned.status_topics.into_iter().map(|(id, partitions)| (id.to_string(), partitions)).collect();
@@ -160,10 +174,12 @@ pub(super) fn visible(
         let may_describe = |resource| context.would_allow(Operation::Describe, resource);
         let connector_group = format!("connect-{name}");
         let is_visible = match dependent.kind.as_str() {
+            // The dependent has lost its name to the memory limit.
             _ if dependent.name.is_none() => false,
             Dependent::GROUP => may_describe(Resource::group(name)),
             Dependent::CONNECTOR => may_describe(Resource::group(&connector_group)) || context.is_administrator(),
             Dependent::MIRROR => may_describe(Resource::CLUSTER),
+            // A table and a state carry only the topic's own name.
             _ => true,
         };
 
@@ -175,10 +191,12 @@ pub(super) fn visible(
     visible.into_iter().collect()
 }
 
+/// The dependents that need no search: the topic's table, the mirror that copies it, and a service with state in it.
 fn of_metadata(image: &ClusterImage, topic: &Str) -> Vec<Dependent> {
     let configs = image.configs_of(&ConfigResource::topic(topic));
     let table = configs.and_then(|configs| configs.get("vltava.table.enable"));
     let has_table = table.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+    // The topic's name or its configs can show that it holds state.
     let state = StateTopic::named(topic).or_else(|| StateTopic::of(topic, configs?));
 
     let named = |kind: &str, name: &str| Dependent { kind: kind.to_owned(), name: Some(name.to_owned()), members: 0 };
@@ -186,6 +204,7 @@ fn of_metadata(image: &ClusterImage, topic: &Str) -> Vec<Dependent> {
     if has_table {
         dependents.push(named(Dependent::TABLE, topic));
     }
+    // A topic is read-only while a mirror copies it from another cluster.
     dependents.extend(image.read_only_topic(topic).map(|mirrored| named(Dependent::MIRROR, mirrored.mirror())));
     if state.is_some() || topic.starts_with('_') {
         dependents.push(named(Dependent::STATE, topic));

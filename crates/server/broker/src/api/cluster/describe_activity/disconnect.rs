@@ -25,6 +25,8 @@ const AUTHENTICATION_TIME: Duration = Duration::from_millis(250);
 /// Kafka's numbers of SCRAM-SHA-256 and SCRAM-SHA-512.
 const MECHANISMS: [i8; 2] = [1, 2];
 
+/// Waits until this broker no longer accepts the user's old credentials, and then closes the principal's connections.
+/// The history of changes records the outcome.
 pub(super) async fn handle(
     context: &Context,
     principal: &str,
@@ -33,6 +35,7 @@ pub(super) async fn handle(
     let user = principal.strip_prefix("User:");
     let mut change = Change::new(action::DISCONNECT, kind::USER, shortened(principal));
     let history = context.begin_changes();
+
     if !context.allows(Operation::Alter, Resource::CLUSTER) {
         let code = ErrorCode::ClusterAuthorizationFailed;
         if let Some(history) = &history {
@@ -40,18 +43,22 @@ pub(super) async fn handle(
         }
         return rejected(code, "Closing a user's connections needs Alter on the cluster.");
     }
+
+    // After a deletion there is no query, and the empty list means that no credential may remain.
     let replacements =
         if request.has_password_query() { request.password_query() } else { Ok(PasswordQuery::default()) };
     let Ok(replacements) = replacements else {
         return rejected(ErrorCode::InvalidRequest, "The password query is malformed.");
     };
-    // Otherwise the client would authenticate again at once.
+
+    // Wait until the old credentials are gone here. Otherwise the client would authenticate again at once.
     if let Some(user) = user
         && !until_only(&context.node, user, &replacements).await
     {
         return rejected(ErrorCode::RequestTimedOut, "This broker still has SCRAM credentials of the user.");
     }
 
+    // The second pass closes the connections that were still authenticating with the old credentials during the first.
     let mut closed = close(context, principal);
     tasks::sleep(AUTHENTICATION_TIME).await;
     closed += close(context, principal);
@@ -60,6 +67,7 @@ pub(super) async fn handle(
 
     let by = context.principal().map(ToString::to_string);
     tracing::info!(principal = shortened(principal), closed, of_nodes, by, "closed the connections of a principal");
+    // The entry shows the number of connections before and after.
     change.set("connections", Some((closed + of_nodes).to_string()), Some(of_nodes.to_string()));
     if let Some(history) = history {
         history.record(change, ErrorCode::None.code());
@@ -70,13 +78,15 @@ pub(super) async fn handle(
     response
 }
 
-/// Returns false if the user still has other credentials than these after the timeout.
+/// Waits until the user has no other SCRAM credentials than `replacements`. Returns false after the timeout.
 async fn until_only(node: &Node, user: &str, replacements: &PasswordQuery) -> bool {
     let has_other = |key: &ScramKey| {
         let image = node.cluster.image();
         let Some(stored) = image.scram_credentials().get(key) else { return false };
         let mut offered = replacements.credentials.iter().filter(|offered| offered.mechanism == key.mechanism);
+        // A check value identifies a credential without revealing its keys.
         let is_replaced = offered.any(|offered| stored.current().has_check_value(&offered.check_value));
+        // A rotation can keep the old password valid beside the new one.
         !is_replaced || stored.valid_old(node.clock.now_ms()).is_some()
     };
 
@@ -91,6 +101,7 @@ async fn until_only(node: &Node, user: &str, replacements: &PasswordQuery) -> bo
     true
 }
 
+/// Closes the principal's connections, except the caller's own and those of nodes. Returns how many it has closed.
 fn close(context: &Context, principal: &str) -> usize {
     let node = &context.node;
     let mut closed = 0;

@@ -21,6 +21,8 @@ pub(super) fn list(
 ) -> (i32, Vec<Group>) {
     let node = &context.node;
     let coordinators = &context.node.broker().groups;
+    // A group's coordinator follows from the partition count of the offsets topic. Without that topic there is no
+    // group.
     let Some(partitions) = node.cluster.image().topic(CONSUMER_OFFSETS).map(|topic| topic.partitions.len()) else {
         return (0, Vec::new());
     };
@@ -31,8 +33,11 @@ pub(super) fn list(
             page.add(id);
         }
     };
+    // The candidates are the named groups, the groups that read one topic, or all groups.
     match &selection.names {
         Some(ids) => {
+            // `look_at` reads from the group's coordinator if that is loaded here. `ledger` is its replicated state,
+            // and `soft` its in-memory state.
             let exists = |id: &Str| coordinators.look_at(id, partitions, |ledger, soft| ledger.overview(soft, id));
             for id in ids.iter().filter(|id| exists(id).is_some()) {
                 consider(id);
@@ -56,6 +61,7 @@ pub(super) fn list(
         false => vec![Vec::new(); ids.len()],
     };
 
+    // All groups of the page share the limit on the offsets.
     let mut offsets_left = MAX_OFFSETS;
     let groups = ids.iter().zip(rebalances).filter_map(|(id, rebalances)| {
         coordinators.look_at(id, partitions, |ledger, soft| {
@@ -84,7 +90,9 @@ fn describe(ledger: &GroupCoordinator, soft: &Soft, id: &Str) -> Option<Group> {
 }
 
 /// Connect's workers have no subscription. They rejoin with new metadata at each change of a connector, by design.
+/// So this removes `repeats`, the mark of a group that keeps rebalancing, if a changed subscription is its cause.
 fn unmark_connector_changes(group: &mut Group) {
+    // The newest rebalance comes first.
     let Some(latest) = group.rebalances.first_mut().filter(|_| group.protocol_type == "connect") else { return };
     let mut details: Value = latest.details().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
     if matches!(details["repeats"]["cause"].as_str(), Some("subscription" | "topics")) {
@@ -93,6 +101,7 @@ fn unmark_connector_changes(group: &mut Group) {
     }
 }
 
+/// Adds up to `limit` committed offsets in topics that the caller may describe, and marks the group if there are more.
 fn add_offsets(context: &Context, ledger: &GroupCoordinator, soft: &Soft, group: &mut Group, limit: usize) {
     let offsets = ledger.committed_offsets(soft, &group.group_id);
     let mut visible = offsets.filter(|(topic, ..)| context.would_allow(Operation::Describe, Resource::topic(topic)));

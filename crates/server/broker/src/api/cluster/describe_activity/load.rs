@@ -20,15 +20,19 @@ const MAX_REPLICAS: usize = 50_000;
 /// About the memory of one replica, in the report and as JSON.
 pub(super) const REPLICA_BYTES: usize = 512;
 
+/// Returns this broker's load with its busiest replicas; `None` if the caller may not describe the cluster.
 pub(super) fn report(context: &Context, query: &LoadQuery) -> Option<Load> {
     if !context.would_allow(Operation::Describe, Resource::CLUSTER) {
         return None;
     }
+    // A plan for the balancer needs every replica that has had traffic. Other callers want those that serve clients
+    // now, by the bytes per second that are appended and fetched.
     let weight = |replica: &ReplicaLoad| match query.for_plan {
         true => replica.written.bytes + replica.served.bytes,
         false => replica.rates[0] + replica.rates[1],
     };
 
+    // The closure selects the replicas to list.
     let mut load = context.node.load(&mut |topic, replica| {
         query.limit > 0 && weight(replica) > 0.0 && context.would_allow(Operation::Describe, Resource::topic(topic))
     });
@@ -37,23 +41,29 @@ pub(super) fn report(context: &Context, query: &LoadQuery) -> Option<Load> {
     Some(load)
 }
 
+/// Returns the status of the balancer, which runs on the active controller, with this broker's moves between its
+/// directories. `None` if the caller may not describe the cluster.
 pub(super) async fn balancer(context: &Context) -> Option<Status> {
     if !context.would_allow(Operation::Describe, Resource::CLUSTER) {
         return None;
     }
     let node = &context.node;
+    // `foreign` is a voter that has no balancer.
     let (settings, foreign) = {
         let image = node.cluster.image();
         (node.balancer.settings(&image), node.balancer.foreign_controller(&image))
     };
     let is_enabled = node.balancer.may_be_enabled(&node.cluster.image());
+    // A disabled balancer has a status only while its earlier moves are still in progress.
     if !is_enabled && (foreign.is_some() || !has_own_moves(&node.cluster.image())) {
         return Some(Status { draining: settings.draining, ..Status::default() });
     }
     if let Some(id) = foreign {
+        // A resting balancer starts no moves.
         return Some(Status { is_resting: true, ..Status::unknown(settings.draining, foreign_node_text(id)) });
     }
 
+    // A call without a load report only reads the status.
     let call = node.call_balancer(Call { broker: node.id, load: None });
     let mut status = match tasks::timeout(CONTROLLER_TIMEOUT, call).await {
         Some(Ok(status)) => status,
@@ -62,8 +72,10 @@ pub(super) async fn balancer(context: &Context) -> Option<Status> {
     status.is_enabled &= is_enabled;
     let rate = cluster_long(&node.cluster.image(), &node.settings, key!("vltava.balancer.bytes.per.second"));
     status.bytes_per_second = rate.max(0) as u64;
+
     status.moves.retain(|moving| context.would_allow(Operation::Describe, Resource::topic(&moving.topic)));
     for wait in &mut status.waits {
+        // A partition's name is `TOPIC-NUMBER`.
         wait.partitions.retain(|name| {
             name.rsplit_once('-')
                 .is_some_and(|(topic, _)| context.would_allow(Operation::Describe, Resource::topic(topic)))
@@ -74,6 +86,7 @@ pub(super) async fn balancer(context: &Context) -> Option<Status> {
     Some(status)
 }
 
+/// The balancer's moves between this broker's log directories. Those that have started also have their progress.
 fn directory_moves(node: &Node) -> Vec<DirectoryMove> {
     let Some(broker) = &node.broker else { return Vec::new() };
     let path = |index: usize| {

@@ -1,5 +1,8 @@
 //! Mirror requests and tasks, which travel in tagged fields of DescribeActivity.
 //!
+//! A mirror copies topics from another cluster. They are read-only until a switch (a promotion or a failover) makes
+//! them writable. A request comes from an operator or a service, and a task from another broker.
+//!
 //! Authorization: Describe on the cluster to describe mirrors, DescribeConfigs to see their settings, Alter to change
 //! them, and ClusterAction for a task. Topics without Describe are omitted, and that is all a failback's query needs.
 //! Write on a topic shows which mirror makes it read-only, as a Produce request does.
@@ -54,10 +57,14 @@ fn owner(context: &Context, topic: &str) -> Result<MirrorResponse, Refusal> {
     if !context.would_allow(Operation::Read, resource) && !context.allows(Operation::Write, resource) {
         return Err(Refusal::new(ErrorCode::TopicAuthorizationFailed, "this needs Read or Write on the topic"));
     }
+
     let image = context.node.cluster.image();
+    // The claim is the metadata record of the object store that the cluster uses. If it is read-only, the request fails
+    // for every topic.
     if image.store_claim().is_some_and(|claim| claim.is_read_only) {
         return Err(Refusal::new(ErrorCode::PolicyViolation, "the cluster is the read-only rehearsal of a restore"));
     }
+
     let copy = image.read_only_topic(topic).map(|mirrored| (mirrored, "read-only"));
     let copy = copy
         .or_else(|| image.mirrored_topic(topic).filter(mirrors::is_rehearsal).map(|mirrored| (mirrored, "rehearsal")));
@@ -69,17 +76,20 @@ fn owner(context: &Context, topic: &str) -> Result<MirrorResponse, Refusal> {
     Ok(MirrorResponse { mirrors: mirror.into_iter().collect(), ..Default::default() })
 }
 
+/// Handles a mirror request, and records it in the history of changes if it can change the mirror.
 async fn administer(context: &Context, request: &DescribeActivityRequest) -> Result<MirrorResponse, Refusal> {
     let request = request.mirror_request().map_err(invalid)?;
     if request.action == "owner" {
         return owner(context, &request.name);
     }
+    // The mirror's version shows whether a failed request has changed it.
     let version = || context.node.cluster.image().mirror_version(&request.name);
     let version_before = version();
     let pending = begin_change(context, &request);
 
     let result = perform(context, &request).await;
     if let Some(mut pending) = pending {
+        // The history gets a definite outcome only after a success, or after an error that has changed nothing.
         let code = match &result {
             Ok(response) if response.blockers.is_empty() => ErrorCode::None,
             Err(error) if error.code == ErrorCode::ClusterAuthorizationFailed => error.code,
@@ -92,18 +102,21 @@ async fn administer(context: &Context, request: &DescribeActivityRequest) -> Res
     result
 }
 
-/// `None` if the history does not take the request.
+/// Starts the history's entry for a request, with the settings that it changes. `None` if the history does not take the
+/// request.
 fn begin_change(context: &Context, request: &MirrorRequest) -> Option<PendingChanges> {
     let only_reads =
         request.dry_run || matches!(Action::of(request), Some(Action::Describe | Action::Origins | Action::Passwords));
     let mut pending = (context.keeps_history() && !only_reads).then(|| context.begin_changes())??;
-    let change = pending.change("", shortened(&request.action), kind::MIRROR, &request.name)?;
+    let only_change_key = "";
+    let change = pending.change(only_change_key, shortened(&request.action), kind::MIRROR, &request.name)?;
 
     let image = context.node.cluster.image();
     let stored = image.configs_of(&settings_resource(&request.name));
     for setting in &request.settings {
         let shown = |value: &str| mirrors::shown_setting(&setting.name, value);
         let before = stored.and_then(|stored| stored.get(setting.name.as_str())).map(|value| shown(value));
+        // An empty value is recorded as the removal of the setting.
         change.set_requested(&setting.name, before, (!setting.value.is_empty()).then(|| shown(&setting.value)));
     }
     change.set("only topics", None, (!request.topics.is_empty()).then(|| request.topics.to_string()));
@@ -111,15 +124,19 @@ fn begin_change(context: &Context, request: &MirrorRequest) -> Option<PendingCha
     Some(pending)
 }
 
+/// Authorizes and runs the action, and removes from the response what the caller may not see.
 async fn perform(context: &Context, request: &MirrorRequest) -> Result<MirrorResponse, Refusal> {
+    // With `Passwords`, `vltava apply` queries which passwords the source had.
     let only_describes = matches!(Action::of(request), Some(Action::Describe | Action::Passwords));
     let operation = if only_describes { Operation::Describe } else { Operation::Alter };
+    // `Origins` is the failback's query: another cluster requests the topics that this one has taken over from it.
     if Action::of(request) != Some(Action::Origins) && !context.allows(operation, Resource::CLUSTER) {
         return Err(Refusal::new(
             ErrorCode::ClusterAuthorizationFailed,
             format!("this needs {operation:?} on the cluster"),
         ));
     }
+
     let mut response = context.node.broker().mirrors.handle(request).await?;
     // A principal that may alter the cluster can grant itself any right, and must see all that a switch loses.
     if Action::of(request) == Some(Action::Origins) || !context.would_allow(Operation::Alter, Resource::CLUSTER) {
@@ -127,6 +144,7 @@ async fn perform(context: &Context, request: &MirrorRequest) -> Result<MirrorRes
             mirror.topics.retain(|topic| context.would_allow(Operation::Describe, Resource::topic(&topic.name)));
             if !context.would_allow(Operation::DescribeConfigs, Resource::CLUSTER) {
                 mirror.settings.clear();
+                // One placeholder still shows that the mirror has a problem.
                 mirror.problems.truncate(1);
                 mirror.problems.fill("the details need DescribeConfigs on the cluster".into());
             }

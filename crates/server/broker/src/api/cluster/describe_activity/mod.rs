@@ -54,6 +54,7 @@ use wire::{DescribeActivityRequest, DescribeActivityResponse};
 
 use self::page::Selection;
 
+/// Returns the sections that the request includes, unless a tagged field turns it into another kind of request.
 pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -> DescribeActivityResponse {
     // These requests share only the API key with the report below. Each has a handler of its own.
     if request.has_mirror_request() || request.has_mirror_task() {
@@ -68,6 +69,8 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
     if request.has_copy_request() {
         return Box::pin(copies::handle(&context, &request)).await;
     }
+
+    // A service's report of its conditions (current problems) or of its changes gets only an error code.
     if let Some(code) = conditions::accept(&context, &request).or_else(|| history::accept(&context, &request)) {
         return DescribeActivityResponse { error_code: code.code(), ..DescribeActivityResponse::default() };
     }
@@ -94,6 +97,7 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
         ..DescribeActivityResponse::default()
     };
 
+    // A private feature is a capability that Vltava's nodes register. The caller learns which nodes lack it.
     if let Some(feature) = request.required_feature() {
         response.set_nodes_without_feature(node.nodes_without(feature).join(", "));
     }
@@ -106,6 +110,8 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
         }
     }
 
+    // The JSON query for graphs, lag and usage. A stopping broker also uses it to hand over its record of who has used
+    // which topic.
     let traffic = traffic_report::query(&request);
     if let Some(handover) = traffic.as_ref().and_then(|query| query.handover.as_ref()) {
         response.error_code = usage::take_over(&context, handover).err().unwrap_or(ErrorCode::None).code();
@@ -113,6 +119,7 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
     }
 
     if request.include_history {
+        // The samples of the day before the last hour come first, because the list starts with the oldest.
         if traffic.as_ref().is_some_and(|query| query.samples_of_day) {
             response.samples = node.activity.rates.earlier_history();
         }
@@ -124,10 +131,12 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
     if request.wants_client_metrics() {
         response.set_client_metrics(client_metrics::json(node, &request));
     }
+    // Fitness is what this node knows about problems that keep it or other nodes from working.
     if request.wants_fitness() && context.would_allow(Operation::Describe, Resource::CLUSTER) {
         response.set_fitness(&node.fitness.describe());
     }
 
+    // This confirms that the filter was applied, which a broker that does not know its tagged field would not do.
     response.set_is_filtered_by_topic(request.groups_of_topic().is_some());
     conditions::add_listing(&context, &request, &mut response);
     if let Some(query) = &traffic
@@ -148,6 +157,7 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
         response.denials = node.activity.denials.list();
     }
     if request.include_events {
+        // The recent elections and ISR changes.
         response.events = node.kraft.status().history.list();
     }
     if request.include_open_transactions {
@@ -169,6 +179,7 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
 pub(crate) fn response_bytes(node: &Node, request: &DescribeActivityRequest) -> usize {
     let image = node.cluster.image();
     let groups = node.broker().groups.usage();
+    // Each included section with its number of rows. `ELEMENT_BYTES` is about the memory of one row.
     let rows = [
         (request.include_topics, Selection::rows(request).min(image.topic_count())),
         (request.include_replicas || request.include_open_transactions, image.partition_count()),
@@ -177,11 +188,13 @@ pub(crate) fn response_bytes(node: &Node, request: &DescribeActivityRequest) -> 
     ];
     let rows: usize = rows.iter().filter(|(is_included, _)| *is_included).map(|(_, count)| count).sum();
     let offsets = if request.include_groups { 2 * groups.offset_bytes() } else { 0 };
+    // The requests in tagged fields have estimates of their own.
     let tagged = conditions::response_bytes(node, request) + copies::response_bytes(request);
     let tagged = tagged + user_passwords::response_bytes(request) + history::report_bytes(request);
     rows * ELEMENT_BYTES + offsets + tagged + traffic_report::response_bytes(node, request)
 }
 
+/// The status section: this broker's version, counts and log directories. A size of -1 means that it is unknown.
 fn status(node: &Node) -> Status {
     let image = node.cluster.image();
     let is_cordoned = |id| image.broker(node.id).is_some_and(|broker| broker.cordoned_log_dirs.contains(&id));
@@ -196,6 +209,7 @@ fn status(node: &Node) -> Status {
             ..LogDir::default()
         }
     });
+    // The census counts the replicas and leaderships of this broker in the metadata.
     let census = node.activity.census.of(&image, node.id);
     Status {
         replica_count: census.replicas,
@@ -210,7 +224,8 @@ fn status(node: &Node) -> Status {
     }
 }
 
-/// `Names` and `After` do not apply to clients.
+/// The number of clients that match the filter, and the requested page of them. The request's fields `Names` and
+/// `After` do not apply to clients.
 fn clients(node: &Node, selection: &Selection<'_>) -> (i32, Vec<Client>) {
     let mut clients = node.activity.clients.list();
     clients.retain(|client| {
@@ -227,6 +242,7 @@ fn clients(node: &Node, selection: &Selection<'_>) -> (i32, Vec<Client>) {
     (clients.len() as i32, clients.into_iter().skip(selection.skip).take(selection.limit).collect())
 }
 
+/// The partitions that this broker leads and in which an open transaction holds back the last stable offset.
 fn open_transactions(node: &Node) -> Vec<OpenTransaction> {
     let open = node.all_partitions().into_iter().filter_map(|partition| {
         let high_watermark = partition.high_watermark();

@@ -14,6 +14,7 @@ pub(super) struct Selection<'a> {
     pub(super) names: Option<BTreeSet<&'a Str>>,
     /// In lower case.
     filter: String,
+    /// The page has only names that sort after this one.
     after: Option<&'a Str>,
     pub(super) skip: usize,
     pub(super) limit: usize,
@@ -48,12 +49,15 @@ impl<'a> Selection<'a> {
 pub(super) struct Page<'a> {
     after: Option<&'a Str>,
     skip: usize,
+    /// `skip` plus the page's size: the number of names that must be kept.
     end: usize,
     count: i32,
+    /// The smallest names so far. It is a max-heap, so a smaller name can replace the largest.
     smallest: BinaryHeap<Str>,
 }
 
 impl Page<'_> {
+    /// Counts a name, and keeps it if it may belong to the page. Names up to `after` are counted too.
     pub(super) fn add(&mut self, name: &Str) {
         self.count += 1;
         if self.after.is_some_and(|after| name <= after) {

@@ -11,6 +11,7 @@ use wire::describe_activity_response::{Replica, Topic};
 
 use super::page::Selection;
 
+/// The maximum number of topic names that a request can exclude. Further ones are ignored.
 const MAX_EXCLUDED: usize = 64;
 
 /// The number of selected topics, and the requested page of them.
@@ -20,10 +21,12 @@ pub(super) fn list(
     selection: &Selection<'_>,
 ) -> (i32, Vec<Topic>) {
     let image = context.node.cluster.image();
+    // The census is this broker's summary of all partitions, and has a sorted list of the unhealthy topics.
     let census = request.only_unhealthy_topics.then(|| context.node.activity.census.of(&image, context.node.id));
     let unhealthy = census.as_ref().map(|census| &census.unhealthy_topics);
     let excluded = request.excluded_topics().unwrap_or_default();
     let excluded: Vec<&str> = excluded.split(',').take(MAX_EXCLUDED).collect();
+
     let mut page = selection.page();
     let mut consider = |name: &Str| {
         if selection.matches(name)
@@ -35,6 +38,8 @@ pub(super) fn list(
             page.add(name);
         }
     };
+
+    // Start from the shortest list of candidates that the request allows.
     match &selection.names {
         Some(names) => names.iter().filter(|name| image.topic_id(name).is_some()).for_each(|name| consider(name)),
         None if let Some(names) = unhealthy => names.iter().for_each(consider),
@@ -45,6 +50,7 @@ pub(super) fn list(
     (count, topics.map(|topic| describe(&context.node, topic, request.include_replicas)).collect())
 }
 
+/// Describes one topic. The counts come from the metadata, and the sizes and rates from this broker's replicas.
 fn describe(node: &Node, described: &Described, include_replicas: bool) -> Topic {
     let mut topic = Topic {
         name: described.name.clone(),
@@ -76,6 +82,7 @@ fn describe(node: &Node, described: &Described, include_replicas: bool) -> Topic
         };
 
         topic.replica_bytes += replica.size_bytes;
+        // Only leaders count here, so that the sum over all brokers has each partition once.
         if replica.is_leader {
             topic.leader_bytes += replica.size_bytes;
             topic.records = topic.records.saturating_add((replica.high_watermark - replica.log_start_offset).max(0));

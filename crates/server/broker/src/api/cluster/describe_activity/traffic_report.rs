@@ -45,12 +45,16 @@ pub(super) fn response_bytes(node: &Node, request: &DescribeActivityRequest) -> 
         + backlogs
 }
 
+/// The request's query; `None` if it has none, or if that is too large or malformed.
 pub(super) fn query(request: &DescribeActivityRequest) -> Option<ActivityQuery> {
     let json = request.traffic_query()?;
     serde_json::from_str(Some(json).filter(|json| json.len() <= MAX_QUERY_BYTES)?).ok()
 }
 
+/// Builds every section that the query requests. `is_truncated` in the result means that a limit has left something
+/// out.
 pub(super) async fn report(context: &Context, query: &ActivityQuery) -> ActivityReport {
+    // The lag comes from samples, so request a fresh one first.
     if query.lags.is_some() || query.graphs.iter().any(|graph| matches!(graph.subject, Subject::Group(_))) {
         context.node.activity.lags.refresh(context.node.clock.now_ms()).await;
     }
@@ -60,11 +64,13 @@ pub(super) async fn report(context: &Context, query: &ActivityQuery) -> Activity
         None => None,
     };
     let backlogs = backlogs::report(context, &query.backlogs).await;
+    // The dependents of a topic are the groups, connectors and services that need it.
     let dependents = match query.usage.as_ref().filter(|usage| usage.with_dependents) {
         Some(usage) => dependents::find(context, usage).await,
         None => dependents::Found::default(),
     };
     let balancer = if query.balancer { load::balancer(context).await } else { None };
+    // A service's heartbeat for the history of changes travels in the same query.
     if let Some(heartbeat) = &query.heartbeat {
         history::note_heartbeat(context, heartbeat);
     }
@@ -72,6 +78,7 @@ pub(super) async fn report(context: &Context, query: &ActivityQuery) -> Activity
     let image = context.node.cluster.image();
     let mut builder = Builder { context, image: &image, summed_points: 0, is_truncated: false };
 
+    // Graphs beyond the limit on the points are left out.
     let mut points: usize = 0;
     let graphs = query.graphs.iter().take_while(|graph| {
         points = points.saturating_add(graph.axis.points.max(1));
@@ -86,6 +93,7 @@ pub(super) async fn report(context: &Context, query: &ActivityQuery) -> Activity
         query.client_list.as_ref().map(|wanted| client_list::list(context, wanted)).unzip();
     let usage = query.usage.as_ref().map(|wanted| usage::report(context, wanted, dependents));
 
+    // This counts the principal's delegation tokens, including those that the caller may not see.
     let owner = query.tokens_of.as_deref().filter(|_| context.would_allow(Operation::Describe, Resource::CLUSTER));
     let tokens =
         owner.map(|owner| image.delegation_tokens().values().filter(|token| token.0.owner.as_str() == owner).count());
@@ -111,9 +119,12 @@ impl<'a> Builder<'a> {
         self.image.topic_by_id(id).map(|topic| &topic.name)
     }
 
+    /// The points of one graph, summed over the topics that the caller may describe. A point is `None` where there is
+    /// no sample. The line is empty if nothing is visible, or if the report has reached `MAX_SUMMED_POINTS`.
     fn line(&mut self, graph: &GraphQuery) -> Vec<Option<Values>> {
         let activity = &self.context.node.activity;
         let axis = graph.axis;
+        // Series are stored by a name and a topic id. A topic's own series has the empty name.
         let (history, name, topic) = match &graph.subject {
             Subject::Topic(name) => (&activity.topic_history, "", Some(name)),
             Subject::Connector(name) if self.may_describe(Resource::group(&format!("connect-{name}"))) => {
@@ -139,12 +150,14 @@ impl<'a> Builder<'a> {
         }
 
         topics.retain(|id| self.topic_name(*id).is_some_and(|name| self.may_describe(Resource::topic(name))));
+        // A full history had no memory for some series.
         self.is_truncated |= history.is_full();
         if topics.is_empty() {
             return Vec::new();
         }
 
-        // A rate is zero from the broker's start until its first records.
+        // A rate is zero from the broker's start until its first records. In a full history, a missing series may be
+        // one that had no memory, so nothing is assumed.
         let is_rate = !matches!(graph.subject, Subject::Group(_)) && !history.is_full();
         let zero = |index| (is_rate && axis.time_ms(index + 1) > activity.started_ms).then_some([0.0; 3]);
         let mut line: Vec<Option<Values>> = (0..axis.points).map(zero).collect();
@@ -155,11 +168,13 @@ impl<'a> Builder<'a> {
         line
     }
 
+    /// The lag of each selected group in each of its topics, from the last sample.
     fn lags(&mut self, selection: &Selection) -> Vec<GroupLag> {
         let sample = self.context.node.activity.lags.last();
         let filter = Filter::new(selection);
         self.is_truncated |= sample.skipped_groups > 0;
         let rows = sample.rows.iter().filter_map(|row| {
+            // A row's key is the group id and the topic id.
             let group = &row.key.0;
             let topic = self.topic_name(row.key.1)?;
             let is_listed = filter.matches(group, topic)
@@ -180,6 +195,7 @@ impl<'a> Builder<'a> {
         limited(rows, selection, |row| row.group.len() + row.topic.len())
     }
 
+    /// The rates of each selected client in each of its topics, the highest first.
     fn clients(&mut self, selection: &Selection) -> Vec<ClientRate> {
         let mut pairs = Vec::new();
         let filter = Filter::new(selection);
@@ -189,6 +205,7 @@ impl<'a> Builder<'a> {
             }
         });
         self.is_truncated |= is_full;
+        // The first two rates are the produced and the fetched bytes per second.
         pairs.shared_sort_by(|(.., a), (.., b)| (b.rates[0] + b.rates[1]).total_cmp(&(a.rates[0] + a.rates[1])));
         let visible = pairs.into_iter().filter(|(_, topic, _)| self.may_describe(Resource::topic(topic)));
         let rows = visible.map(|(client, topic, pair)| ClientRate {
@@ -203,6 +220,7 @@ impl<'a> Builder<'a> {
     }
 }
 
+/// Takes rows up to the selection's limit, and while their names fit into `MAX_NAME_BYTES`.
 fn limited<T>(rows: impl Iterator<Item = T>, selection: &Selection, name_bytes: fn(&T) -> usize) -> Vec<T> {
     let mut bytes = 0;
     let rows = rows.take(selection.limit.min(MAX_ROWS)).take_while(|row| {
@@ -225,6 +243,7 @@ impl<'a> Filter<'a> {
         Filter { topics: set(&selection.topics), names: set(&selection.names), search: selection.search.to_lowercase() }
     }
 
+    /// Whether a row is selected. `name` is its group id or client id.
     fn matches(&self, name: &str, topic: &str) -> bool {
         self.topics.as_ref().is_none_or(|topics| topics.contains(topic))
             && self.names.as_ref().is_none_or(|names| names.contains(name))

@@ -20,6 +20,8 @@ use super::dependents::{self, Found};
 /// About the memory of one topic while it is listed.
 pub(super) const TOPIC_BYTES: usize = 512;
 
+/// Reports the use of the queried topics that the caller may describe. `dependents` has the groups and connectors that
+/// need those topics, if the query has requested them.
 pub(super) fn report(context: &Context, query: &UsageQuery, mut dependents: Found) -> UsageReport {
     let node = &*context.node;
     let image = node.cluster.image();
@@ -29,12 +31,14 @@ pub(super) fn report(context: &Context, query: &UsageQuery, mut dependents: Foun
     };
     topics.retain(|topic| context.would_allow(Operation::Describe, Resource::topic(&topic.name)));
 
+    // A user is a client that writes or reads a topic. The tracker remembers the users that this broker has served.
     let only_principal = only_principal(context);
     let is_listed = |user: &User| query.with_users && only_principal.as_ref().is_none_or(|own| *own == user.principal);
     let now_ms = node.clock.now_ms();
     let tracker = node.activity.current_users(&node.cluster, now_ms);
 
     let mut report = tracker.report();
+    // These fields tell the caller how complete this broker's part is.
     report.hides_users = query.with_users && only_principal.is_some();
     report.has_dependents = dependents.is_complete;
     report.needs_tracking = dependents.needs_tracking;
@@ -48,6 +52,7 @@ pub(super) fn report(context: &Context, query: &UsageQuery, mut dependents: Foun
             let found = dependents.of_topics.remove(topic.name.as_str()).unwrap_or_default();
             used.dependents = dependents::visible(context, &image, &topic.name, found);
         }
+        // A busy topic has a rate above zero.
         if !query.only_busy || used.rates != Values::default() {
             used.topic = topic.name.to_string();
             report.topics.push(used);
@@ -61,15 +66,18 @@ pub(super) fn report(context: &Context, query: &UsageQuery, mut dependents: Foun
 pub(super) fn take_over(context: &Context, handover: &UsageHandover) -> Result<(), ErrorCode> {
     context.require_cluster_action()?;
     let node = &*context.node;
+    // ClusterAction alone is not enough: the sender must be a Vltava node that acts on its own behalf.
     if !context.is_from_node() {
         return Err(ErrorCode::ClusterAuthorizationFailed);
     }
 
     let now_ms = node.clock.now_ms();
     let is_taken = node.activity.current_users(&node.cluster, now_ms).take_over(node.id, handover, now_ms);
+    // The tracker lacks one of the topics. The error tells the sender not to send the rest.
     if is_taken { Ok(()) } else { Err(ErrorCode::UnknownTopicId) }
 }
 
+/// Adds the topic's rates, the size of the partitions that this broker leads, and the daily growth.
 fn add_local_state(context: &Context, tracker: &UsageTracker, topic: &Topic, used: &mut TopicUse) {
     let node = &*context.node;
     let mut bytes_of_replicas = 0;
@@ -85,5 +93,6 @@ fn add_local_state(context: &Context, tracker: &UsageTracker, topic: &Topic, use
     }
 
     let growth = tracker.growth_per_day(topic.id, bytes_of_replicas, node.clock.now_ms());
+    // Every replica grows, so the division makes the sum over all brokers count each record once.
     used.growth_per_day = growth.map(|growth| growth / topic.replication_factor().max(1) as i64);
 }

@@ -30,6 +30,7 @@ pub(super) fn handle(context: &Context, request: &DescribeActivityRequest) -> De
     let credentials = query
         .credentials
         .into_iter()
+        // The results keep the order of the query, so a missing credential gets an empty one.
         .map(|credential| compare(&image, credential, now_ms).unwrap_or_default())
         .collect();
     let mut response = DescribeActivityResponse::default();
@@ -37,6 +38,8 @@ pub(super) fn handle(context: &Context, request: &DescribeActivityRequest) -> De
     response
 }
 
+/// Compares one queried credential with the stored one; `None` if the user has none for that mechanism. The query has a
+/// check value, which identifies a credential without revealing its keys.
 fn compare(
     image: &ClusterImage,
     queried: password_query::Credential,
@@ -49,6 +52,7 @@ fn compare(
         is_equal: stored.current().has_check_value(&queried.check_value),
         ..password_report::Credential::default()
     };
+    // During a rotation, the old password stays valid until this time.
     report.set_old_password_end_ms(stored.valid_old(now_ms).map(|old| old.end_ms));
     Some(report)
 }

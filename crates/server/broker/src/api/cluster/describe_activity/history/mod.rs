@@ -26,11 +26,15 @@ pub(super) const PAGE_BYTES: usize = 1 << 20;
 /// The clocks of the nodes that write the history differ by less than this.
 const MAX_CLOCK_SKEW_MS: TimestampMs = 3_600_000;
 
+/// Returns the newest changes before the query's offset that match it and that the caller may see. The page has changes
+/// only on the leader of the history's single partition.
 pub(super) async fn page(context: &Context, query: &ChangeQuery) -> ChangePage {
     let image = context.node.cluster.image();
     let exists = image.topic(CHANGE_HISTORY).is_some();
+    // The key is set for this broker alone, so the cluster-wide default has no effect on it.
     let is_overridden = image.config(&ConfigResource::broker(context.node.id), key!("vltava.history.enable")).is_some();
     let mut page = ChangePage { is_enabled: context.keeps_history(), is_overridden, exists, ..ChangePage::default() };
+    // The broker has changes that it fails to write.
     page.is_stalled = context.node.activity.changes.is_stalled.load(Ordering::Relaxed);
     let topic = context.node.broker().partitions.topic(CHANGE_HISTORY);
     let Some(partition) = topic.and_then(|topic| topic.partition(0)).filter(|partition| partition.is_leader()) else {
@@ -47,18 +51,23 @@ pub(super) async fn page(context: &Context, query: &ChangeQuery) -> ChangePage {
     page.error = stored.error.map(|error| format!("cannot read {CHANGE_HISTORY}: {error}"));
     page.next_offset = stored.next_offset;
     page.start_ms = stored.start_ms;
+    // Retention has deleted old changes, and the search has not yet reached the start of the queried period.
     page.has_expired = log_start > 0 && !stored.has_reached_time;
 
+    // Without Describe on the cluster, a caller sees no other author than its own principal.
     let only_principal = only_principal(context);
     let mut count = 0;
     for (offset, change) in stored.changes {
         if count >= query.limit.max(1) {
+            // The next page reads the records before this offset, so it starts with the change that did not fit.
             page.next_offset = Some(offset + 1);
             break;
         }
         // The filter sees only what the caller may see.
         let visible = visible_part(context, change, only_principal.as_deref());
         if let Some(change) = visible.filter(|change| query.matches(change)) {
+            // A gap is an entry which says that changes may be missing. One after the queried period does not count
+            // towards the limit.
             count += usize::from(!query.is_later_gap(&change));
             page.changes.push(change);
         }
@@ -71,13 +80,17 @@ pub(super) async fn page(context: &Context, query: &ChangeQuery) -> ChangePage {
 struct Stored {
     /// With their offsets, the newest first.
     changes: Vec<(Offset, Change)>,
+    /// The offset before which the next page continues, if the byte limit has ended the search.
     next_offset: Option<Offset>,
+    /// Whether the search has reached records that are older than the queried period.
     has_reached_time: bool,
+    /// When the oldest record of the log was written, if the search has reached it.
     start_ms: Option<TimestampMs>,
     error: Option<String>,
 }
 
 /// Reads batches backwards from `end`. Waits for the disk.
+/// It stops at the log start, before `since_ms`, after `PAGE_BYTES`, or at the first error.
 fn read_before(partition: &Arc<Partition>, mut end: Offset, since_ms: Option<TimestampMs>) -> Stored {
     let mut stored = Stored::default();
     let mut bytes = 0;
@@ -92,6 +105,8 @@ fn read_before(partition: &Arc<Partition>, mut end: Offset, since_ms: Option<Tim
                 end = base_offset.min(end - 1);
                 bytes += size;
                 stored.start_ms = (end <= partition.log_start()).then_some(written_ms);
+                // A batch at a lower offset can have a later time if another node wrote it, so the search allows for
+                // the clock skew. Without `since_ms` this is false.
                 stored.has_reached_time = since_ms > Some(written_ms.saturating_add(MAX_CLOCK_SKEW_MS));
             }
             Err(error) => {
@@ -109,6 +124,7 @@ fn read_batch(
     end: Offset,
     changes: &mut Vec<(Offset, Change)>,
 ) -> Result<(Offset, TimestampMs, usize), String> {
+    // A limit of one byte reads exactly one batch.
     let slice = partition.read_own(end - 1, 1).map_err(|code| code.to_string())?.ok_or("the log ends early")?;
     let bytes = slice.read().map_err(|error| error.to_string())?;
     let batch = BatchView::parse_stored(&bytes).map_err(|error| error.to_string())?;
@@ -119,19 +135,24 @@ fn read_batch(
     for record in Records::new(&bytes).map_err(|error| error.to_string())? {
         let record = record.map_err(|error| error.to_string())?;
         let parsed = record.value.and_then(|value| serde_json::from_slice(&value).ok());
+        // A record that cannot be parsed is shown as a gap, so that it does not disappear silently.
         let unreadable =
             || Change { id: record.offset.to_string(), ..Change::gap("a record is no change", header.max_timestamp()) };
         if record.offset < end {
             changes.push((record.offset, parsed.unwrap_or_else(unreadable)));
         }
     }
+    // The list has the newest change first.
     changes[first..].reverse();
     Ok((header.base_offset(), header.max_timestamp(), bytes.len()))
 }
 
+/// Returns a change without the values and the author that the caller may not see, or `None` if it may not see the
+/// change at all. With `only_principal`, all other authors are hidden.
 fn visible_part(context: &Context, mut change: Change, only_principal: Option<&str>) -> Option<Change> {
     let connector_group = format!("connect-{}", change.name);
     let resource = match change.kind.as_str() {
+        // Every caller sees a gap, but not always the principal that has reported it.
         kind::GAP if only_principal.is_some() => return Some(Change { reported_by: None, ..change }),
         kind::GAP => return Some(change),
         kind::TOPIC => Resource::topic(&change.name),
@@ -154,8 +175,10 @@ fn visible_part(context: &Context, mut change: Change, only_principal: Option<&s
     // A mirror's values name topics.
     let for_values = if change.kind == kind::MIRROR { Operation::Alter } else { Operation::DescribeConfigs };
     if is_group_deletion {
+        // The keys of a deleted group's offsets start with their topic.
         change.before.retain(|key, _| may_describe_topic(key.split(':').next().unwrap_or_default()));
     } else if change.is_sum() {
+        // A sum counts requests that have no entry of their own.
         change.after = visible_sums(context, change.after);
     } else if change.kind == kind::CLUSTER && change.action.starts_with(action::ELECT) {
         change.after.retain(|topic, _| may_describe_topic(topic));
@@ -179,6 +202,8 @@ fn visible_sums(context: &Context, sums: Values) -> Values {
     let mut counts: BTreeMap<String, u64> = BTreeMap::new();
     for (key, count) in sums {
         let visible = match split_sum_key(&key) {
+            // An empty change of the resource tests whether the caller may see it. The counts of hidden names are
+            // merged.
             Some([action, kind, name]) if visible_part(context, Change::new("", kind, name), None).is_none() => {
                 format!("{action} {kind}")
             }

@@ -22,7 +22,7 @@ const MAX_ACCESS_REPORT_BYTES: usize = 2 << 10;
 const PARSED_FACTOR: usize = 16;
 const MAX_ID_BYTES: usize = 128;
 
-/// Queues the changes that a request reports. `None` if it has none.
+/// Queues the changes that a request reports, and returns the error code for the response. `None` if it has no report.
 pub(crate) fn accept(context: &Context, request: &DescribeActivityRequest) -> Option<ErrorCode> {
     let json = request.changes_report()?;
     Some(add_reported(context, json).err().unwrap_or(ErrorCode::None))
@@ -33,10 +33,13 @@ pub(crate) fn report_bytes(request: &DescribeActivityRequest) -> usize {
     request.changes_report().map_or(0, |json| PARSED_FACTOR * json.len().min(MAX_REPORT_BYTES))
 }
 
+/// Notes that an instance of a service is running. If its heartbeats time out, the brokers add a gap to the history: an
+/// entry which says that changes may be missing.
 pub(crate) fn note_heartbeat(context: &Context, heartbeat: &Heartbeat) {
     if context.keeps_history() && may_report(context) {
         let id = own_id(context, &format!("{:016x}", heartbeat.instance));
         let node = &context.node;
+        // The brokers with an epoch up to this one are registered now, so they receive the instance's heartbeats too.
         let epoch = node
             .cluster
             .image()
@@ -55,7 +58,8 @@ pub(crate) fn note_heartbeat(context: &Context, heartbeat: &Heartbeat) {
     }
 }
 
-/// Write on all topics is not enough, because a producer such as a replicator has that.
+/// Whether the caller may report more than its own access, as in the first two rows of the table. Write on all topics
+/// is not enough, because a producer such as a replicator has that.
 fn may_report(context: &Context) -> bool {
     let may = |operation| context.would_allow(operation, Resource::topic(CHANGE_HISTORY));
     context.is_service() || (may(Operation::Write) && may(Operation::Read))
@@ -63,6 +67,7 @@ fn may_report(context: &Context) -> bool {
 
 /// Logs the denial. A service needs Describe on the cluster for its own work, so such a caller leaves a gap.
 fn reject(context: &Context) -> ErrorCode {
+    // `allows` is called only because it writes the denial to the audit log.
     context.allows(Operation::Write, Resource::topic(CHANGE_HISTORY));
     if context.would_allow(Operation::Describe, Resource::CLUSTER) {
         context.node.activity.changes.note_rejected_report(reporter(context), context.node.clock.now_ms());
@@ -70,6 +75,7 @@ fn reject(context: &Context) -> ErrorCode {
     ErrorCode::TopicAuthorizationFailed
 }
 
+/// Validates all changes of a report, and then queues them for the history's topic. It queues none if one is rejected.
 fn add_reported(context: &Context, json: &str) -> Result<(), ErrorCode> {
     if !context.keeps_history() {
         return Ok(());
@@ -92,33 +98,40 @@ fn add_reported(context: &Context, json: &str) -> Result<(), ErrorCode> {
         return Err(ErrorCode::ThrottlingQuotaExceeded);
     }
 
+    // A service is a caller that the history trusts when it names another user.
     let is_service = context.is_service();
+    // Reported changes count against the budget of an ordinary user.
+    let is_administrator = false;
     for change in changes {
         let entry =
             if is_access(&change) { of_access(context, change) } else { of_report(context, change, is_service) };
-        queue.add(entry, false, context.node.clock.now_ms());
+        queue.add(entry, is_administrator, context.node.clock.now_ms());
     }
     Ok(())
 }
 
+/// Whether the change is a login or a read of records in the console, which any caller may report for itself.
 fn is_access(change: &Change) -> bool {
     matches!(change.action.as_str(), action::LOG_IN | action::READ_RECORDS)
 }
 
-/// Brokers record the other kinds themselves, unless a service has denied the request.
+/// Whether a service may report this kind of change. Brokers record the other kinds themselves, unless a service has
+/// denied the request.
 fn is_valid(change: &Change) -> bool {
     let is_of_service = matches!(change.kind.as_str(), kind::SCHEMA | kind::CONNECTOR | kind::GAP);
     let is_denial = change.outcome == outcome::DENIED && kind::ALL.contains(&change.kind.as_str());
     (is_of_service || is_denial || is_access(change)) && change.id.len() + change.outcome.len() <= MAX_ID_BYTES
 }
 
-/// Ignores every field with which the caller could impersonate another user.
+/// Builds the entry of a login or a read. Ignores every field with which the caller could impersonate another user.
 fn of_access(context: &Context, reported: Change) -> Change {
     let mut entry = Change::new(&reported.action, kind::TOPIC, &reported.name);
     entry.address = reported.address;
     shortened(context.client_id()).clone_into(&mut entry.client);
+    // This fills in the connection's own user and address. A reported address that differs is shown as a claim.
     context.attribute(&mut entry);
 
+    // The broker decides the outcome of a read from the caller's own ACLs.
     let mut outcome = outcome::DONE;
     if entry.action == action::LOG_IN {
         kind::USER.clone_into(&mut entry.kind);
@@ -130,9 +143,10 @@ fn of_access(context: &Context, reported: Change) -> Change {
     Change { id, outcome: outcome.to_owned(), ..entry }
 }
 
+/// Builds the entry of any other reported change. Only a trusted service (`is_service`) chooses its user and its time.
 fn of_report(context: &Context, mut change: Change, is_service: bool) -> Change {
     if change.is_gap() {
-        // Every reader sees all of a gap.
+        // Every reader sees all of a gap, so an untrusted caller must not choose its text.
         let cause = if is_service { change.action } else { "a service has dropped some of its reports".to_owned() };
         let at_ms = if is_service { change.at_ms } else { context.node.clock.now_ms() };
         change = Change { id: change.id, ..Change::gap(&cause, at_ms) };
@@ -150,7 +164,8 @@ fn reporter(context: &Context) -> String {
     context.principal().map(|principal| shortened(&principal.to_string()).to_owned()).unwrap_or_default()
 }
 
-/// Readers skip a repeated id, so a caller must not be able to choose that of a node or of another service.
+/// Prefixes an id with a hash of the caller's principal. Readers skip a repeated id, so a caller must not be able to
+/// choose that of a node or of another service.
 fn own_id(context: &Context, id: &str) -> String {
     let mut hasher = DefaultHasher::new();
     reporter(context).hash(&mut hasher);
