@@ -281,6 +281,20 @@ fn a_reassignment_adds_first_and_removes_last() {
 }
 
 #[test]
+fn added_replicas_do_not_count_while_no_replica_outside_the_isr_is_eligible() {
+    let mut cluster = Cluster::of(version("4.3"), 3);
+    cluster.create_assigned("t", &[&[1]]);
+    cluster.set_config(ConfigResource::topic("t"), "min.insync.replicas", Some("2")).expect("it can be set");
+    cluster.reassign("t", 0, Some(&[1, 2, 3])).expect("it can begin");
+    assert_eq!(cluster.partition("t", 0).uncounted_replicas(), 2);
+
+    cluster.alter_isr("t", 0, &[1, 2]).expect("it may");
+    cluster.alter_isr("t", 0, &[1]).expect("it may");
+    let partition = cluster.partition("t", 0);
+    assert_eq!((&partition.eligible_leader_replicas[..], partition.uncounted_replicas()), (&[2][..], 0));
+}
+
+#[test]
 fn a_reassignment_that_only_reorders_is_done_at_once() {
     let mut cluster = Cluster::of(version(PLAIN), 2);
     cluster.create_assigned("t", &[&[1, 2]]);

@@ -137,9 +137,13 @@ impl Leader {
         if self.pending.as_ref() != Some(change) {
             return None;
         }
-        let in_sync = change.isr.iter().map(|&(node, _)| node).collect();
-        // Any change that the controller accepts also reports the recovery from an unclean election.
-        self.update(LeaderView { in_sync, partition_epoch, is_recovering: false, ..self.view.clone() }, now)
+        let in_sync: Vec<NodeId> = change.isr.iter().map(|&(node, _)| node).collect();
+        // The response does not say whether the controller keeps a removed replica eligible, so assume that it does.
+        let has_shrunk = self.view.in_sync.iter().any(|node| !in_sync.contains(node));
+        let uncounted_replicas = if has_shrunk { 0 } else { self.view.uncounted_replicas };
+        let view =
+            LeaderView { in_sync, uncounted_replicas, partition_epoch, is_recovering: false, ..self.view.clone() };
+        self.update(view, now)
     }
 
     /// The controller rejected this change, and certainly has not applied it. Returns the high watermark if it moved.
@@ -255,6 +259,18 @@ mod tests {
         assert!(leader.take_unsent() && !leader.take_unsent());
         assert_eq!(accept(&mut leader), Some(10));
         assert_eq!((leader.in_sync(), reason(&leader)), (&[1, 2][..], None));
+    }
+
+    #[test]
+    fn added_replicas_raise_the_minimum_only_when_one_has_left_the_isr() {
+        let moving = |in_sync| LeaderView { uncounted_replicas: 2, ..view(in_sync, 0) };
+        assert_eq!(Leader::new(moving(&[1]), 10, 0, 2, at(0)).high_watermark(), 10);
+
+        // The controller keeps replica 2 eligible, so nothing may be committed without it.
+        let mut leader = Leader::new(moving(&[1, 2]), 10, 0, 2, at(0));
+        leader.check_lag(MAX_LAG, at(31));
+        assert_eq!(accept(&mut leader), None);
+        assert!(leader.in_sync() == [1] && !leader.has_enough_in_sync());
     }
 
     #[test]

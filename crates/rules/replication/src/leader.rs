@@ -56,6 +56,11 @@ pub struct LeaderView {
     pub epoch: LeaderEpoch,
     /// All replicas.
     pub replicas: Vec<NodeId>,
+    /// How many of them do not count toward the replication factor, because a reassignment is still adding them.
+    ///
+    /// It must be 0 while the controller takes a replica outside the ISR to have all committed records. The controller
+    /// counts all replicas, so it would keep that replica eligible although this leader commits without it.
+    pub uncounted_replicas: usize,
     /// The ISR.
     pub in_sync: Vec<NodeId>,
     /// Increases with every change of the registration.
@@ -192,7 +197,8 @@ impl Leader {
     /// `min.insync.replicas`, capped at the replication factor.
     #[inline]
     pub fn required_in_sync(&self) -> usize {
-        self.min_in_sync.min(self.view.replicas.len())
+        // A move must not raise the minimum, or a partition with one replica would reject writes until it ends.
+        self.min_in_sync.min(self.view.replicas.len() - self.view.uncounted_replicas)
     }
 
     /// The followers in the ISR that have all records, had them within `timeout`, or have fetched within it.
@@ -329,7 +335,15 @@ pub(crate) mod tests {
 
     pub(crate) fn view(in_sync: &[NodeId], partition_epoch: i32) -> LeaderView {
         let in_sync = in_sync.to_vec();
-        LeaderView { node: 1, epoch: 4, replicas: vec![1, 2, 3], in_sync, partition_epoch, is_recovering: false }
+        LeaderView {
+            node: 1,
+            epoch: 4,
+            replicas: vec![1, 2, 3],
+            uncounted_replicas: 0,
+            in_sync,
+            partition_epoch,
+            is_recovering: false,
+        }
     }
 
     pub(crate) fn fetch(node: NodeId, offset: Offset) -> FollowerFetch {

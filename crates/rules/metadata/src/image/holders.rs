@@ -16,6 +16,16 @@ use types::NodeId;
 use super::PartitionRegistration;
 
 impl PartitionRegistration {
+    /// How many of the replicas that a reassignment adds may be left out of the replication factor by the leader, when it
+    /// caps `min.insync.replicas`. None may while a holder is outside the ISR, because the leader would commit without it.
+    pub fn uncounted_replicas(&self) -> usize {
+        if self.holders().any(|id| !self.isr.contains(&id)) {
+            return 0;
+        }
+        // At least one replica counts, even if an operator has replaced all others.
+        self.adding_replicas.len().min(self.replicas.len().saturating_sub(1))
+    }
+
     /// The replicas that were given every committed record. One can appear twice.
     pub(crate) fn holders(&self) -> impl Iterator<Item = NodeId> + '_ {
         // The last leader is a holder while there is no leader. Kafka's controller can keep other replicas in this

@@ -349,6 +349,7 @@ impl ReplicaPublisher {
             node: self.node,
             epoch: registration.leader_epoch,
             replicas: registration.replicas.clone(),
+            uncounted_replicas: registration.uncounted_replicas(),
             in_sync: registration.isr.clone(),
             partition_epoch: registration.partition_epoch,
             is_recovering: registration.leader_recovery_state == LeaderRecoveryState::Recovering,

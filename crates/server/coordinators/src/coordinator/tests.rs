@@ -120,7 +120,15 @@ pub(super) fn marker_writer(
 }
 
 fn view(epoch: i32) -> LeaderView {
-    LeaderView { node: 1, epoch, replicas: vec![1], in_sync: vec![1], partition_epoch: epoch, is_recovering: false }
+    LeaderView {
+        node: 1,
+        epoch,
+        replicas: vec![1],
+        uncounted_replicas: 0,
+        in_sync: vec![1],
+        partition_epoch: epoch,
+        is_recovering: false,
+    }
 }
 
 /// Starts a term.

@@ -334,6 +334,7 @@ mod tests {
             node: 1,
             epoch: 0,
             replicas: vec![1],
+            uncounted_replicas: 0,
             in_sync: vec![1],
             partition_epoch: 0,
             is_recovering: false,

@@ -250,6 +250,7 @@ mod tests {
             node: 1,
             epoch: 0,
             replicas,
+            uncounted_replicas: 0,
             in_sync,
             partition_epoch: 0,
             is_recovering: false,

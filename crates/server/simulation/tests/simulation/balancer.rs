@@ -137,6 +137,24 @@ fn copy_keeps_to_its_throttle_and_ends_although_producers_write_faster() {
     }
 }
 
+#[test]
+fn partition_with_one_replica_accepts_writes_while_it_moves() {
+    let settings = vec![("vltava.balancer.bytes.per.second", "10000"), ("replica.fetch.max.bytes", "5000")];
+    let mut world = cluster(&Shape { brokers: vec![A, B, C, D], settings, ..shape(2) }, &[C], &[]);
+    let value = "x".repeat(4_900);
+    for _ in 0..21 {
+        world.write(C, &value);
+    }
+    world.set_balancer(DRAIN_C);
+    world.await_move();
+    world.run_for(1_000);
+
+    world.write(C, "during");
+    assert!(world.registration().is_reassigning());
+    world.wait_for("the move does not end", WAIT_MS, |world| !world.registration().is_reassigning());
+    assert_eq!(world.values().last().map(String::as_str), Some("during"));
+}
+
 /// With several leaders, only the new replica's own throttle limits their sum. Here one leader has a higher rate.
 #[test]
 fn small_new_records_do_not_lift_the_throttle_for_large_old_ones() {
