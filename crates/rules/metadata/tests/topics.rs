@@ -273,6 +273,16 @@ fn extend(cluster: &mut Cluster, topics: Vec<MorePartitions>, validate_only: boo
 }
 
 #[test]
+fn partitions_added_during_a_move_get_the_replication_factor_of_its_target() {
+    let mut cluster = Cluster::of(version("4.3"), 3);
+    cluster.create_assigned("a", &[&[1, 2]]);
+    cluster.reassign("a", 0, Some(&[1, 3])).expect("it can begin");
+    let more = MorePartitions { name: Str::from("a"), count: 2, assignments: None };
+    assert_eq!(extend(&mut cluster, vec![more], false), [None]);
+    assert_eq!(cluster.partition("a", 1).replicas.len(), 2);
+}
+
+#[test]
 fn partition_count_only_increases() {
     let mut cluster = Cluster::of(version("4.3"), 3);
     cluster.create_assigned("a", &[&[1, 2]]);

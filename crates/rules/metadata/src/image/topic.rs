@@ -24,9 +24,11 @@ pub struct Topic {
 }
 
 impl Topic {
-    /// The replica count of partition 0. Other partitions can differ.
+    /// The replica count of partition 0, after any reassignment in progress. Other partitions can differ.
     pub fn replication_factor(&self) -> usize {
-        self.partitions.get(&0).map_or(0, |partition| partition.replicas.len())
+        self.partitions
+            .get(&0)
+            .map_or(0, |partition| partition.replicas.len().saturating_sub(partition.removing_replicas.len()))
     }
 }
 
