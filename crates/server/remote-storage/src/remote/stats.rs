@@ -71,7 +71,8 @@ impl Remote {
     }
 
     pub(crate) fn note_problem(&self, error: &RemoteError) {
-        if !error.is_about_owner() {
+        // An error of the local log says nothing about the store. Its directory or its partition has the condition.
+        if !error.is_about_owner() && !matches!(error, RemoteError::Log(_)) {
             *self.stats.problem.lock() = Some((self.logs.clock.monotonic() + PROBLEM_LIFETIME, error.clone()));
         }
     }

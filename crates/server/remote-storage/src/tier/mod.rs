@@ -182,6 +182,8 @@ impl Manager {
                             retry.passing(waiting.partition(partition.topic_name(), partition.number()))
                         }
                         (None, RemoteError::Gap(_) | RemoteError::Outdated) => retry.expected(),
+                        // The failed directory has a condition of its own, whose remedy is the right one.
+                        (None, RemoteError::Log(storage::StorageError::Offline { .. })) => retry.expected(),
                         (None, error) if error.is_about_owner() => retry.expected(),
                         (None, _) => retry.passing(stalled),
                     };

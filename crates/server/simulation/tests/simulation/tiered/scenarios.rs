@@ -581,3 +581,23 @@ fn committed_records_before_a_lost_segment_stay_readable() {
     });
     assert_eq!(next, 2);
 }
+
+#[test]
+fn failed_log_directory_is_not_reported_as_a_failure_of_the_store() {
+    let mut shape = with_store(shape(1));
+    shape.broker_settings = vec![("log.dirs", "/first,/second"), ("metadata.log.dir", "/metadata")];
+    shape.settings.push(("rlmm.config.remote.log.metadata.topic.min.isr", "1"));
+    let configs = &[("remote.storage.enable", "true"), ("local.retention.ms", "10000"), ("segment.ms", "1000")];
+    let mut world = cluster(&shape, &[A, B, C], configs);
+    world.bucket.set_faults(Faults::latency());
+    write_segments(&mut world, &["a", "b", "c"]);
+
+    // Local retention becomes due in the failed directory.
+    world.machine(A).simulated.fail_next_on("t-0", storage::Fault::Io);
+    assert_eq!(world.complete(world.send(A, "failed")), Some(ErrorCode::KafkaStorageError));
+    world.run_for(120_000);
+
+    let names = world.conditions(A);
+    assert!(!names.iter().any(|name| name.starts_with("store-") || name == "tiering-stalled"), "{names:?}");
+    assert!(world.machine(A).node().unwrap().broker().remote.as_ref().unwrap().failure().is_none());
+}
