@@ -70,7 +70,7 @@ async fn read_status(admin: &Admin) -> Result<(Option<Status>, BTreeMap<NodeId, 
     // A broker that is cut off from the controller knows less than the others.
     let all: Vec<Status> = reports.of_brokers.into_values().filter_map(|broker| broker.balancer).collect();
     let directory_moves = all.iter().flat_map(|status| status.directory_moves.clone()).collect();
-    let best = all.into_iter().max_by_key(|status| (status.is_enabled, status.is_known));
+    let best = all.into_iter().max_by_key(|status| (status.is_enabled, status.is_known, status.hidden_moves));
     Ok((best.map(|status| Status { directory_moves, ..status }), reports.silent))
 }
 

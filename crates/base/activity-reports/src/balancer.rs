@@ -38,6 +38,8 @@ pub struct Status {
     pub moves: Vec<Moving>,
     /// The moves between one broker's log directories. The broker that responds to a client adds its own.
     pub directory_moves: Vec<DirectoryMove>,
+    /// The number of running moves of other topics. Earlier versions report 0.
+    pub hidden_moves: usize,
     /// The number of planned moves that wait for others.
     pub queued: usize,
     /// The bytes that those moves will copy. Earlier versions report 0.
@@ -82,7 +84,7 @@ impl Status {
     pub fn state(&self) -> &'static str {
         if !self.is_enabled {
             "off"
-        } else if !self.moves.is_empty() || !self.directory_moves.is_empty() || self.queued > 0 {
+        } else if !self.moves.is_empty() || !self.directory_moves.is_empty() || self.hidden_moves + self.queued > 0 {
             "moving"
         } else if !self.waits.is_empty() {
             "waiting"
@@ -193,6 +195,11 @@ pub struct Wait {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn balancer_is_moving_although_the_caller_may_describe_no_move() {
+        assert_eq!(Status { is_enabled: true, hidden_moves: 1, ..Status::default() }.state(), "moving");
+    }
 
     #[test]
     fn directory_move_has_a_rate_and_a_remaining_time_after_its_first_second() {

@@ -7,7 +7,7 @@ use reassignment::plan::Reason;
 use reassignment::run::Observer;
 use serde_json::json;
 use terminal::exit::Failure;
-use terminal::output::{Report, Table, dash, explain, list, size};
+use terminal::output::{Report, Table, counted, dash, explain, list, size};
 use types::NodeId;
 use vltava_client::Admin;
 
@@ -49,6 +49,10 @@ impl Balancer {
         activity::stopped::note(admin, "its load is unknown").await;
         print_figures(&mut report, &status);
         print_moves(&mut report, &status);
+        if status.hidden_moves > 0 {
+            report.line(format!("{} of topics that you may not describe", counted(status.hidden_moves, "more move")));
+        }
+        report.set("hidden_moves", status.hidden_moves);
         report.set("state", status.state());
         report.set("is_blocked", status.is_blocked);
         report.set("drained", status.drained());

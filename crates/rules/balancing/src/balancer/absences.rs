@@ -16,11 +16,8 @@ use std::time::Duration;
 
 use types::{NodeId, TopicPartition};
 
+use super::crash_loops::CrashLoops;
 use super::{Context, PartitionState};
-
-/// A broker is in a crash loop if one of its replicas has stayed outside the ISR for the broker timeout, and through
-/// this many outages. An operator who restarts a broker once while it catches up causes two.
-const CRASH_LOOP_OUTAGES: u32 = 3;
 
 /// Why a replica is outside the ISR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,10 +33,6 @@ struct Absence {
     cause: Cause,
     /// When it was first seen `Behind`.
     first_behind_at: Option<Duration>,
-    /// Since when it has had this cause without interruption.
-    cause_since: Duration,
-    /// How often its broker has gone down since it last ran for a broker timeout.
-    outages: u32,
     /// The reported size of a new replica.
     copied_bytes: Option<u64>,
     /// When that size or the cause last changed.
@@ -64,8 +57,7 @@ impl Absence {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Absences {
     replicas: BTreeMap<(TopicPartition, NodeId), Absence>,
-    /// When each broker in a crash loop was last seen down. The loop has ended when it has run for the broker timeout.
-    crash_loops: BTreeMap<NodeId, Duration>,
+    crash_loops: CrashLoops,
     /// Over a third of the brokers run and do not catch up. The cause is then likely to be a leader, the network or
     /// the load, and copies would add to it.
     is_lag_widespread: bool,
@@ -86,17 +78,6 @@ impl Absences {
                 let key = (partition.key.clone(), id);
                 let before = earlier.remove(&key);
                 let with_same_cause = before.filter(|before| before.cause == cause);
-                let cause_since = with_same_cause.map_or(now, |before| before.cause_since);
-                let outages_before = before.map_or(0, |before| before.outages);
-                let outages = match cause {
-                    // An outage counts once, in the round that first sees it.
-                    Cause::BrokerDown if with_same_cause.is_none() => outages_before.saturating_add(1),
-                    // The broker has run for a broker timeout. Restarts that are hours apart, as during a long copy,
-                    // are no crash loop.
-                    Cause::Behind if context.has_timed_out(cause_since) => 0,
-                    _ => outages_before,
-                };
-
                 let copied_bytes = partition.copied_bytes.get(&id).copied();
                 let without_progress = with_same_cause.filter(|before| before.copied_bytes == copied_bytes);
                 let absence = Absence {
@@ -105,17 +86,10 @@ impl Absences {
                     first_behind_at: before
                         .and_then(|before| before.first_behind_at)
                         .or((cause == Cause::Behind).then_some(now)),
-                    cause_since,
-                    outages,
                     copied_bytes,
                     progressed_at: without_progress.map_or(now, |before| before.progressed_at),
                     is_new: partition.adding.contains(&id),
                 };
-
-                let has_looped = absence.outages >= CRASH_LOOP_OUTAGES && context.has_timed_out(absence.since);
-                if has_looped && cause == Cause::BrokerDown {
-                    self.crash_loops.insert(id, now);
-                }
 
                 let has_stood_still = now >= absence.progressed_at + context.settings.stalled_copy_delay();
                 if absence.is_new && cause == Cause::Behind && has_stood_still {
@@ -125,13 +99,10 @@ impl Absences {
             }
         }
 
-        // A crash loop ends when its broker is unregistered, or has run for a whole broker timeout.
-        self.crash_loops.retain(|id, down_at| {
-            if !context.is_active(*id) {
-                *down_at = now;
-            }
-            context.brokers.contains_key(id) && !context.has_timed_out(*down_at)
-        });
+        // The copy of a new replica is outside the ISR by design, and a failed directory is no matter of restarts.
+        let behind = self.replicas.iter().filter(|(_, absence)| absence.cause == Cause::Behind && !absence.is_new);
+        let catching_up: BTreeSet<NodeId> = behind.map(|((_, id), _)| *id).collect();
+        self.crash_loops.observe(context, &catching_up);
 
         // `first_losses` has one entry for each broker, so this counts brokers, not replicas.
         let overdue = self.first_losses(context, Cause::Behind).into_values().filter(|lost_at| *lost_at <= now);
@@ -151,7 +122,7 @@ impl Absences {
     }
 
     pub(super) fn is_in_crash_loop(&self, id: NodeId) -> bool {
-        self.crash_loops.contains_key(&id)
+        self.crash_loops.contains(id)
     }
 
     pub(super) fn has_stalled_copy(&self, id: NodeId) -> bool {

@@ -141,8 +141,11 @@ impl DiskHistory {
             planned.reserved_bytes = usable;
             // Until its files are deleted and reported, the disk looks as full as before the last move. No further
             // replica leaves it meanwhile, or too many would.
-            if !self.deleting.contains_key(&id) {
-                planned.excess_bytes = disk.used_above(RELIEVED_PERCENT);
+            match self.deleting.get(&id) {
+                None => planned.excess_bytes = disk.used_above(RELIEVED_PERCENT),
+                Some(Some(ended_at)) => report_deletion_wait(context, id, disk, *ended_at + report.delete_delay),
+                // A move off the broker still runs, and the status shows it.
+                Some(None) => {}
             }
         }
     }
@@ -188,6 +191,24 @@ impl DiskHistory {
         swing.has_been_full |= self.full.contains(&id);
         swing.observe(context, disk.used_bytes());
         *swing
+    }
+}
+
+/// Says that a full broker waits until `deleted_at`, when the files of the replicas that have left it are gone.
+fn report_deletion_wait(context: &mut Context<'_>, id: NodeId, disk: Disk, deleted_at: Duration) {
+    let left = deleted_at.saturating_sub(context.now);
+    if left.is_zero() {
+        return;
+    }
+
+    let percent = disk.used_percent();
+    let text = format!("broker {id} is {percent} % full; its moved replicas are deleted within {}", remaining(left));
+    if left > context.settings.broker_timeout && percent >= FULL_PERCENT {
+        let remedy = "no more leave it until then, so lower the largest file.delete.delay.ms of the topics, or \
+                      log.segment.delete.delay.ms";
+        context.block_at([id], Reason::Disk, format!("{text}; {remedy}"), []);
+    } else {
+        context.wait_at([id], Reason::Disk, text);
     }
 }
 

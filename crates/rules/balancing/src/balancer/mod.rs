@@ -16,6 +16,7 @@
 mod absences;
 mod cancel;
 mod cluster;
+mod crash_loops;
 mod disks;
 mod even;
 mod figures;

@@ -220,6 +220,31 @@ fn broker_in_a_crash_loop_is_replaced_and_gets_nothing_until_it_stays_up() {
 }
 
 #[test]
+fn broker_that_catches_up_between_its_crashes_is_replaced() {
+    let mut model = settled(4, 0, 2);
+    for _ in 0..12 {
+        model.set_running(4, false);
+        model.run_for(8 * MINUTE);
+        model.set_running(4, true);
+        model.run_for(2 * MINUTE);
+    }
+    assert!(model.waits_for("broker 4 keeps restarting"), "{:?}", model.last);
+    assert_eq!(model.count(4), 0);
+}
+
+#[test]
+fn two_restarts_after_maintenance_are_no_crash_loop() {
+    let mut model = settled(4, 0, 2);
+    for outage in [27 * MINUTE, 3 * MINUTE, 3 * MINUTE] {
+        model.set_running(4, false);
+        model.run_for(outage);
+        model.set_running(4, true);
+        model.run_for(10 * MINUTE);
+    }
+    assert!(model.started.is_empty(), "{:?}", model.started);
+}
+
+#[test]
 fn broker_that_returns_has_three_timeouts_to_catch_up() {
     let mut model = settled(4, 0, 2);
     model.set_running(4, false);
@@ -261,11 +286,11 @@ fn restarts_during_a_long_copy_are_no_crash_loop() {
     let running = model.last.running.clone();
     assert!(!running.is_empty());
 
-    for _ in 0..4 {
+    for uptime in [[HOUR; 4], [15 * MINUTE; 4]].concat() {
         model.set_running(5, false);
         model.run_for(2 * MINUTE);
         model.set_running(5, true);
-        model.run_for(HOUR);
+        model.run_for(uptime);
         assert!(model.last.running == running && !model.last.is_blocked, "{:?}", model.last);
     }
 }
@@ -361,6 +386,15 @@ fn full_disk_is_not_judged_again_until_its_files_are_deleted() {
     model.machine(1).other_bytes = 640 * GIB;
     model.run_for(2 * HOUR);
     assert!((730..=750).contains(&(model.bytes(1).0 / GIB)), "{:?}", model.counts());
+}
+
+#[test]
+fn full_disk_that_waits_long_for_deletions_blocks_the_balancer() {
+    let mut model = settled(6, 0, 6);
+    model.machine(1).delete_delay = 24 * HOUR;
+    model.machine(1).other_bytes = 640 * GIB;
+    model.run_for(2 * HOUR);
+    assert!(model.last.is_blocked && model.waits_for("file.delete.delay.ms"), "{:?}", model.last);
 }
 
 #[test]

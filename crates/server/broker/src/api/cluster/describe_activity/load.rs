@@ -73,6 +73,8 @@ pub(super) async fn balancer(context: &Context) -> Option<Status> {
     let rate = cluster_long(&node.cluster.image(), &node.settings, key!("vltava.balancer.bytes.per.second"));
     status.bytes_per_second = rate.max(0) as u64;
 
+    status.directory_moves = directory_moves(node);
+    let all_moves = status.moves.len() + status.directory_moves.len();
     status.moves.retain(|moving| context.would_allow(Operation::Describe, Resource::topic(&moving.topic)));
     for wait in &mut status.waits {
         // A partition's name is `TOPIC-NUMBER`.
@@ -81,8 +83,8 @@ pub(super) async fn balancer(context: &Context) -> Option<Status> {
                 .is_some_and(|(topic, _)| context.would_allow(Operation::Describe, Resource::topic(topic)))
         });
     }
-    status.directory_moves = directory_moves(node);
     status.directory_moves.retain(|moving| context.would_allow(Operation::Describe, Resource::topic(&moving.topic)));
+    status.hidden_moves = all_moves - status.moves.len() - status.directory_moves.len();
     Some(status)
 }
 
