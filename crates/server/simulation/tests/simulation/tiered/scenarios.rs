@@ -593,7 +593,7 @@ fn failed_log_directory_is_not_reported_as_a_failure_of_the_store() {
     write_segments(&mut world, &["a", "b", "c"]);
 
     // Local retention becomes due in the failed directory.
-    world.machine(A).simulated.fail_next_on("t-0", storage::Fault::Io);
+    world.machine(A).simulated.fail_next_on("t-0", runtime::Fault::Io);
     assert_eq!(world.complete(world.send(A, "failed")), Some(ErrorCode::KafkaStorageError));
     world.run_for(120_000);
 
