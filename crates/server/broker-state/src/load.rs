@@ -49,9 +49,10 @@ impl Node {
         let mut load = Load { directories, delete_delay_ms, ..Load::default() };
 
         for partition in self.all_partitions() {
+            // `recent` has the written and the served bytes per second, and `means` has the same over the window.
             let measured = partition.measure_traffic(now, window);
             let is_leader = partition.is_leader();
-            // A follower appends the same records as its leader.
+            // A follower appends the same records as its leader, so only the leader counts them as written.
             let rates = [if is_leader { measured.recent[0] } else { 0.0 }, measured.recent[1]];
             let [written, served] = measured.means;
             let number = partition.number();
@@ -81,6 +82,8 @@ impl Node {
     pub fn disks(&self) -> Vec<Option<Directory>> {
         let disks = self.directories.iter().map(|directory| {
             let space = directory.space().ok().filter(|_| !directory.is_offline())?;
+            // The survey, a periodic inspection, knows how much of the space can be freed because the object store has
+            // a copy.
             let surveyed = self.surveyed.disk(&directory.path().display().to_string());
             Some(Directory {
                 file_system_id: directory.file_system_id().ok(),
@@ -95,13 +98,15 @@ impl Node {
 
     /// Sends a call to the balancer in the active controller.
     pub async fn call_balancer(&self, call: Call) -> Result<Status, ErrorCode> {
-        // A controller that does not know the tag rejects the broker id.
+        // The call travels in a private tagged field of AllocateProducerIds. A controller that does not know the tag
+        // rejects the broker id -1, and so allocates nothing.
         let mut request = AllocateProducerIdsRequest { broker_id: -1, ..Default::default() };
         request.set_balancer_call(serde_json::to_vec(&call).map_err(|_| ErrorCode::InvalidRequest)?);
         let is_not_controller =
             |response: &AllocateProducerIdsResponse| response.error_code == ErrorCode::NotController.code();
 
         match self.controller.send(&request, is_not_controller).await? {
+            // This node is the active controller.
             Routed::Here => Ok(self.balancer.respond(call)),
             Routed::Response(response) => {
                 let status = response.balancer_status().and_then(|json| serde_json::from_slice(json).ok());

@@ -265,8 +265,9 @@ impl Node {
 
     /// The error for a partition of which a request has found no local replica.
     ///
-    /// The publisher opens and removes replicas before it publishes their image. So a replica is offline (its directory
-    /// has failed, or its log is corrupt) only if the images before and after another lookup both place it here.
+    /// The publisher, which applies the metadata to this node, opens and removes replicas before it publishes their
+    /// image. So a replica is offline (its directory has failed, or its log is corrupt) only if the images before and
+    /// after another lookup both place it here. Otherwise the client must refresh its metadata.
     pub fn why_missing(&self, topic: &str, partition: i32) -> ErrorCode {
         let is_here = |image: &metadata::ClusterImage| {
             image.partition(topic, partition).is_some_and(|state| state.replicas.contains(&self.id))
@@ -278,6 +279,7 @@ impl Node {
         if newest.partition(topic, partition).is_none() {
             return ErrorCode::UnknownTopicOrPartition;
         }
+        // A different topic id means that the topic was created again between the two images.
         let stays_here = is_here(&published) && is_here(&newest) && published.topic_id(topic) == newest.topic_id(topic);
         if stays_here && local.is_none() { ErrorCode::KafkaStorageError } else { ErrorCode::NotLeaderOrFollower }
     }
@@ -292,7 +294,9 @@ impl Node {
     pub fn warn_of_full_disk(&self, error: &StorageError) {
         let now = self.clock.now_ms();
         let last = self.full_disk_warned_ms.load(Ordering::Relaxed);
+        // A negative difference means that the wall clock has jumped back, which must not suppress the warning.
         let due = last == NO_TIMESTAMP || !(0..FULL_DISK_WARNING_EVERY_MS).contains(&now.saturating_sub(last));
+        // Of several threads that find the warning due, only the one whose swap succeeds logs it.
         let swap = |last| self.full_disk_warned_ms.compare_exchange(last, now, Ordering::Relaxed, Ordering::Relaxed);
         if due && swap(last).is_ok() {
             tracing::warn!(%error, "rejecting records with a retriable error; free some disk space to let producers continue");

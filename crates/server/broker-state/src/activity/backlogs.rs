@@ -3,6 +3,8 @@
 //!
 //! Only a search in the leader's log finds that record. Groups at the same offset share a search, and its result is
 //! kept while a group stays there. So a group that has caught up or stands still causes no search.
+//!
+//! A *sample* is one round of the sampler. Samples are numbered from 1, and a log's *end* is its high watermark.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -78,20 +80,26 @@ struct KnownLog {
 }
 
 impl KnownLog {
+    /// Stores the bounds that the leader has returned in this sample, and notes when the log had which end.
     fn measure(&mut self, bounds: Bounds, sample: u64, now_ms: TimestampMs) {
         // After a truncation, the same offsets get other records.
         if bounds.end < self.bounds.end {
             self.entries.clear();
             self.earlier_ends.clear();
         }
+
         match self.earlier_ends.back_mut() {
+            // The end has not moved, so the log is known to have lacked the next record until now.
             Some(last) if last.1 == bounds.end => last.0 = now_ms,
+            // The ends are kept about a minute apart. The margin admits a periodic sample that comes slightly early.
             Some(last) if now_ms - last.0 < MINUTE_MS / 10 * 9 => {}
             _ => self.earlier_ends.push_back((now_ms, bounds.end)),
         }
         if self.earlier_ends.len() > MAX_EARLIER_ENDS {
             self.earlier_ends.pop_front();
         }
+
+        // The first measurement has no earlier end to compare with.
         if self.measured_in > 0 && bounds.end > self.bounds.end {
             self.grown_ms = now_ms;
         }
@@ -100,12 +108,14 @@ impl KnownLog {
         self.measured_in = sample;
     }
 
-    /// Producers choose timestamps. A record has not waited since before it was appended, and it waits from now on at
-    /// the latest.
+    /// The time from which the record at `offset` counts as waiting. Producers choose timestamps, so `timestamp` is
+    /// limited to the time in which the record can have been appended: after the log last lacked it, and before the
+    /// last measurement.
     fn waiting_since(&self, offset: Offset, timestamp: TimestampMs) -> TimestampMs {
         timestamp.max(self.absent_at(offset).unwrap_or(timestamp)).min(self.measured_ms)
     }
 
+    /// The last known time at which the log did not have this offset yet.
     fn absent_at(&self, offset: Offset) -> Option<TimestampMs> {
         self.earlier_ends.iter().rev().find(|(_, end)| *end <= offset).map(|(time, _)| *time)
     }
@@ -138,6 +148,7 @@ impl Backlogs {
         for (id, offset) in positions {
             let Some(log) = self.logs.get_mut(&id) else { continue };
             log.used_in = sample;
+            // Retention may have deleted the records at the group's offset.
             let from = offset.max(log.bounds.start);
             if from < log.bounds.end {
                 let unread = Unread { offset: from, timestamp: None };
@@ -145,20 +156,25 @@ impl Backlogs {
                 log.entries.entry(from).or_insert(new).last_sample = sample;
             }
         }
+
+        // Forget the offsets and the logs that no group has in this sample.
         self.logs.retain(|_, log| {
             log.entries.retain(|_, entry| entry.last_sample == sample);
             log.used_in == sample
         });
 
+        // The allowance is a token bucket, which refills at `MAX_SEARCHES` a minute.
         let elapsed_ms = now_ms.saturating_sub(self.allowed_ms).clamp(0, MINUTE_MS);
         self.allowance = MAX_SEARCHES.min(self.allowance + elapsed_ms * MAX_SEARCHES / MINUTE_MS);
         self.allowed_ms = now_ms;
         self.choose_searches()
     }
 
-    /// If there are too many, the offsets at which a group has stood longest come first, and then the largest backlogs.
+    /// Chooses the offsets to search from, as many as the allowance permits. If there are too many, the offsets at
+    /// which a group has stood longest come first, and then the largest backlogs.
     fn choose_searches(&mut self) -> BTreeMap<PartitionId, Vec<Offset>> {
         let mut wanted = Vec::new();
+        // A leader that has not responded in this sample is not queried again.
         for (id, log) in self.logs.iter().filter(|(_, log)| log.measured_in == self.sample) {
             for entry in log.entries.values() {
                 let offset = entry.unread.offset;
@@ -167,6 +183,7 @@ impl Backlogs {
                 }
             }
         }
+
         let allowed = self.allowance as usize;
         if wanted.len() > allowed {
             wanted.select_nth_unstable(allowed);
@@ -187,8 +204,10 @@ impl Backlogs {
         let mut entries = std::mem::take(&mut log.entries);
         for (from, entry) in entries.iter_mut().filter(|(_, entry)| entry.needs_search()) {
             let Some(found) = results.get(&entry.unread.offset) else { continue };
-            // A record beyond the end is new.
+            // A record at or beyond the measured end was appended after the measurement, so it is no part of this
+            // backlog.
             let timestamp = found.timestamp.filter(|_| found.offset < log.bounds.end);
+            // A record that is found again keeps the time from which it has waited.
             let earlier_ms = entry.unread.timestamp.filter(|_| found.offset == entry.unread.offset);
             entry.is_provisional = found.offset >= log.bounds.stable;
             entry.unread = Unread {
@@ -220,9 +239,11 @@ impl Backlogs {
         let age_ms = match unread.timestamp {
             // While a partition is offline the age stands still, because no consumer could read the record.
             Some(since_ms) => Some(log.measured_ms.saturating_sub(since_ms).max(0)),
+            // Either nothing is unread, or no search is possible because the leader does not respond.
             None if is_stale || unread.offset >= log.bounds.end => Some(0),
             None => None,
         };
+
         let offsets = unread.offset.min(log.bounds.end)..log.bounds.end;
         let appended_ms = log.grown_ms.max(unread.timestamp.unwrap_or(0));
         Some(Backlog { offsets, age_ms, appended_ms, is_stale })

@@ -2,6 +2,10 @@
 //!
 //! The history's topic has no limit on its size, because that would let one user push out the entries of all. These
 //! budgets bound its growth instead.
+//!
+//! The *history* is the cluster's record of administrative changes. A *gap* is an entry that marks missing changes. A
+//! *service* is a process beside the brokers, such as the Schema Registry, that reports its callers' changes. A *sum*
+//! is one entry that counts the entries of a user which were not written.
 
 use std::collections::BTreeMap;
 
@@ -44,6 +48,7 @@ impl Class {
             _ if change.is_gap() && change.reported_by.is_some() => Class::Gaps,
             _ if change.outcome == outcome::DENIED => Class::Denied,
             action::LOG_IN | action::READ_RECORDS => Class::Access,
+            // Only the change of a group's offsets has a `topic`.
             _ if change.topic.is_some() => Class::Offsets,
             action::DELETE => Class::Deletions,
             _ => Class::Other,
@@ -91,6 +96,7 @@ impl Budgets {
         };
 
         let user = self.payer(change, now_ms);
+        // An entry that does not fit is charged too, so the budget stays exhausted for smaller entries.
         let spent = self.spent(user, now_ms).bytes.entry(class).or_default();
         *spent = spent.saturating_add(bytes);
         let fits = *spent <= limit;
@@ -101,6 +107,7 @@ impl Budgets {
         fits
     }
 
+    /// Whether a service has reported this change, and has used up its daily budget for all its users.
     fn is_service_exhausted(&mut self, change: &Change, now_ms: TimestampMs) -> bool {
         change
             .reported_by
@@ -110,10 +117,12 @@ impl Budgets {
 
     /// The user whose budget and sum an entry counts towards.
     fn payer<'c>(&mut self, change: &'c Change, now_ms: TimestampMs) -> &'c str {
+        // An entry without a user, such as a gap, counts towards the service that reported it.
         let is_of_service = change.user.is_empty() || self.is_service_exhausted(change, now_ms);
         change.reported_by.as_ref().filter(|_| is_of_service).unwrap_or(&change.user)
     }
 
+    /// What a user has spent today. All budgets start again when the day changes, in UTC.
     fn spent(&mut self, user: &str, now_ms: TimestampMs) -> &mut Spent {
         if self.day != now_ms / DAY_MS {
             self.day = now_ms / DAY_MS;
@@ -130,19 +139,21 @@ impl Budgets {
         let is_first = spent.first_omitted_ms.is_none();
         let first_ms = *spent.first_omitted_ms.get_or_insert(now_ms);
 
+        // The delay grows while the user stays over its budget, so a lasting flood causes few sums.
         let due_ms = now_ms + (now_ms - first_ms).clamp(MIN_SUM_DELAY_MS, MAX_SUM_DELAY_MS);
         count(&mut self.omitted, user, change, due_ms);
         is_first
     }
 
-    /// Counts a routine request. Returns whether it starts a sum.
+    /// Counts a request that its application repeats all the time, such as a commit from outside a group. Returns
+    /// whether it starts a sum.
     pub(super) fn count_routine(&mut self, change: &Change, now_ms: TimestampMs) -> bool {
-        let sums = self.routine.len();
+        let sums_before = self.routine.len();
         count(&mut self.routine, &change.user, change, now_ms + MAX_SUM_DELAY_MS);
-        self.routine.len() > sums
+        self.routine.len() > sums_before
     }
 
-    /// Notes that a service's report was rejected. Returns true once an hour.
+    /// Notes that a service's report was rejected. Returns true if that should leave a gap, which is once an hour.
     pub(super) fn reject_report(&mut self, service: &str, now_ms: TimestampMs) -> bool {
         let rejected_ms = &mut self.spent(service, now_ms).rejected_ms;
         let is_due = rejected_ms.is_none_or(|at_ms| now_ms - at_ms >= MAX_SUM_DELAY_MS);
@@ -175,11 +186,14 @@ fn count(sums: &mut BTreeMap<String, Sum>, user: &str, change: &Change, due_ms: 
     let user = key_in(sums, user);
     let counts = &mut sums.entry(user).or_insert(Sum { due_ms, counts: BTreeMap::new() }).counts;
 
+    // The action of a gap is its cause, which is free text, so all gaps get one verb.
     let verb = match change.action.as_str() {
         _ if change.is_gap() => "mark",
         _ if change.outcome == outcome::DENIED => "denied",
         action => action,
     };
+
+    // The keys get coarser as the sum fills up, which bounds its size.
     let general = format!("{verb} {}", change.kind);
     let named = format!("{general} {}", change.name);
     let key = if counts.len() < MAX_NAMED_KEYS || counts.contains_key(&named) {
@@ -192,7 +206,7 @@ fn count(sums: &mut BTreeMap<String, Sum>, user: &str, change: &Change, due_ms: 
     *counts.entry(key).or_default() += 1;
 }
 
-/// Empty for the users beyond the limit.
+/// The key of a user in a map of at most `MAX_USERS`. Further users share the empty key.
 fn key_in<T>(users: &BTreeMap<String, T>, user: &str) -> String {
     if users.len() < MAX_USERS || users.contains_key(user) { user.to_owned() } else { String::new() }
 }

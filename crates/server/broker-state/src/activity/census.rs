@@ -22,9 +22,10 @@ pub struct Census {
 pub struct LastCensus(Mutex<(Weak<ClusterImage>, Arc<Census>)>);
 
 impl LastCensus {
+    /// Returns the census of this image, and counts only if the last one is of another image.
     pub fn of(&self, image: &Arc<ClusterImage>, broker: NodeId) -> Arc<Census> {
-        let (counted, census) = self.0.lock().clone();
-        if counted.as_ptr() == Arc::as_ptr(image) {
+        let (counted_image, census) = self.0.lock().clone();
+        if counted_image.as_ptr() == Arc::as_ptr(image) {
             return census;
         }
         let census = Arc::new(count(image, broker));

@@ -2,6 +2,9 @@
 //!
 //! A request only adds to this queue, so it never waits for the topic. What exceeds a limit is marked by a gap, and
 //! summed up for its user (`budgets.rs`).
+//!
+//! A *gap* is an entry that marks missing changes. A *service* is a process beside the brokers, such as the Schema
+//! Registry, that reports its callers' changes. Each of its instances sends heartbeats, so that its crash leaves a gap.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::AtomicBool;
@@ -77,9 +80,12 @@ impl Changes {
         self.add_to(&mut self.state.lock(), change, is_administrator, now_ms);
     }
 
+    /// Queues a change if the queue and its user's budget have space for it. Otherwise it is only counted in a sum.
     fn add_to(&self, state: &mut State, mut change: Change, is_administrator: bool, now_ms: TimestampMs) {
+        // This limits the length of the change's texts.
         change.shorten();
         if state.bytes >= MAX_QUEUED_BYTES {
+            // One gap marks all changes that are dropped in a row, so the result of `omit` does not matter here.
             state.budgets.omit(&change, now_ms);
             if !state.is_dropping {
                 self.push_gap(state, "could not write the history, and has dropped changes", now_ms);
@@ -92,6 +98,7 @@ impl Changes {
         if state.budgets.spend(&change, json.len(), is_administrator, now_ms) {
             self.push(state, json);
         } else if state.budgets.omit(&change, now_ms) {
+            // This is the user's first omitted change of the day.
             self.push_gap(state, SUMMED_UP, now_ms);
         } else {
             // The writer may be waiting without knowing of the sum.
@@ -112,7 +119,8 @@ impl Changes {
         if state.budgets.reject_report(&service, now_ms) {
             let cause = format!("a service may not report its changes; it needs Write on {CHANGE_HISTORY} by name");
             let gap = Change { reported_by: Some(service), ..Change::gap(&cause, now_ms) };
-            self.add_to(&mut state, gap, false, now_ms);
+            let is_administrator = false;
+            self.add_to(&mut state, gap, is_administrator, now_ms);
         }
     }
 
@@ -123,6 +131,7 @@ impl Changes {
         self.push(&mut state, json);
     }
 
+    /// Gives the change this node's id and, unless it has one, a unique id. Returns it as JSON.
     fn encode(&self, state: &mut State, mut change: Change) -> Vec<u8> {
         change.node = self.node;
         if change.id.is_empty() {
@@ -164,6 +173,7 @@ impl Changes {
                 return;
             }
             match next_ms {
+                // The loop checks again, whether a change or the timeout ends the wait.
                 Some(next_ms) => _ = tasks::timeout(tasks::millis(next_ms - now_ms), self.added.notified()).await,
                 None => self.added.notified().await,
             }
@@ -180,6 +190,7 @@ impl Changes {
     fn add_due(&self, due_ms: TimestampMs, now_ms: TimestampMs) -> Option<TimestampMs> {
         let state = &mut *self.state.lock();
         // While the queue is full, the sums grow instead of the queue.
+        // The exception is the last call before the node stops, which passes `TimestampMs::MAX`.
         if state.bytes >= MAX_QUEUED_BYTES && due_ms != TimestampMs::MAX {
             return None;
         }
@@ -190,10 +201,12 @@ impl Changes {
             let id = format!("{id}-timeout-{}", instance.sequence);
             let cause = "a service crashed or lost its connection, so its changes before this time may be missing";
             let gap = Change { id, reported_by: Some(instance.service), ..Change::gap(cause, now_ms) };
-            self.add_to(state, gap, false, now_ms);
+            let is_administrator = false;
+            self.add_to(state, gap, is_administrator, now_ms);
         }
 
         let sums = state.budgets.take_sums(due_ms, now_ms);
+        // Routine requests are summed up by design, so only the sum of omitted changes needs a gap.
         if sums.iter().any(|sum| sum.action == action::SUM_UP) {
             self.push_gap(state, SUMMED_UP, now_ms);
         }
@@ -211,6 +224,7 @@ impl Changes {
     pub fn note_heartbeat(&self, id: String, service: String, heartbeat: &Heartbeat, epoch: i64, now_ms: TimestampMs) {
         let instances = &mut self.state.lock().instances;
         let heard = Instance { service, sequence: heartbeat.sequence, heard_ms: now_ms, heard_epoch: epoch };
+
         if heartbeat.is_leaving {
             instances.remove(&id);
         } else if let Some(instance) = instances.get_mut(&id) {
@@ -220,6 +234,7 @@ impl Changes {
                 < MAX_INSTANCES_PER_SERVICE
         {
             instances.insert(id, heard);
+            // The writer must include the new instance's timeout in its wait.
             self.added.notify_one();
         }
     }
@@ -228,6 +243,7 @@ impl Changes {
     /// lowest of another active broker.
     pub fn heard_only_here(&self, oldest_epoch: Option<i64>) -> Vec<(String, String, u64)> {
         let state = self.state.lock();
+        // A broker with a higher epoch registered after the last heartbeat, so it has not heard of the instance.
         let own = state
             .instances
             .iter()

@@ -2,6 +2,8 @@
 //!
 //! A connection adds to its own [`Meter`], and joins the broker's list with its first records of each sample interval.
 //! So a sample visits no idle connection, and misses none that has closed since.
+//!
+//! A *sample* turns the counts of one interval into rates. A *pair* is a client with one topic that it uses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -76,6 +78,7 @@ pub struct Pair {
 }
 
 impl Pair {
+    /// Adds one connection's counts, spread over `seconds`, to the rates.
     fn add(&mut self, counts: Counts, seconds: f32, now_ms: TimestampMs) {
         let values = [counts.produced_bytes, counts.fetched_bytes, counts.produced_records];
         for (rate, count) in self.rates.iter_mut().zip(values) {
@@ -119,6 +122,7 @@ impl ClientRates {
         ClientRates { used: Mutex::default(), sample, interval: AtomicU64::new(1), uncounted: Mutex::default() }
     }
 
+    /// Adds the counts of one request to its connection's meter.
     #[inline]
     pub fn add(&self, meter: &Arc<Meter>, topic: Uuid, counts: Counts) {
         let mut topics = meter.topics.lock();
@@ -142,20 +146,23 @@ impl ClientRates {
             return false;
         }
         used.counts += 1;
+        // A meter joins the list with its first topic of the interval.
         if topics == 0 {
             used.meters.push(meter.clone());
         }
         true
     }
 
+    /// Takes the topics that were used beyond a limit, each with true for a fetch and false for a Produce request.
     pub(super) fn take_uncounted(&self) -> BTreeSet<(Uuid, bool)> {
         std::mem::take(&mut *self.uncounted.lock())
     }
 
     /// True unless the connection's last fetch was in this interval, and its topics had the same fingerprint.
     #[inline]
-    pub fn is_first_fetch(&self, meter: &Meter, topics: u64) -> bool {
-        let fetch = self.interval.load(Ordering::Relaxed).wrapping_add(topics);
+    pub fn is_first_fetch(&self, meter: &Meter, fingerprint: u64) -> bool {
+        // The sum changes with the interval and with the set of topics, so one atomic value covers both.
+        let fetch = self.interval.load(Ordering::Relaxed).wrapping_add(fingerprint);
         let is_first = meter.last_fetch.load(Ordering::Relaxed) != fetch;
         meter.last_fetch.store(fetch, Ordering::Relaxed);
         is_first
@@ -173,6 +180,7 @@ impl ClientRates {
         let pairs = &mut sample.pairs;
         let is_crowded = pairs.len() + used.counts > MAX_PAIRS;
         pairs.retain(|_, pair| {
+            // Taking the rates also resets them for the new interval.
             let was_active = std::mem::take(&mut pair.rates) != Values::default();
             was_active || (!is_crowded && now_ms - pair.used_at_ms < IDLE_MS)
         });
@@ -181,7 +189,8 @@ impl ClientRates {
             let topics = std::mem::take(&mut *meter.topics.lock());
             for (topic, counts) in topics {
                 visit(&meter.identity, topic, counts);
-                // Nor must readers that find no records.
+                // Readers that find no records must not displace active clients either, so they may fill only half of
+                // the list.
                 let limit = if counts.produced_bytes + counts.fetched_bytes > 0 { MAX_PAIRS } else { MAX_PAIRS / 2 };
                 let key = (meter.identity.clone(), topic);
                 if pairs.len() < limit || pairs.contains_key(&key) {
@@ -193,7 +202,8 @@ impl ClientRates {
 
     /// Visits the counts since the last sample.
     pub(super) fn for_each_unsampled(&self, visit: &mut dyn FnMut(&Identity, Uuid, Counts)) {
-        // A connection takes the list's lock while it holds its meter's.
+        // A connection takes the list's lock while it holds its meter's, so locking a meter under the list's lock could
+        // deadlock.
         let meters = self.used.lock().meters.clone();
         visit_all(&meters, visit);
     }
@@ -220,11 +230,13 @@ impl ClientRates {
 
     /// The same for the time from the last sample's start until now. A pair can be visited several times, with parts of
     /// its rates.
+    /// Returns whether the list is at its limit.
     pub fn for_each_current(&self, now_ms: TimestampMs, visit: &mut dyn FnMut(&Identity, Uuid, &Pair)) -> bool {
         let sample = self.sample.lock();
         let seconds = (sample.seconds + (now_ms - sample.end_ms) as f32 / 1_000.0).max(1.0);
 
         for ((identity, topic), pair) in &sample.pairs {
+            // The sampled bytes are spread over the longer time, so that both parts add up to one rate.
             visit(identity, *topic, &Pair { rates: pair.rates.map(|rate| rate * sample.seconds / seconds), ..*pair });
         }
         self.for_each_unsampled(&mut |identity, topic, counts| {

@@ -53,6 +53,7 @@ impl Clients {
 
     /// The connections of a principal, by id.
     pub fn of_principal(&self, principal: &str) -> Vec<(u64, Client)> {
+        // The copy releases the lock: dropping the last reference to a connection takes it too.
         let connections = self.0.lock().clone();
         let own = |connection: Arc<dyn Connected>| connection.is_of(principal).then(|| connection.client())?;
         connections.into_iter().filter_map(|(id, connection)| Some((id, own(connection.upgrade()?)?))).collect()
@@ -84,6 +85,7 @@ impl Clients {
         let mut clients = Vec::new();
         self.for_each(&mut |client, _| clients.push(client));
         clients.shared_sort_by(|a, b| identity(a).cmp(&identity(b)));
+        // The connections of one client are adjacent after the sort, and are merged into the first of them.
         clients.dedup_by(|next, kept| {
             let is_same = identity(next) == identity(kept);
             if is_same {
@@ -99,6 +101,7 @@ impl Clients {
     }
 }
 
+/// The key that the connections of one client share. It starts with `is_node`, so that other nodes sort last.
 fn identity(client: &Client) -> (bool, [&Str; 6]) {
     (
         client.is_node,
@@ -147,6 +150,7 @@ impl ClientUsage {
     /// Notes a request in a supported version. Only the connection's task calls this.
     #[inline]
     pub fn note_request(&self, api: Api, version: i16) {
+        // `UNUSED` is above every version, so the first request always stores its own.
         if let Some(oldest) = self.versions.get(api.code() as usize)
             && (version as u8) < oldest.load(Ordering::Relaxed)
         {

@@ -18,8 +18,10 @@ const MAX_DENIALS: usize = 200;
 pub struct Denials(Mutex<VecDeque<Denial>>);
 
 impl Denials {
+    /// Records an authorization check that has been denied.
     pub fn add(&self, question: &Question<'_>, authorizer: &Authorizer, now_ms: TimestampMs) {
         let Question { principal, host, operation, resource, api, .. } = *question;
+        // The decision is made again to find its reason. A denial for lack of an allowing ACL has no ACL to show.
         let acl = match authorizer.decide(principal, host, operation, resource).reason {
             Reason::Acl(acl) => Some(describe(acl)),
             _ => None,
@@ -36,6 +38,7 @@ impl Denials {
             acl,
             ..Denial::default()
         };
+
         let mut recent = self.0.lock();
         let earlier = recent.iter().position(|known| identity(known) == identity(&denial));
         denial.count += earlier.and_then(|index| recent.remove(index)).map_or(0, |known| known.count);
@@ -48,6 +51,7 @@ impl Denials {
     }
 }
 
+/// The fields in which a repetition equals the earlier denial.
 fn identity(denial: &Denial) -> ([&Str; 6], &Option<Str>) {
     (
         [&denial.resource_name, &denial.principal, &denial.host, &denial.api, &denial.operation, &denial.resource_type],
@@ -55,7 +59,7 @@ fn identity(denial: &Denial) -> ([&Str; 6], &Option<Str>) {
     )
 }
 
-/// `DENY User:bob WRITE on Topic with prefix pay from host *`.
+/// Describes a denying ACL, such as `DENY User:bob WRITE on Topic with prefix pay from host *`.
 fn describe(acl: &Acl) -> Str {
     let operation = match acl.operation {
         Granted::All => "ALL",

@@ -1,5 +1,8 @@
 //! The lag of the groups that this broker coordinates: the last sample and the history, for the console and the
 //! metrics. `lifecycle/lag_sampler.rs` takes the samples.
+//!
+//! A *row* is one group in one topic. A *search* is the sampler's query to a leader for the oldest unread record, whose
+//! timestamp gives the lag in time.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -33,6 +36,7 @@ pub struct Progress {
     pub is_share: bool,
     pub members: usize,
     pub partitions: usize,
+    /// The sum of the offsets up to which the group has consumed.
     pub finished: i64,
     pub lag: i64,
     /// How long the oldest unread record has waited, in the partitions where that is known.
@@ -50,7 +54,9 @@ pub struct Progress {
 pub struct Row {
     pub key: Key,
     pub progress: Progress,
+    /// The offsets that the group finishes per second.
     pub rate: f32,
+    /// For how long the group has been trying to reach the end offsets of an earlier sample.
     pub waited_ms: i64,
     /// A time, and the offsets that were finished then.
     rate_from: (TimestampMs, i64),
@@ -59,6 +65,7 @@ pub struct Row {
 }
 
 impl Row {
+    /// Derives the rate and the waiting time from `last`, the same row in the previous sample.
     fn new(key: Key, progress: Progress, last: Option<&Row>, now_ms: TimestampMs) -> Row {
         let Progress { finished, lag, .. } = progress;
         let rate_from = (now_ms, finished);
@@ -66,6 +73,7 @@ impl Row {
         let mut row = Row { key, progress, rate: 0.0, waited_ms: 0, rate_from, awaited };
         // Sums over other partitions cannot be compared.
         let Some(last) = last.filter(|last| last.progress.partitions == progress.partitions) else { return row };
+
         match now_ms - last.rate_from.0 {
             ..MIN_RATE_WINDOW_MS => {
                 row.rate = last.rate;
@@ -73,6 +81,9 @@ impl Row {
             }
             millis => row.rate = finished.saturating_sub(last.rate_from.1).max(0) as f32 * 1e3 / millis as f32,
         }
+
+        // The wait continues until the group reaches the earlier end offsets. Then it starts again with the present
+        // ones.
         if lag > 0 && last.progress.lag > 0 && finished < last.awaited.1 {
             row.awaited = last.awaited;
             row.waited_ms = (now_ms - last.awaited.0).max(0);
@@ -138,6 +149,7 @@ impl Lags {
     }
 
     /// Requests a sample unless one was just requested.
+    /// With few rows it also waits briefly for the result.
     pub async fn refresh(&self, now_ms: TimestampMs) {
         let last = self.last();
         let has_many = last.rows.len() > FEW_ROWS;
@@ -147,14 +159,18 @@ impl Lags {
         };
         {
             let mut requested_ms = self.requested_ms.lock();
+            // The wall clock can jump back, and `abs` keeps that from blocking all requests.
             if (now_ms - *requested_ms).abs() < min_interval_ms {
                 return;
             }
             *requested_ms = now_ms;
         }
+
+        // Created before the request, so that it cannot miss the sample.
         let recorded = self.recorded.notified();
         self.requested.notify_one();
         if !has_many {
+            // After the timeout, the caller uses the previous sample.
             tasks::timeout(SAMPLE_TIMEOUT, recorded).await;
         }
     }
@@ -167,6 +183,7 @@ impl Lags {
         }
     }
 
+    /// Stores a new sample: adds it to the history, orders its rows, and wakes the requests that wait for it.
     pub fn record(&self, sample: BTreeMap<Key, Progress>, skipped_groups: usize, now_ms: TimestampMs) {
         let last = self.last();
         let last: BTreeMap<&Key, &Row> = last.rows.iter().map(|row| (&row.key, row)).collect();
@@ -175,13 +192,16 @@ impl Lags {
             Row::new(key, progress, last, now_ms)
         });
         let mut rows: Vec<Row> = rows.collect();
+
         let values = |row: &Row| [row.progress.lag as f32, row.rate, f32::from(row.progress.is_incomplete)];
         self.history.lock().record(now_ms, rows.iter().map(|row| (row.key.clone(), values(row))));
         rows.shared_sort_by_key(|row| Reverse(GroupLag::rank(row.waited_ms, row.progress.lag)));
 
+        // A redrive's group only stores the progress of resending dead letters. No consumer follows its offsets.
         let is_reported = |row: &Row| row.progress.partitions > 0 && !row.key.0.starts_with(REDRIVE_GROUP_PREFIX);
         let mut for_metrics: Vec<usize> = (0..rows.len()).filter(|index| is_reported(&rows[*index])).collect();
         for_metrics.shared_sort_by_key(|index| Reverse(rows[*index].urgency()));
+
         let positions: usize = rows.iter().map(|row| row.progress.partitions).sum();
         let min_interval_ms =
             (rows.len() as i64 * INTERVAL_US_PER_ROW).max(positions as i64 * INTERVAL_US_PER_POSITION) / 1_000;

@@ -108,11 +108,16 @@ impl RecentActivity {
     pub fn sample_if_due(&self, partitions: &Partitions, requests: &Requests, cluster: &MetadataCache) -> bool {
         let Some(interval) = self.rates.sample_if_due(partitions, requests) else { return false };
         self.sample_clients(&interval, cluster);
+        // This interval and the one before had no traffic. A history of rates reads a missing sample as zero.
         if interval.stays_idle {
             return true;
         }
+
+        // A series has a name and a topic, and the name is empty for the topic's own.
         let topics = interval.topics.into_iter().map(|(id, rates)| ((Str::default(), id), rates));
         self.topic_history.lock().record(interval.start_ms, topics);
+
+        // A source connector's rates are the sums over its tasks' producers. `rates[0]` is the produced bytes.
         let mut connectors: BTreeMap<Key, Values> = BTreeMap::new();
         self.client_rates.for_each(|client, topic, pair| {
             if let Some(name) = activity_reports::source_connector(&client.client_id).filter(|_| pair.rates[0] > 0.0) {
@@ -130,6 +135,8 @@ impl RecentActivity {
         Now { ms: self.clock.now_ms(), monotonic: self.clock.monotonic() }
     }
 
+    /// Samples the rates of the clients, and adds their counts to the users of the topics and to the bytes of the
+    /// users.
     fn sample_clients(&self, interval: &rates::Interval, cluster: &MetadataCache) {
         let now_ms = interval.end_ms;
         let mut tracker = self.topic_users.current(cluster, now_ms);
@@ -151,11 +158,14 @@ impl RecentActivity {
         });
         drop(tracker);
 
+        // Once in each sample interval, the tracker also learns which topics have no replica on this broker. A crash
+        // cannot lose the uses of those.
         let is_due = self.topic_users.take_due(now_ms);
         if is_due {
             self.topic_users.note_placements(&mut self.current_users(cluster, now_ms), cluster);
         }
         if is_due || has_new {
+            // This writes the tracker's changes to its file.
             self.topic_users.maintain(partitions, now_ms);
         }
     }
@@ -172,9 +182,11 @@ impl RecentActivity {
 
     /// The uses of a topic until the last sample.
     pub fn sampled_uses(&self, topic: Uuid, cluster: &MetadataCache) -> Option<TopicUse> {
+        // The filter accepts all users.
         self.topic_users.current(cluster, self.clock.now_ms()).topic(topic, &|_| true)
     }
 
+    /// Notes the uses of topics that exceeded the limits of `client_rates`, so that their clients are unknown.
     fn note_uncounted_uses(&self, tracker: &mut UsageTracker, now_ms: TimestampMs) {
         for (topic, is_fetch) in self.client_rates.take_uncounted() {
             let (written_ms, read_ms) = if is_fetch { (None, Some(now_ms)) } else { (Some(now_ms), None) };
@@ -183,10 +195,12 @@ impl RecentActivity {
     }
 }
 
+/// Notes in the tracker when this client last wrote and read the topic.
 fn note_user(tracker: &mut UsageTracker, client: &Identity, topic: Uuid, counts: Counts, now: Now) {
+    // The counts have a time of the monotonic clock, and the tracker needs one of the wall clock.
     let at_ms = now.ms - now.monotonic.saturating_sub(counts.last_at).as_millis() as TimestampMs;
 
-    // Only a rejected Produce request leaves counts without bytes and without a fetch.
+    // Only a rejected Produce request leaves counts without bytes and without a fetch. It counts as a write too.
     let written_ms = (counts.produced_bytes > 0 || !counts.has_fetched).then_some(at_ms);
     let read_ms = counts.has_fetched.then_some(at_ms);
     tracker.note_user(topic, [&client.principal, &client.client_id, &client.host], LastUse { written_ms, read_ms });

@@ -46,6 +46,7 @@ impl OldPasswordLogins {
             return;
         }
         let Some(name) = client().map(ClientName::from) else { return };
+        // A client that has switched to the new password is no longer reported.
         logins.remove(&name);
         if password.is_old && logins.len() < MAX_CLIENTS {
             logins.insert(name, Login { password_id: password.id, at: now });
@@ -55,6 +56,7 @@ impl OldPasswordLogins {
     /// Forgets the earlier authentications, and returns the recent ones with the ids of their passwords.
     pub fn recent(&self, now: Duration) -> Vec<(u64, ClientName)> {
         let mut logins = self.0.lock();
+        // `lingers` is the time for which one event keeps the condition raised.
         logins.retain(|_, login| now.saturating_sub(login.at) < OLD_PASSWORD_IN_USE.lingers);
         logins.iter().map(|(name, login)| (login.password_id, name.clone())).collect()
     }

@@ -40,6 +40,7 @@ struct State {
 }
 
 impl State {
+    /// Merges a sample that has left the last hour into the mean of its five minutes, or starts that mean.
     fn add_to_means(&mut self, sample: Sample) {
         let is_same = |(mean, _): &&mut (Sample, i64)| mean.at_ms / MEAN_INTERVAL_MS == sample.at_ms / MEAN_INTERVAL_MS;
         let Some((mean, count)) = self.means.back_mut().filter(is_same) else {
@@ -114,8 +115,10 @@ impl Rates {
         if self.clock.now_ms() / SAMPLE_INTERVAL_MS == last.at_ms / SAMPLE_INTERVAL_MS {
             return None;
         }
+
         let reading = Arc::new(self.read(partitions, requests));
         let sample = reading.sample_since(&last, partitions);
+
         let mut state = self.state.lock();
         if state.samples.len() == MAX_SAMPLES
             && let Some(oldest) = state.samples.pop_front()
@@ -126,7 +129,9 @@ impl Rates {
         let before_last = std::mem::replace(&mut state.before_last, last.clone());
         state.last = reading.clone();
         drop(state);
-        Some(reading.interval_since(&last, reading.topics == last.topics && last.topics == before_last.topics))
+        // The counters have not changed in the last two intervals.
+        let stays_idle = reading.topics == last.topics && last.topics == before_last.topics;
+        Some(reading.interval_since(&last, stays_idle))
     }
 
     /// One sample for each five minutes of the day before [`Rates::history`], oldest first.
@@ -172,6 +177,7 @@ impl Reading {
         index.map_or(Traffic::default(), |index| self.topics[index].1)
     }
 
+    /// The rates of each topic between the earlier reading and this one.
     fn interval_since(&self, earlier: &Reading, stays_idle: bool) -> Interval {
         let window = self.at.saturating_sub(earlier.at).max(MIN_WINDOW);
         let topics = self.topics.iter().filter(|_| !stays_idle).map(|(id, traffic)| {
@@ -181,9 +187,11 @@ impl Reading {
         Interval { start_ms: earlier.at_ms, end_ms: self.at_ms, seconds: window.as_secs_f32(), topics, stays_idle }
     }
 
+    /// The rates and the latencies of the whole broker between the earlier reading and this one.
     fn sample_since(&self, earlier: &Reading, partitions: &Partitions) -> Sample {
         let [bytes_in_per_sec, bytes_out_per_sec, records_in_per_sec] =
             self.all.per_second_since(earlier.all, self.at.saturating_sub(earlier.at));
+        // The median and the 99th percentile, or -1 for both if there was no request.
         let quantiles = |times: Summary| {
             if times.count() == 0 { [-1; 2] } else { [0.5, 0.99].map(|quantile| times.quantile(quantile) as i64) }
         };

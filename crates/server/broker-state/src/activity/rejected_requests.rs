@@ -43,6 +43,7 @@ impl RejectedRequests {
     /// Forgets the earlier rejections, and returns the recent ones of each client, newest first.
     pub fn recent(&self, now: Duration) -> BTreeMap<ClientName, Vec<RejectedRequest>> {
         let mut entries = self.0.lock();
+        // `lingers` is the time for which one event keeps the condition raised.
         entries.retain(|entry| now.saturating_sub(entry.at) < INCOMPATIBLE_CLIENT.lingers);
 
         let mut by_client: BTreeMap<ClientName, Vec<RejectedRequest>> = BTreeMap::new();

@@ -2,6 +2,8 @@
 //! `vltava-usage` in the metadata log's directory.
 //!
 //! The file is fsynced only at a shutdown, and an error only delays it: no request waits for it.
+//!
+//! A *mirror* copies topics from another cluster. Such a topic is read-only for clients until its mirroring stops.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
@@ -62,6 +64,7 @@ impl Followed {
             if image.read_only_topic(&topic.name).is_some() {
                 self.mirrored.push(topic.id);
             } else if self.copies.as_ref().is_some_and(|known| !known.contains(&topic.id)) {
+                // It is a new copy, but no longer read-only.
                 // Its mirror has both started and stopped since the previous image.
                 tracker.note_use(topic.id, LastUse { written_ms: Some(now_ms), read_ms: None });
             }
@@ -86,6 +89,8 @@ impl TopicUsers {
         let tracker = Mutex::new(match disk.read_bounded(&path, MAX_FILE_BYTES) {
             Ok(content) => UsageTracker::load(&content, now_ms),
             Err(_) => {
+                // A stale file lacks uses, and without any file the tracker is empty. So it is complete only from now
+                // on.
                 let stale = disk.read_bounded(&path.with_file_name(STALE_FILE), MAX_FILE_BYTES).unwrap_or_default();
                 let mut tracker = UsageTracker::load(&stale, now_ms);
                 tracker.claim_only_since(now_ms);
@@ -105,14 +110,16 @@ impl TopicUsers {
 
     /// Stores that this process keeps the tracker. Waits for the disk.
     pub fn begin_run(&self, incarnation: Uuid) {
-        self.write(false, |tracker| {
+        // The next process checks for this id, to find out whether its predecessor has kept the tracker.
+        let is_durable = false;
+        self.write(is_durable, |tracker| {
             tracker.note_run(incarnation);
             tracker.save()
         });
     }
 
-    /// Takes the incarnation id of the registration that this process has replaced, and whether that process shut down
-    /// cleanly.
+    /// Finds out whether the tracker lacks uses from before this start. `incarnation` is the id of the registration
+    /// that this process has replaced, if any, and `was_clean` is whether that process shut down cleanly.
     pub fn check_predecessor(
         &self,
         incarnation: Option<Uuid>,
@@ -120,7 +127,8 @@ impl TopicUsers {
         cluster: &MetadataCache,
         now_ms: TimestampMs,
     ) {
-        // The topics that exist already are then known to be older than a new tracker.
+        // With a predecessor, the tracker takes the image's topics first. They are then known to be older than a new
+        // tracker.
         let mut tracker = if incarnation.is_some() { self.current(cluster, now_ms) } else { self.tracker.lock() };
         if !was_clean {
             tracker.note_crash(now_ms);
@@ -132,13 +140,14 @@ impl TopicUsers {
     /// uses.
     pub(super) fn note_placements(&self, tracker: &mut UsageTracker, cluster: &MetadataCache) {
         let image = cluster.image();
-        // An older image may lack a replica that the previous process had.
+        // An image from before this process's registration may lack a replica that the previous process had.
         if image.broker(self.node).is_none_or(|broker| broker.epoch != cluster.broker_epoch()) {
             return;
         }
 
         for topic in image.topics() {
-            // A follower serves consumers too.
+            // The sum grows with each change of the topic's partitions, and the 1 counts a new partition in epoch 0. It
+            // is `None` if this broker has any replica, because a follower serves consumers too.
             let epochs = topic.partitions.values().try_fold(0, |sum: i64, partition| {
                 (!partition.replicas.contains(&self.node)).then(|| sum + 1 + i64::from(partition.partition_epoch))
             });
@@ -179,7 +188,8 @@ impl TopicUsers {
             }
             self.tracker.lock().note_sizes(sizes, now_ms);
         }
-        self.write(false, |tracker| {
+        let is_durable = false;
+        self.write(is_durable, |tracker| {
             tracker.expire(now_ms);
             tracker.save()
         });
@@ -187,17 +197,21 @@ impl TopicUsers {
 
     /// Writes the exact times, before the node stops. The next start trusts the file, also after a power failure.
     pub fn close(&self) {
-        self.write(true, |tracker| Some(tracker.save_all()));
+        let is_durable = true;
+        self.write(is_durable, |tracker| Some(tracker.save_all()));
     }
 
+    /// Writes what `prepare` returns, which is `None` if nothing has changed. `is_durable` fsyncs a replaced file.
     fn write(&self, is_durable: bool, prepare: impl FnOnce(&mut UsageTracker) -> Option<Save>) {
         let _writing = self.writing.lock();
         let Some(save) = prepare(&mut self.tracker.lock()) else { return };
         if let Err(error) = self.perform(save, is_durable) {
+            // This makes the next save replace the whole file.
             self.tracker.lock().save_failed();
-            // Even a full disk allows this, and the next start must not trust the file.
+            // The next start must not trust the file, and even a full disk allows a rename.
             let _ = self.disk.rename(&self.path, &self.path.with_file_name(STALE_FILE));
-            // A disk that is full or has failed has its own condition.
+            // The level is low, because a disk that is full or has failed is already reported by a condition of its
+            // own.
             tracing::debug!(path = %self.path.display(), %error, "cannot write the users of the topics");
         }
     }
@@ -210,6 +224,7 @@ impl TopicUsers {
                 } else {
                     self.disk.write_replacing(&self.path, &content)?;
                 }
+                // The new file is complete, so it supersedes the one that a failed save has left.
                 let stale = self.path.with_file_name(STALE_FILE);
                 if self.disk.exists(&stale) { self.disk.remove_file(&stale) } else { Ok(()) }
             }

@@ -12,6 +12,7 @@ const IDLE_MS: TimestampMs = 3_600_000;
 
 #[derive(Debug, Default)]
 pub struct UserBytes {
+    /// The bytes produced and fetched, and the time of the last use.
     by_principal: BTreeMap<Str, ([u64; 2], TimestampMs)>,
     others: [u64; 2],
 }

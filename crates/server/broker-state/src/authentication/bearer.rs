@@ -49,6 +49,8 @@ fn keys_in_file(disk: &Disk, path: &Path) -> Result<KeySet, String> {
 
 impl Bearer {
     /// Reads the listener's settings. The error names the invalid key.
+    /// `handler` is the class of the callback handler, which selects the kind of validation. `module` is the listener's
+    /// JAAS login module.
     pub(super) fn of(
         settings: &Settings,
         listener: &str,
@@ -84,6 +86,7 @@ impl Bearer {
         }
 
         let issuer = match source.text("sasl.oauthbearer.expected.issuer") {
+            // `text` fails if the key is not set. An empty issuer turns the check of `iss` off.
             Err(_) if source.value(ANY_ISSUER) == Value::Bool(true) => {
                 tracing::warn!(
                     listener,
@@ -114,12 +117,15 @@ impl Bearer {
         }
 
         let url = source.text(JWKS)?;
+        // `shown` removes the user information from the URL, because it may contain a password.
         let location = Location::parse(&url)
             .map_err(|error| format!("{JWKS} is {} for listener {listener}: {error}", shown(&url)))?;
         if let Location::File(path) = &location {
+            // The keys are discarded here. Reading them makes a broken file fail the start.
             keys_in_file(disk, path)
                 .map_err(|error| format!("{JWKS} is {} for listener {listener}: {error}", shown(&url)))?;
         }
+        // An open location is one whose content crosses the network unencrypted.
         if location.is_open() {
             tracing::warn!(listener, from = %location, "the JWKS keys are fetched without TLS, so an attacker on the network path can replace them; use https");
         }
@@ -149,6 +155,7 @@ impl Bearer {
     /// If this message has a token whose signing key is unknown, waits until the keys have been refreshed once.
     pub(super) async fn prepare_for(&self, message: &[u8]) {
         let (Bearer::Signed(_, keys) | Bearer::Strimzi(_, keys)) = self else { return };
+        // `now` returns the keys that were loaded last.
         if token_of(message).is_some_and(|token| keys.now().may_lack_key_of(token)) {
             keys.hear_of_unknown().await;
         }
@@ -159,6 +166,7 @@ impl Bearer {
     pub fn lacks_key_for(&self, token: &str) -> bool {
         let (Bearer::Signed(_, keys) | Bearer::Strimzi(_, keys)) = self else { return false };
         let known = keys.now();
+        // If the last refresh has succeeded, an unknown key means that the token is invalid.
         (known.is_empty() || keys.failure().is_some()) && known.may_lack_key_of(token)
     }
 

@@ -116,6 +116,7 @@ impl Encryption {
     }
 
     /// Whether the listener presents the certificate from this file or key, and that expires at this time.
+    /// `end` is in seconds since 1970.
     pub fn presents(&self, location: &str, end: i64) -> bool {
         self.loaded.lock().ends.first.as_ref().is_some_and(|own| own.location == location && own.end == end)
     }
@@ -150,11 +151,13 @@ impl Encryption {
         self.renew(&mut loaded);
     }
 
-    /// Activates the latest settings if their files can be read.
+    /// Activates the latest settings if their files can be read. Returns true if that has replaced the TLS
+    /// configuration.
     fn renew(&self, loaded: &mut Loaded) -> bool {
         let listener = self.listener.as_str();
         let wanted = Source { settings: &loaded.wanted, listener, with_sasl: self.with_sasl };
         let present = Source { settings: &loaded.settings, ..wanted };
+        // `Ok(None)` means that neither the files nor the keys have changed.
         let changed = wanted.files(&self.disk).and_then(|files| {
             let is_same = files == loaded.files && present.values() == wanted.values();
             if is_same { Ok(None) } else { wanted.config(&files).map(|config| Some((files, config))) }
@@ -190,6 +193,7 @@ pub(super) fn revocation_file(
 ) -> Result<Option<RevocationFile>, String> {
     let source = Source { settings, listener, with_sasl: false };
     let Some(location) = source.text(tls::CRL_LOCATION) else { return Ok(None) };
+    // The listener may have no trust store, and then the list of trusted CAs is empty.
     let trusted = source.files(disk).and_then(|files| source.roots(&files)).unwrap_or_default();
     RevocationFile::open(&http_client::OsFiles, &location, trusted).map(Some)
 }
@@ -218,9 +222,11 @@ struct Source<'a> {
 
 impl Source<'_> {
     fn value(&self, key: &str) -> Value {
+        // `None` stands for the SASL mechanism, for which TLS keys have no prefix.
         self.settings.listener_value(self.listener, None, key)
     }
 
+    /// The settings whose change requires a new TLS configuration.
     fn values(&self) -> (Vec<Value>, ClientAuth) {
         (FOLLOWED.iter().map(|key| self.value(key)).collect(), self.client_auth())
     }
@@ -240,6 +246,7 @@ impl Source<'_> {
         self.failed(&key, format_args!("{}: {error}", store::shown_location(&location)))
     }
 
+    /// Reads the key store and the trust store, as far as they are configured.
     fn files(&self, disk: &Disk) -> Result<Files, String> {
         let read = |name: &str| {
             let path = self.text(&format!("ssl.{name}.location")).map(PathBuf::from);
@@ -263,12 +270,14 @@ impl Source<'_> {
         let ciphers = self.value("ssl.cipher.suites");
         let choice = Choice::read(protocols.items(), ciphers.items())
             .map_err(|error| self.failed("ssl.enabled.protocols, ssl.cipher.suites", error))?;
+
         let identity = self.identity(files)?;
         let ends = self.ends(&identity, files);
-        let passed_over = choice.passed_over.clone();
+        let unsupported_names = choice.passed_over.clone();
         let config = server_config(ServerTls { identity, roots, client_auth, choice })
             .map_err(|error| self.failed("ssl.keystore.*, ssl.truststore.*", error))?;
-        for name in passed_over {
+
+        for name in unsupported_names {
             tracing::warn!(listener = self.listener, name, "ignoring an unsupported TLS protocol or cipher suite");
         }
         Ok((config, ends))
@@ -278,6 +287,7 @@ impl Source<'_> {
         // A listener that requests no client certificate needs no trust store.
         let trusted = self.roots(files).unwrap_or_default();
         Ends {
+            // The node's own certificate is the first of the chain.
             own: identity.chain.first().and_then(|own| tls::valid_until(own)),
             first: Expiry::of(&self.certificate_location(), identity, &trusted),
         }
@@ -303,6 +313,7 @@ impl Source<'_> {
         file.unwrap_or_else(|| "ssl.keystore.certificate.chain".to_owned())
     }
 
+    /// The node's private key and certificate chain. Inline PEM takes precedence over the key store.
     fn identity(&self, files: &Files) -> Result<tls::Identity, String> {
         let key_password = self.text("ssl.key.password");
         if let Some((key, chain)) = self.inline_identity() {
@@ -320,6 +331,7 @@ impl Source<'_> {
             .map_err(|error| self.unreadable("keystore", error))
     }
 
+    /// The CAs that the listener trusts. Inline PEM takes precedence over the trust store.
     fn roots(&self, files: &Files) -> Result<tls::Roots, String> {
         if let Some(text) = self.text("ssl.truststore.certificates") {
             return store::roots_of_pem(text.as_bytes())

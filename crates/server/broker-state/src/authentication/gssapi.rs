@@ -46,6 +46,7 @@ impl Gssapi {
     }
 }
 
+/// The listener's Kerberos login, and the rules that map Kerberos principals to user names.
 fn source(settings: &Settings, listener: &str, module: Option<&LoginModule>) -> Result<(Login, Vec<String>), String> {
     let key = format!("listener.name.{}.gssapi.sasl.jaas.config", listener.to_lowercase());
     let module = module.ok_or_else(|| {
@@ -58,6 +59,7 @@ fn source(settings: &Settings, listener: &str, module: Option<&LoginModule>) -> 
     Ok((login, settings.listener_value(listener, None, RULES_KEY).items().to_vec()))
 }
 
+/// Builds the acceptor, which verifies tickets with the login's keytab.
 fn configure(source: (Login, Vec<String>), listener: &str) -> Result<Configured, String> {
     let rules = NameRules::parse(&source.1).map_err(|error| format!("{RULES_KEY}: {error}"))?;
     let acceptor =
@@ -76,11 +78,12 @@ pub(super) enum GssapiExchange {
 }
 
 impl GssapiExchange {
-    /// `None` if the token has overtaken the verification of the first one.
+    /// Returns the exchange's next step, or `None` if the token has overtaken the verification of the first one.
     pub(super) fn respond(&mut self, token: &[u8]) -> Option<Result<ServerStep, Rejection>> {
         let (exchange, step) = match std::mem::take(self) {
             GssapiExchange::Unverified => return None,
             GssapiExchange::Verified(Err(rejection)) => return Some(Err(rejection)),
+            // This is the first token, which the verification has already processed.
             GssapiExchange::Verified(Ok((exchange, response))) => (exchange, Ok(ServerStep::Challenge(response))),
             GssapiExchange::Negotiating(mut exchange) => {
                 let step = exchange.respond(token);

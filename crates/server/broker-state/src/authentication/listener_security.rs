@@ -1,4 +1,7 @@
 //! `ListenerSecurity`: the TLS and SASL settings of one listener.
+//!
+//! A node has an *identity* if `vltava.identity.dir` gives it a certificate from the cluster's own CA. Names with
+//! `O=vltava-system` are then *reserved* for the certificates of that CA.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,9 +69,12 @@ impl ListenerSecurity {
         } else {
             None
         };
+
+        // `None` stands for no SASL mechanism: the key has at most the listener's prefix.
         let rules = settings.listener_value(&listener.name, None, "ssl.principal.mapping.rules");
         let mapping = MappingRules::parse(rules.text().unwrap_or_default())
             .map_err(|error| format!("ssl.principal.mapping.rules: {error}"))?;
+
         let mut security = ListenerSecurity {
             listener: listener.name.clone(),
             protocol,
@@ -91,6 +97,7 @@ impl ListenerSecurity {
         Ok(security)
     }
 
+    /// Reads `sasl.enabled.mechanisms`, and the settings of each mechanism in it.
     fn enable_mechanisms(&mut self, settings: &Settings, listener: &str, disk: &Disk) -> Result<(), String> {
         let names = settings.listener_value(listener, None, "sasl.enabled.mechanisms");
         if names.items().is_empty() {
@@ -100,6 +107,7 @@ impl ListenerSecurity {
         for name in names.items() {
             let mechanism = Mechanism::parse(name).ok_or_else(|| unserved(name, listener))?;
             let lifetime = settings.listener_value(listener, Some(name), "connections.max.reauth.ms").int();
+            // As in Kafka, 0 means that a session never needs a re-authentication.
             let lifetime = u64::try_from(lifetime).ok().filter(|&ms| ms > 0).map(Duration::from_millis);
             let module = login_module(settings, listener, mechanism)?;
             let handler = callback_handler(settings, listener, mechanism)?;
@@ -122,6 +130,8 @@ impl ListenerSecurity {
     /// Applies the settings that can change at run time: TLS, Kerberos and the PLAIN users. Authenticated connections
     /// stay authenticated. Blocks on disk I/O.
     pub fn take_up(&self, settings: &Arc<Settings>) {
+        // This precedes the reload of TLS, so that no connection from a new trust store is taken for one from the
+        // cluster's CA.
         if let Some(reserved_names) = &self.reserved_names {
             reserved_names.take_up(settings);
         }
@@ -133,6 +143,7 @@ impl ListenerSecurity {
         if let Some(gssapi) = &self.gssapi {
             let module = login_module(settings, listener, Mechanism::Gssapi);
             match module.and_then(|module| gssapi.reload(settings, listener, module.as_ref())) {
+                // The settings have not changed.
                 Ok(false) => {}
                 Ok(true) => tracing::info!(listener, "reloaded the Kerberos settings"),
                 Err(error) => {
@@ -173,7 +184,7 @@ impl ListenerSecurity {
             return Err(format!("no rule of ssl.principal.mapping.rules matches {}", shortened(&subject)));
         };
 
-        // A mapping rule can remove the organization from a name, or add it.
+        // A mapping rule can remove the reserved organization from a name, or add it. So both forms are checked.
         if let Some(reserved_names) = &self.reserved_names
             && (security::is_reserved_name(&subject) || security::is_reserved_name(&name))
             && !reserved_names.is_from_own_ca(certificate)
@@ -209,6 +220,7 @@ impl ListenerSecurity {
             Mechanism::Plain => SaslServer::Plain(PlainServer::new(self.plain_users.load_full())),
             Mechanism::Scram(hash) => SaslServer::Scram(Box::new(ScramServer::new(hash, nonce(), self.decoy_secret))),
             Mechanism::OAuthBearer => SaslServer::OAuthBearer,
+            // AWS_MSK_IAM is only for clients, and a listener never enables it.
             Mechanism::Gssapi | Mechanism::AwsMskIam => return None,
         })
     }
@@ -229,6 +241,7 @@ impl ListenerSecurity {
 
     /// Validates an identity provider's token, and returns the identity that it proves.
     pub fn judge(&self, token: &str, now_ms: i64) -> Result<Accepted, TokenError> {
+        // A listener without OAUTHBEARER accepts no algorithm at all.
         self.bearer.as_ref().ok_or(TokenError::Algorithm)?.judge(token, now_ms)
     }
 
@@ -245,6 +258,7 @@ fn nonce() -> String {
     data_encoding::HEXLOWER.encode(&runtime::random_bytes::<24>())
 }
 
+/// The error message for a mechanism that Vltava does not support.
 fn unserved(name: &str, listener: &str) -> String {
     match name {
         "AWS_MSK_IAM" => format!(
@@ -311,9 +325,9 @@ fn callback_handler<'a>(settings: &'a Settings, listener: &str, mechanism: Mecha
 /// them.
 fn check_principal_builder(settings: &Settings, listener: &str) -> Result<(), String> {
     const KEY: &str = "principal.builder.class";
-    let own = config::find(config::Scope::Broker, KEY).and_then(config::Key::default_text);
+    let default_class = config::find(config::Scope::Broker, KEY).and_then(config::Key::default_text);
     match settings.listener_value(listener, None, KEY).text() {
-        Some(class) if !["", security::strimzi::PRINCIPAL_BUILDER].contains(&class) && Some(class) != own => {
+        Some(class) if !["", security::strimzi::PRINCIPAL_BUILDER].contains(&class) && Some(class) != default_class => {
             Err(format!(
                 "{KEY} is {class} for listener {listener}: Vltava cannot load Java classes; remove the setting, and \
              check whether ssl.principal.mapping.rules can produce the principals that your ACLs use"

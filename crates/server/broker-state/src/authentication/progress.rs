@@ -161,6 +161,7 @@ impl Authentication {
             principal: OnceLock::new(),
             expires_us: AtomicU64::new(NEVER),
         };
+        // Without SASL, the TLS handshake has already decided who the client is.
         if !security.has_sasl() {
             let next = match security.principal_of(certificate) {
                 Ok(principal) => {
@@ -169,6 +170,7 @@ impl Authentication {
                 }
                 Err(reason) => {
                     static LINE: RateLimitedLog = RateLimitedLog::new();
+                    // `left_out` is the number of lines that the rate limit has suppressed.
                     LINE.log(now, |left_out| {
                         let listener = security.listener();
                         tracing::info!(listener, reason, left_out, "rejected a client's certificate");
@@ -224,9 +226,10 @@ impl Authentication {
         expires_us != NEVER && micros(now) >= expires_us
     }
 
-    /// Handles the client's request for a mechanism.
+    /// Handles a SaslHandshake request of this `version` for the mechanism `name`.
     pub fn shake_hands(&self, security: &ListenerSecurity, name: &str, version: i16, now: Duration) -> Handshake {
         let mut phase = self.phase.lock();
+        // The mechanism of the previous authentication, if this is a re-authentication.
         let earlier = match &*phase {
             Phase::Waiting => None,
             Phase::Open { mechanism: Some(mechanism), since, .. }
@@ -234,19 +237,24 @@ impl Authentication {
             {
                 Some(*mechanism)
             }
+            // The last authentication is too recent, or the listener has no SASL.
             Phase::Open { .. } => return Handshake::NotNow,
             Phase::Exchanging(_) | Phase::Refused { .. } | Phase::Failed => {
                 self.enter(&mut phase, Phase::Failed);
                 return Handshake::OutOfPlace;
             }
         };
+
         let Some(mechanism) = security.mechanism(name) else {
             self.enter(&mut phase, Phase::Failed);
             return Handshake::Unsupported;
         };
+
+        // As in Kafka, a change of mechanism does not fail the handshake, but the first token.
         let other_mechanism = earlier.filter(|earlier| *earlier != mechanism);
         let server = security.server(mechanism).map_or_else(|| Server::Gssapi(Box::default()), Server::Sasl);
         let exchange = Exchange { server, mechanism, other_mechanism };
+        // After version 0, the client sends its tokens without a request header.
         self.bare.store(version == 0, Ordering::Release);
         self.enter(&mut phase, Phase::Exchanging(exchange));
         Handshake::Agreed
@@ -256,6 +264,7 @@ impl Authentication {
     pub async fn verify_ticket(&self, security: &ListenerSecurity, token: &[u8]) {
         let Some(acceptor) = security.acceptor().filter(|_| self.phase.lock().unverified().is_some()) else { return };
         let result = acceptor.accept(token).await;
+        // The phase may have changed during the verification.
         if let Some(exchange) = self.phase.lock().unverified() {
             *exchange = GssapiExchange::Verified(result);
         }
@@ -276,6 +285,7 @@ impl Authentication {
         let exchange = match &mut *phase {
             Phase::Exchanging(exchange) => exchange,
             Phase::Open { .. } => return Heard::NotNow,
+            // This token only acknowledges the mechanism's error message, whose reason is already logged.
             Phase::Refused { told } => {
                 let told = std::mem::take(told);
                 self.enter(&mut phase, Phase::Failed);
@@ -290,6 +300,7 @@ impl Authentication {
         let mechanism = exchange.mechanism;
         let step = match (exchange.other_mechanism, &mut exchange.server) {
             (None, Server::Sasl(SaslServer::Scram(server))) => server.respond_with_passwords(token, passwords),
+            // Only SCRAM looks up credentials, so the other mechanisms get a lookup that finds none.
             (None, Server::Sasl(server)) => server.respond(token, |_, _| None, judge),
             (None, Server::Gssapi(exchange)) => {
                 let step = exchange.respond(token);
@@ -315,6 +326,7 @@ impl Authentication {
                 let login = Login { principal: Principal::user(&user), mechanism, valid_for };
                 self.admit(&mut phase, security, token, login, now)
             }
+            // With a delegation token, `user` is the token's id, and the connection acts as the token's owner.
             Ok(Step::Done { token, user, by_token: true, .. }) => match owner(&user) {
                 Some(TokenOwner { principal, valid_for }) => {
                     self.by_token.store(true, Ordering::Release);
@@ -329,6 +341,7 @@ impl Authentication {
             },
             Err(refused) => {
                 let what = if self.principal().is_some() { "re-authentication" } else { "authentication" };
+                // Only some reasons may be disclosed to the client. The log gets all of them.
                 let told = if refused.may_be_told {
                     refused.reason.to_owned()
                 } else {
@@ -341,6 +354,8 @@ impl Authentication {
         }
     }
 
+    /// Turns a step of the GSSAPI exchange into the next phase and the result. `None` stands for a token that arrived
+    /// before the first one was verified.
     fn conclude_gssapi(
         &self,
         phase: &mut Phase,
@@ -354,11 +369,12 @@ impl Authentication {
             // As in Kafka, the session does not end with the ticket.
             Some(Ok(ServerStep::Done(user))) => {
                 let login = Login { principal: Principal::user(&user), mechanism, valid_for: None };
-                self.admit(phase, security, Vec::new(), login, now)
+                let no_final_token = Vec::new();
+                self.admit(phase, security, no_final_token, login, now)
             }
             Some(Err(Rejection { cause, details, is_retriable })) => {
                 let details: String = details.chars().take(MAX_DETAIL_CHARS).collect();
-                // The library records each token in a file, by default in /var/tmp.
+                // The Kerberos library records each token in its replay cache, a file that is in /var/tmp by default.
                 let remedy =
                     if details.contains(".rcache") { "; set KRB5RCACHEDIR to a writable directory" } else { "" };
                 let reason = format!("{mechanism}: {cause} ({details}){remedy}");
@@ -376,6 +392,8 @@ impl Authentication {
     }
 
     /// Every SASL mechanism ends here, once it has verified the client.
+    /// It rejects a reserved name and a change of principal, and otherwise starts the session. `token` is the last one
+    /// for the client.
     fn admit(
         &self,
         phase: &mut Phase,
@@ -385,6 +403,8 @@ impl Authentication {
         now: Duration,
     ) -> Heard {
         let Login { principal, mechanism, valid_for } = login;
+        // A name with `O=vltava-system` is reserved for the certificates of the cluster's own CA, so no SASL user may
+        // have it.
         if security.reserved_names().is_some() && security::is_reserved_name(principal.name()) {
             let told = format!("Authentication failed: {}", security::RESERVED_NAME_REASON);
             return self.reject(phase, told, format!("{mechanism}: the principal has a reserved name"));
@@ -408,11 +428,13 @@ impl Authentication {
         Heard::Done { token, lifetime }
     }
 
+    /// Fails the authentication. `told` is the error message for the client, and `reason` the one for the log.
     fn reject(&self, phase: &mut Phase, told: String, reason: String) -> Heard {
         self.enter(phase, Phase::Failed);
         Heard::Refused { told, reason: Some(reason) }
     }
 
+    /// Changes the phase, and keeps the flag `open` in step with it.
     fn enter(&self, phase: &mut Phase, next: Phase) {
         self.open.store(matches!(next, Phase::Open { .. }), Ordering::Release);
         *phase = next;
@@ -424,6 +446,7 @@ fn shorter(one: Option<Duration>, other: Option<Duration>) -> Option<Duration> {
     one.into_iter().chain(other).min()
 }
 
+/// A time in microseconds. It saturates below `NEVER`, so that an expiry is never taken for none.
 #[inline]
 fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(NEVER - 1)

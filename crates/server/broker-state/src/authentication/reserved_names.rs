@@ -2,6 +2,9 @@
 //!
 //! The TLS handshake has proved that if the listener's trust store is `ca.pem` itself. On a listener that trusts other
 //! CAs, a CA in `ca.pem` must have signed the certificate directly, because a connection keeps no chain.
+//!
+//! A node has an *identity* if `vltava.identity.dir` gives it a certificate from the cluster's CA. A name is *reserved*
+//! if it has the part `O=vltava-system`, as those of the cluster's nodes and services do.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -51,6 +54,7 @@ impl ReservedNames {
             verifier: Mutex::new(None),
             trusts_other_cas: AtomicBool::new(false),
         };
+        // Only a TLS listener without SASL takes its principals from certificates.
         if listener.security_protocol.has_tls() && !listener.security_protocol.has_sasl() {
             *names.verifier.lock() = Some(names.read_ca()?);
             names.take_up(settings);
@@ -77,6 +81,7 @@ impl ReservedNames {
             Ok(verifier) => *self.verifier.lock() = Some(verifier),
             Err(error) => {
                 static LINE: RateLimitedLog = RateLimitedLog::new();
+                // `left_out` is the number of lines that the rate limit has suppressed.
                 LINE.log(now, |left_out| {
                     tracing::warn!(%error, left_out, "cannot reload the cluster's CA; keeping the current one");
                 });
@@ -87,10 +92,13 @@ impl ReservedNames {
     /// Whether a certificate that the listener's TLS handshake has accepted is from the cluster's CA.
     pub(super) fn is_from_own_ca(&self, certificate: &[u8]) -> bool {
         let Some(verifier) = self.verifier.lock().clone() else { return false };
+        // If the listener trusts only `ca.pem`, its handshake is the proof. Otherwise the certificate is verified
+        // without intermediates.
         !self.trusts_other_cas.load(Ordering::Acquire)
             || verifier.verify_client_cert(&CertificateDer::from(certificate), &[], UnixTime::now()).is_ok()
     }
 
+    /// Builds a verifier that trusts only the CAs in `ca.pem`.
     fn read_ca(&self) -> Result<Arc<dyn ClientCertVerifier>, String> {
         let failed = |error: &dyn fmt::Display| format!("{IDENTITY_KEY}: {}: {error}", self.ca_path.display());
         let pem = self.disk.read_at_most(&self.ca_path, tls::store::MAX_STORE_BYTES).map_err(|error| failed(&error))?;

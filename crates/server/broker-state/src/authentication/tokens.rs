@@ -50,10 +50,12 @@ impl Tokens {
     /// Applies the creations and removals of tokens in a metadata change.
     pub fn follow(&self, changes: &Changes, image: &ClusterImage) {
         for id in &changes.delegation_tokens {
+            // Without a secret key, delegation tokens are disabled and there is nothing to cache.
             let Some(hmac) = self.hmac(id) else { return };
             let mut known = self.known.lock();
             if image.delegation_tokens().contains_key(id) {
                 known.ids.insert(hmac, id.clone());
+                // The entry marks the token as existing, so that `credential` may cache into it.
                 known.credentials.entry(id.clone()).or_default();
             } else {
                 known.ids.remove(&hmac);
@@ -74,14 +76,15 @@ impl Tokens {
 
     /// The SCRAM credential with which an existing token authenticates.
     pub fn credential(&self, hash: ScramHash, id: &str) -> Option<ScramCredential> {
-        let made = self.known.lock().credentials.get(id).and_then(|made| made.get(&hash.code()).cloned());
-        made.or_else(|| {
+        let cached = self.known.lock().credentials.get(id).and_then(|cached| cached.get(&hash.code()).cloned());
+        cached.or_else(|| {
+            // The password of a token is its HMAC in Base64.
             let password = STANDARD.encode(self.hmac(id)?);
             let salt = runtime::random_bytes::<16>();
             let credential = ScramCredential::of_password(hash, &password, &salt, MIN_ITERATIONS);
             // The token may have been removed meanwhile.
-            if let Some(made) = self.known.lock().credentials.get_mut(id) {
-                made.insert(hash.code(), credential.clone());
+            if let Some(cached) = self.known.lock().credentials.get_mut(id) {
+                cached.insert(hash.code(), credential.clone());
             }
             Some(credential)
         })

@@ -3,6 +3,9 @@
 //!
 //! A resource that a request names several times gets one line with a count. So the lines are written when the request
 //! is complete.
+//!
+//! `Asked::ToDo` marks a check whose permission the request needs. `Asked::ToFilter` marks one that only filters a
+//! list, or for which another permission would also suffice.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -44,7 +47,8 @@ impl Audit {
     /// Returns true if allowed operations are logged too.
     #[inline]
     pub fn logs_allowed() -> bool {
-        is_logged(true, Asked::ToDo)
+        let allowed = true;
+        is_logged(allowed, Asked::ToDo)
     }
 
     /// Records an authorization check. The deciding rule is looked up only if the line will be logged.
@@ -96,6 +100,7 @@ impl Notes {
         }
     }
 
+    /// Counts the check in the line for its operation and resource. Beyond `MAX_LINES`, a new line is omitted.
     fn add<'d>(&mut self, question: &Question<'_>, asked: Asked, decision: impl FnOnce() -> Decision<'d>) {
         let key = (asked, question.operation, question.resource.kind, question.resource.name.into());
         if let Some(line) = self.lines.get_mut(&key) {

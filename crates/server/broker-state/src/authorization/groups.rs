@@ -14,6 +14,7 @@ use types::{NodeId, Str};
 pub const CLAIM_KEY: &str = "vltava.acl.groups.claim";
 const FEATURE: &str = "vltava.acl.groups";
 
+/// The claim of an OAuth token that lists its user's groups; `None` if ACLs for groups are turned off.
 pub(super) fn claim(settings: &Settings) -> Result<Option<GroupsClaim>, String> {
     match settings.get_str(CLAIM_KEY) {
         "" => Ok(None),

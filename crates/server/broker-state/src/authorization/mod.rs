@@ -105,6 +105,7 @@ impl Authorization {
     /// Applies the changes of ACLs. `before` is the image of the previous call.
     pub fn follow(&self, changes: &Changes, before: &ClusterImage, image: &ClusterImage) {
         let Authorizer::Standard(standard) = &**self.now() else { return };
+        // The first image also activates `allow.everyone.if.no.acl.found`, even if it has no ACL.
         if changes.acls.is_empty() && standard.allow_without_acl == self.allow_without_acl {
             return;
         }
@@ -122,6 +123,7 @@ impl Authorization {
             tracing::info!(entries = acls.len(), "ACLs changed");
         }
 
+        // A new epoch invalidates the permissions that connections have cached.
         let epoch = standard.epoch + 1;
         let allow_without_acl = self.allow_without_acl;
         let updated = StandardAuthorizer { acls: Arc::new(acls), epoch, allow_without_acl, ..standard.clone() };

@@ -32,6 +32,7 @@ pub(super) struct Instance {
 }
 
 impl Instance {
+    /// Starts the next push interval, or rejects a request that comes before the end of the present one.
     fn begin_interval(&mut self, may_be_early: bool, interval: Duration, now: Duration) -> Result<(), ErrorCode> {
         if !may_be_early && now + TOLERANCE < self.due {
             return Err(ErrorCode::ThrottlingQuotaExceeded);
@@ -42,12 +43,15 @@ impl Instance {
         Ok(())
     }
 
+    /// Admits a GetTelemetrySubscriptions request.
     pub(super) fn admit_subscription(&mut self, interval: Duration, now: Duration) -> Result<(), ErrorCode> {
         self.begin_interval(self.may_subscribe_early, interval, now)?;
         self.may_push_early = true;
         Ok(())
     }
 
+    /// Admits a PushTelemetry request. `is_last` is its flag `terminating`: such a push may come early, and no other
+    /// may follow.
     pub(super) fn admit_push(&mut self, is_last: bool, interval: Duration, now: Duration) -> Result<(), ErrorCode> {
         if self.is_terminated {
             return Err(ErrorCode::InvalidRequest);
@@ -62,6 +66,7 @@ impl Instance {
     /// Replaces the report. One that exceeds `free_bytes` is rejected, and the outdated one is removed as well.
     pub(super) fn store(&mut self, mut report: Report, free_bytes: usize) -> Result<(), ErrorCode> {
         if let Some(previous) = self.report.take() {
+            // Clients push deltas, and the report keeps their totals.
             report.accumulate(&previous);
         }
         if report.bytes > free_bytes {
@@ -90,6 +95,7 @@ impl Instances {
     }
 
     /// Calls `change` with the sender's instance and the bytes that its report may take.
+    /// It creates the instance if necessary, and keeps it afterwards only if the limits allow that.
     pub(super) fn update<T>(
         &mut self,
         sender: &Sender,
@@ -100,6 +106,8 @@ impl Instances {
         let key = (sender.instance_id, label_value(&sender.principal));
         let known = self.all.remove(&key);
         self.bytes -= known.as_ref().map_or(0, Instance::bytes);
+        // A changed subscription starts a new instance. A terminated one stays until it expires, so that it rejects
+        // further pushes.
         let known = known.filter(|instance| {
             now < instance.expires && (instance.is_terminated || instance.subscription_id == requested.id)
         });
@@ -107,6 +115,7 @@ impl Instances {
         if !instance.is_terminated {
             instance.expires = now + MIN_RETENTION.max(requested.interval * 3);
         }
+
         let free_bytes = self.max_bytes.saturating_sub(self.bytes + INSTANCE_BYTES);
         let result = change(&mut instance, if self.all.len() < MAX_INSTANCES { free_bytes } else { 0 });
         // Requests that store no metrics can fill only half of each limit.

@@ -2,6 +2,8 @@
 //! that they push.
 //!
 //! Subscriptions are in the metadata log. Everything else is in the memory of the broker that a client pushes to.
+//!
+//! An *instance* is one client, identified by its client instance id. Its *report* has the metrics of its latest push.
 
 mod instances;
 mod otlp;
@@ -58,6 +60,7 @@ impl Telemetry {
         }
     }
 
+    /// The parsed subscriptions of this image. They are parsed again only after a change.
     fn subscriptions(&self, image: &ClusterImage) -> Arc<Subscriptions> {
         let mut cached = self.subscriptions.lock();
         if !cached.is_of(image) {
@@ -101,12 +104,15 @@ impl Telemetry {
         let requested = self.subscriptions(image).requested_from(sender);
         let result = self.try_push(&requested, sender, request, now, now_ms);
         if result == Err(ErrorCode::TelemetryTooLarge) {
+            // The rejection raises a condition that names the limit. It concerns no group or topic, so its subject is
+            // empty.
             self.rejections.note_for(&limits::TELEMETRY_SIZE, "", request.metrics.len());
         }
         self.rejected_pushes.fetch_add(u64::from(result.is_err()), Ordering::Relaxed);
         result.err().unwrap_or(ErrorCode::None)
     }
 
+    /// Admits a push, decodes the requested metrics, and stores them as the instance's report.
     fn try_push(
         &self,
         requested: &Requested,
@@ -115,9 +121,11 @@ impl Telemetry {
         now: Duration,
         now_ms: TimestampMs,
     ) -> Result<(), ErrorCode> {
+        // As in Kafka, these two ids are reserved and identify no instance.
         if [Uuid::ZERO, Uuid::METADATA_TOPIC].contains(&sender.instance_id) {
             return Err(ErrorCode::InvalidRequest);
         }
+
         let codec = self
             .instances
             .lock()
@@ -125,6 +133,8 @@ impl Telemetry {
         if request.metrics.len() as u64 > self.max_push_bytes {
             return Err(ErrorCode::TelemetryTooLarge);
         }
+
+        // The payload is decoded between two updates, so that the lock on the instances is not held meanwhile.
         let mut report = Report::new(sender, now_ms, self.max_report_bytes);
         if !request.metrics.is_empty() && !requested.prefixes.is_empty() {
             otlp::read(codec, &request.metrics, self.max_push_bytes, &mut |point| {
@@ -134,6 +144,7 @@ impl Telemetry {
             })?;
         }
         self.dropped_points.fetch_add(report.dropped, Ordering::Relaxed);
+
         let stored = self
             .instances
             .lock()
@@ -143,6 +154,7 @@ impl Telemetry {
 
     /// Removes the instances that are silent, and all of them when the last subscription is deleted.
     pub fn expire(&self, image: &ClusterImage, now: Duration) {
+        // At `Duration::MAX`, every instance has expired.
         let until = if self.subscriptions(image).is_empty() { Duration::MAX } else { now };
         self.instances.lock().expire(until);
     }
@@ -184,6 +196,7 @@ fn admit(
         true => Codec::from_id(request.compression_type as u8).ok_or(ErrorCode::UnsupportedCompressionType),
         false => Err(ErrorCode::UnknownSubscriptionId),
     };
+    // After either error the client requests its subscription again, which must not be throttled.
     instance.may_subscribe_early = codec.is_err();
     codec
 }

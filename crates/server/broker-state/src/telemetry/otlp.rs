@@ -44,6 +44,9 @@ pub(super) fn read(
         BatchError::UnpacksTooLarge { .. } => ErrorCode::TelemetryTooLarge,
         _ => MALFORMED,
     })?;
+
+    // The field numbers are those of metrics.proto: `MetricsData.resource_metrics` is 1. In it, `resource` is 1, with
+    // its `attributes` in 1, and `scope_metrics` is 2, with its `metrics` in 2.
     for resource_metrics in Message::parse(&data)?.children(1) {
         let resource_metrics = resource_metrics?;
         let mut attributes = Vec::new();
@@ -59,6 +62,7 @@ pub(super) fn read(
     Ok(())
 }
 
+/// Visits the numbers of one `Metric`. `attributes` has those of its resource, and is restored after each data point.
 fn read_metric<'a>(
     metric: Message<'a>,
     attributes: &mut Vec<Attribute<'a>>,
@@ -69,7 +73,10 @@ fn read_metric<'a>(
     // The numbers are those of the fields in OpenTelemetry's metrics.proto. Each kind of data point keeps its
     // attributes in another field.
     for (kind, attributes_field) in [(GAUGE, 7), (SUM, 7), (HISTOGRAM, 9), (EXPONENTIAL_HISTOGRAM, 1), (SUMMARY, 7)] {
+        // In Protobuf, the last occurrence of a single field counts.
         let Some(data) = metric.children(kind).last().transpose()? else { continue };
+        // Field 2 is `aggregation_temporality`, in which 1 means delta. Field 3 is `is_monotonic`, and 1 has the data
+        // points.
         let is_delta = data.number(2) == Some(1);
         let is_monotonic = data.number(3) == Some(1);
 
@@ -83,10 +90,12 @@ fn read_metric<'a>(
             };
 
             if matches!(kind, GAUGE | SUM) {
+                // A number is either in `as_double` (4) or in `as_int` (6).
                 let double = point.number(4).map(f64::from_bits);
                 let int = point.number(6).map(|bits| bits as i64 as f64);
                 emit(if is_monotonic { "_total" } else { "" }, double.or(int));
             } else {
+                // Of a histogram or a summary, only `count` (4) and `sum` (5) are kept.
                 emit("_count", Some(point.number(4).unwrap_or(0) as f64));
                 emit("_sum", point.number(5).map(f64::from_bits));
             }
@@ -101,6 +110,8 @@ fn read_metric<'a>(
 fn read_attributes<'a>(owner: Message<'a>, field: u64, attributes: &mut Vec<Attribute<'a>>) -> Result<(), ErrorCode> {
     for pair in owner.children(field).take((MAX_ATTRIBUTES + 1).saturating_sub(attributes.len())) {
         let pair = pair?;
+        // A pair has its key in field 1 and an `AnyValue` in field 2. That has a string (1), a boolean (2), an integer
+        // (3) or a double (4).
         let any = pair.children(2).last().transpose()?.unwrap_or(Message(&[]));
         let value = match (any.text(1)?, any.number(2), any.number(3), any.number(4)) {
             (Some(text), ..) => Cow::Borrowed(text),
@@ -139,6 +150,7 @@ impl<'a> Message<'a> {
             .map(|(_, value)| value)
     }
 
+    /// The embedded messages in a field.
     fn children(self, field: u64) -> impl Iterator<Item = Result<Message<'a>, ErrorCode>> {
         self.values(field).map(|value| match value {
             Value::Bytes(bytes) => Message::parse(bytes),
@@ -146,6 +158,7 @@ impl<'a> Message<'a> {
         })
     }
 
+    /// The raw bits of a numeric field's last occurrence.
     fn number(self, field: u64) -> Option<u64> {
         match self.values(field).last()? {
             Value::Number(number) => Some(number),
@@ -162,8 +175,11 @@ impl<'a> Message<'a> {
     }
 }
 
+/// Removes the first field from `rest`, and returns its number and value. `None` at the end, or if it is malformed.
 fn take_field<'a>(rest: &mut &'a [u8]) -> Option<(u64, Value<'a>)> {
+    // A tag has the wire type in its low three bits, and above them the field number, which is never 0.
     let tag = take_varint(rest).filter(|tag| *tag >= 8)?;
+    // The wire types are varint (0), 64 bits (1), length-delimited (2) and 32 bits (5).
     let value = match tag & 7 {
         0 => Value::Number(take_varint(rest)?),
         1 => Value::Number(u64::from_le_bytes(take(rest, 8)?.try_into().ok()?)),
@@ -183,6 +199,8 @@ fn take<'a>(rest: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
     Some(taken)
 }
 
+/// Removes a varint of at most ten bytes. Each byte has seven bits, the lowest first, and a high bit if another
+/// follows.
 fn take_varint(rest: &mut &[u8]) -> Option<u64> {
     let length = rest.iter().take(10).position(|byte| *byte < 0x80)? + 1;
     Some(take(rest, length)?.iter().rev().fold(0_u64, |number, byte| (number << 7) | u64::from(byte & 0x7f)))

@@ -73,7 +73,9 @@ impl Report {
         }
     }
 
+    /// Adds a series and charges its memory. A repeated delta is added up, and any other repetition is dropped.
     fn insert(&mut self, series: Series, sample: Sample) {
+        // The factors are an estimate that also covers the copies on a printed page.
         let labels: usize =
             series.labels.iter().map(|(name, value)| ENTRY_BYTES + 3 * (name.len() + value.len())).sum();
         let identity: usize = self.identity.iter().map(String::len).sum();
@@ -94,6 +96,7 @@ impl Report {
             if let Some(sample) = self.samples.get_mut(series) {
                 sample.value += if sample.is_delta { total.value } else { 0.0 };
             } else if !self.is_full() {
+                // The client has omitted this delta, so its total stays.
                 self.insert(series.clone(), *total);
             }
         }
@@ -117,6 +120,7 @@ impl Report {
     }
 }
 
+/// The Prometheus name and labels of a data point; `None` if it has no name or exceeds a limit.
 fn series_of(point: &Point<'_>) -> Option<Series> {
     let longest =
         point.attributes.iter().map(|(key, value)| key.len().max(value.len())).fold(point.name.len(), usize::max);
@@ -134,6 +138,8 @@ fn series_of(point: &Point<'_>) -> Option<Series> {
     for (key, value) in point.attributes.iter().filter(|(_, value)| !value.is_empty()) {
         let mut key = identifier(key);
         let is_taken = IDENTITY.contains(&key.as_str()) || RESERVED.contains(&key.as_str());
+        // A label that is reserved or starts with no letter is renamed, with the prefix that Prometheus uses for a
+        // clash.
         if is_taken || !key.starts_with(char::is_alphabetic) {
             key.insert_str(0, "exported_");
         }
@@ -143,11 +149,13 @@ fn series_of(point: &Point<'_>) -> Option<Series> {
     Some(Series { name, labels: labels.into_iter().collect() })
 }
 
+/// Replaces the characters that Prometheus does not allow in a name.
 fn identifier(text: &str) -> String {
     text.chars().map(|character| if character.is_ascii_alphanumeric() { character } else { '_' }).collect()
 }
 
-/// Escapes control characters before series are compared, so that two different series never print alike.
+/// Shortens a text to about `MAX_TEXT_BYTES` and escapes its control characters. That happens before series are
+/// compared, so that two different series never print alike.
 pub(super) fn label_value(text: &str) -> String {
     let end = text.char_indices().map(|(index, _)| index).find(|index| *index >= MAX_TEXT_BYTES).unwrap_or(text.len());
     escape::escaped(&text[..end], escape::is_unsafe).into_owned()

@@ -57,7 +57,7 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    /// Fails with the error code that Kafka's controller returns.
+    /// Validates the configs of one subscription. Fails with the error code that Kafka's controller returns.
     pub fn parse(name: &str, configs: &Configs) -> Result<Subscription, Refusal> {
         let invalid = |message: String| Refusal::new(ErrorCode::InvalidRequest, message);
         if name.is_empty() {
@@ -66,6 +66,7 @@ impl Subscription {
         if let Some(key) = configs.keys().find(|key| KEYS.iter().all(|(name, ..)| *name != key.as_str())) {
             return Err(invalid(format!("unknown client metrics key {key}: use metrics, interval.ms or match")));
         }
+
         let expected = || format!("interval.ms must be from {} to {}", INTERVALS_MS.start(), INTERVALS_MS.end());
         let interval_ms = match configs.get("interval.ms").map(|text| text.trim().parse::<i32>()) {
             None => DEFAULT_INTERVAL_MS,
@@ -73,6 +74,7 @@ impl Subscription {
             Some(Ok(_)) => return Err(invalid(expected())),
             Some(Err(_)) => return Err(Refusal::new(ErrorCode::InvalidConfig, expected())),
         };
+
         let mut patterns = BTreeMap::new();
         for pair in items(configs, "match") {
             let (selector, pattern) = parse_match(pair)
@@ -89,13 +91,16 @@ impl Subscription {
     }
 
     /// Every key with its value, for DescribeConfigs.
+    /// `set` has the keys that the subscription sets.
     pub fn describe(set: &BTreeMap<String, String>) -> Vec<Resolved> {
         let resolved = KEYS.into_iter().map(|(name, kind, words)| {
-            let own = set.get(name);
-            let source = if own.is_some() { Source::ClientMetrics } else { Source::Default };
+            let explicit = set.get(name);
+            let source = if explicit.is_some() { Source::ClientMetrics } else { Source::Default };
+            // The only integer key is `interval.ms`. The lists are empty by default.
             let default = if kind == Kind::Int { DEFAULT_INTERVAL_MS.to_string() } else { String::new() };
-            let synonym = own.map(|value| SourcedValue { name: name.to_owned(), value: Some(value.clone()), source });
-            let value = Some(own.cloned().unwrap_or(default));
+            let synonym =
+                explicit.map(|value| SourcedValue { name: name.to_owned(), value: Some(value.clone()), source });
+            let value = Some(explicit.cloned().unwrap_or(default));
             let synonyms = synonym.into_iter().collect();
             Resolved { name: name.to_owned(), value, source, synonyms, read_only: false, sensitive: false, kind, words }
         });
@@ -112,22 +117,25 @@ fn items<'a>(configs: &'a Configs, key: &str) -> Vec<&'a str> {
     configs.get(key).map_or("", Str::as_str).split(',').map(str::trim).filter(|item| !item.is_empty()).collect()
 }
 
+/// Parses `selector=pattern` into the selector's index in `SELECTORS` and a pattern that must match the whole value.
 fn parse_match(pair: &str) -> Result<(usize, Regex), String> {
     // Kafka rejects a second `=`, and its brokers must be able to read what this controller stores.
     let parts = pair.split_once('=').filter(|(_, pattern)| !pattern.is_empty() && !pattern.contains('='));
     let (selector, pattern) = parts.ok_or("write selector=pattern")?;
     let index = SELECTORS.iter().position(|known| *known == selector.trim());
     let index = index.ok_or_else(|| format!("the selectors are {}", SELECTORS.join(", ")))?;
+
     let compile = |text: &str| {
         let mut builder = RegexBuilder::new(text);
         builder.unicode(false).size_limit(MAX_PATTERN_BYTES).dfa_size_limit(MAX_PATTERN_BYTES);
         builder.build().map_err(|error| error.to_string())
     };
-    // Alone first, because `a)(b` is valid between parentheses.
+    // The pattern is compiled alone first, because an invalid one such as `a)(b` would be valid between parentheses.
     compile(pattern.trim())?;
     Ok((index, compile(&format!("^(?:{})$", pattern.trim()))?))
 }
 
+/// The CLIENT_METRICS resources of an image. Configs are sorted by kind and name, so they are adjacent.
 fn resources(image: &ClusterImage) -> impl Iterator<Item = (&ConfigResource, &Arc<Configs>)> {
     let first = ConfigResource { kind: ConfigResourceType::CLIENT_METRICS, name: Str::EMPTY };
     image.configs().iter_from(&first).take_while(|(resource, _)| resource.kind == ConfigResourceType::CLIENT_METRICS)
@@ -156,6 +164,7 @@ impl Requested {
 }
 
 impl Subscriptions {
+    /// Parses the subscriptions of an image, and skips the invalid ones with a warning.
     pub(super) fn of(image: &ClusterImage) -> Subscriptions {
         let sources: Vec<Arc<Configs>> = resources(image).map(|(_, configs)| configs.clone()).collect();
         if sources.len() > MAX_SUBSCRIPTIONS {
@@ -165,7 +174,8 @@ impl Subscriptions {
         for (resource, configs) in resources(image).take(MAX_SUBSCRIPTIONS) {
             match Subscription::parse(&resource.name, configs) {
                 Ok(subscription) => parsed.push(subscription),
-                // Kafka's controller accepts patterns with look-around and backreferences.
+                // Kafka's controller accepts patterns with look-around and backreferences, which cannot be compiled
+                // here.
                 Err(error) => {
                     let subscription = &resource.name;
                     let error = error.message;
@@ -176,6 +186,7 @@ impl Subscriptions {
         Subscriptions { sources, parsed }
     }
 
+    /// Whether these are the image's subscriptions. Images share unchanged configs, so comparing pointers is enough.
     pub(super) fn is_of(&self, image: &ClusterImage) -> bool {
         resources(image).map(|(_, configs)| Arc::as_ptr(configs)).eq(self.sources.iter().map(Arc::as_ptr))
     }
@@ -184,9 +195,11 @@ impl Subscriptions {
         self.sources.is_empty()
     }
 
+    /// What a client must push: the metrics of all subscriptions that match it, at their shortest interval.
     pub(super) fn requested_from(&self, sender: &Sender) -> Requested {
         let id = sender.instance_id.to_string();
         let port = sender.port.to_string();
+        // In the order of `SELECTORS`.
         let values = [&id, &sender.client_id, &sender.software_name, &sender.software_version, &sender.address, &port];
 
         let mut prefixes = BTreeSet::<Str>::new();
@@ -201,6 +214,7 @@ impl Subscriptions {
             prefixes.retain(|prefix| prefix.as_str() == ALL_METRICS);
         }
 
+        // The id changes with the metrics or the interval, which makes the client request its subscription again.
         let mut hasher = DefaultHasher::new();
         (&prefixes, interval_ms, sender.instance_id).hash(&mut hasher);
         Requested { id: hasher.finish() as i32, prefixes, interval: Duration::from_millis(interval_ms as u64) }

@@ -24,6 +24,8 @@ pub(super) fn start(node: &Arc<Node>, group: &TaskGroup) {
     if node.settings.is_controller() {
         let node = node.clone();
         group.spawn(async move {
+            // The balancer needs the problems of all nodes, such as a hung disk, so that it moves no replica to an
+            // unfit broker.
             let unfit = || node.fitness.describe().reports();
             node.balancer.clone().run(&unfit, &|moved, cancelled| record(&node, moved, cancelled)).await;
         });
@@ -33,6 +35,7 @@ pub(super) fn start(node: &Arc<Node>, group: &TaskGroup) {
     }
 }
 
+/// Logs that a move has started, or why it was cancelled, and adds that to the history of administrative changes.
 fn record(node: &Node, moved: &Move, cancelled: Option<&'static str>) {
     let partition = &moved.key;
     let reason = moved.reason.name();
@@ -44,6 +47,7 @@ fn record(node: &Node, moved: &Move, cancelled: Option<&'static str>) {
     }
 
     let list = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
+    // A cancellation takes the partition back to its former replicas.
     let (before, after) = if cancelled.is_some() { (&moved.to, &moved.from) } else { (&moved.from, &moved.to) };
     add_to_history(
         node,
@@ -73,28 +77,35 @@ fn relocation_entry(broker: NodeId, partition: &TopicPartition, paths: [String; 
 fn add_to_history(node: &Node, change: Change) {
     if node.is_on(key!("vltava.history.enable")) {
         let now_ms = node.clock.now_ms();
-        node.activity.changes.add(Change { at_ms: now_ms, ..change }, true, now_ms);
+        let is_administrator = true;
+        // The balancer gets an administrator's larger budget in the history.
+        node.activity.changes.add(Change { at_ms: now_ms, ..change }, is_administrator, now_ms);
     }
 }
 
-/// Reports each minute, at once to a new controller, and in each round while this broker copies a replica. A heartbeat
-/// does not carry the report, because it can be megabytes.
+/// Reports this broker's load to the active controller: each minute, at once to a new controller, and in each round
+/// while this broker copies a replica. A heartbeat does not carry the report, because it can be megabytes.
 async fn report(node: Arc<Node>, group: TaskGroup) {
+    // A *relief* moves a replica out of a nearly full log directory. The first one waits, because a broker that has
+    // just started does not know yet which of its segments it can evict.
     let first_delay = node.balancer.settings(&node.cluster.image()).full_disk_delay();
     let mut next_relief = node.clock.monotonic() + first_delay;
-    // The controller's file decides whether the balancer is on, and how soon a report is out of date.
+    // The controller's configuration file decides whether the balancer is on, and how soon a report is out of date. So
+    // both values come from its last response.
     let mut is_accepted = false;
     let mut requested_interval = None;
 
     loop {
         if !node.balancer.may_be_enabled(&node.cluster.image()) {
+            // With the balancer off, its moves between this broker's log directories end too.
             node.broker().moves.cancel_for_balancer();
         }
 
         node.cluster.wait_for(|image| node.balancer.may_be_enabled(image)).await;
         let settings = node.balancer.settings(&node.cluster.image());
         let controller = node.kraft.active().get();
-        // A voter's removal does not change the image, so this polls.
+        // A foreign controller is a voter without the balancer, which would reject the report. A voter's removal does
+        // not change the image, so this polls.
         let has_foreign_controller = node.balancer.foreign_controller(&node.cluster.image()).is_some();
         if has_foreign_controller {
             tasks::sleep(settings.round_interval()).await;
@@ -108,12 +119,13 @@ async fn report(node: Arc<Node>, group: TaskGroup) {
             if is_relief_due {
                 relieve_directories(&worker);
             }
+            // The report lists every replica.
             worker.load(&mut |_, _| true)
         });
 
         let mut is_reported = false;
         if let Ok(load) = measured.await {
-            // Until the files of a move are deleted, their directory looks as full as before.
+            // Until the files of a move are deleted, their directory looks as full as before. So the next relief waits.
             if node.broker().moves.count() > 0 {
                 next_relief = now + settings.report_lifetime() + node.delete_delay();
             }
@@ -125,7 +137,9 @@ async fn report(node: Arc<Node>, group: TaskGroup) {
             }
         }
 
-        // The controller may see the key a moment later than this broker. It drops the report of a fenced one.
+        // A report that was not taken is repeated soon, because the controller may see the key that enables the
+        // balancer a moment later than this broker. The controller also drops the report of a fenced broker, so a
+        // change of that state ends the pause.
         let interval = requested_interval.unwrap_or(settings.report_interval());
         let short_pause = settings.round_interval().min(interval);
         let pause = if is_reported { interval } else { short_pause };
@@ -139,7 +153,8 @@ async fn report(node: Arc<Node>, group: TaskGroup) {
     }
 }
 
-/// Returns after any `step` if this broker is copying a replica, because the reports show the progress of moves.
+/// Sleeps for `time`, but returns after any `step` if this broker is copying a replica for the balancer, because the
+/// reports show the progress of moves.
 async fn sleep_unless_copying(node: &Node, time: Duration, step: Duration) {
     let mut left = time;
     while !left.is_zero() {
@@ -155,12 +170,15 @@ async fn sleep_unless_copying(node: &Node, time: Duration, step: Duration) {
 /// Moves one replica out of a full log directory.
 fn relieve_directories(node: &Node) {
     let broker = node.broker();
-    // Copying between directories does not run in a simulation.
+    // A relief needs a second directory, and only one move runs at a time. Copying between directories does not run in
+    // a simulation.
     if node.directories.iter().count() < 2 || broker.moves.count() > 0 || tasks::is_simulated() {
         return;
     }
+
     let image = node.cluster.image();
     let disks = node.disks();
+    // The replicas that may move, by directory. One that is pinned, or whose last move has failed, stays.
     let mut replicas = vec![Vec::new(); disks.len()];
     for partition in node.all_partitions() {
         let is_pinned = is_enabled(&image, &partition.topic_name().into(), "vltava.balancer.pinned");
@@ -170,6 +188,7 @@ fn relieve_directories(node: &Node) {
     }
 
     let described = disks.iter().zip(&replicas).map(|(disk, replicas)| match disk {
+        // An offline directory counts as cordoned, so that it takes no replica.
         None => Directory { is_cordoned: true, ..Directory::default() },
         Some(known) => Directory {
             disk: disk_of(known),

@@ -35,28 +35,32 @@ pub(super) async fn run(node: Arc<Node>, group: TaskGroup, directory: Arc<LogDir
         let began = tasks::now();
         let span = interval - interval / 4;
         let logs = logs_of(&node, &directory);
+        // A log is busy if it has records that are not known to be fsynced.
         let busy = logs.iter().filter(|log| log.recovery_point() < log.log_end_offset()).count();
+        // Weak references do not keep a deleted log open until its turn.
         let logs: Vec<Weak<Log>> = logs.into_iter().map(|log| Arc::downgrade(&log)).collect();
 
         if busy <= MAX_BURST {
             tasks::sleep(span).await;
-            let _ = step(logs_of(&node, &directory), true).await;
+            let writes_files = true;
+            let _ = step(logs_of(&node, &directory), writes_files).await;
             continue;
         }
 
         let mut done = 0;
-        let mut written = began;
+        let mut written_at = began;
         while done < logs.len() {
             tasks::sleep(MIN_STEP.max(span / logs.len() as u32)).await;
             // After a slow step, more logs are due, and they get more threads.
             let now = tasks::now();
+            // The share of the logs that is due equals the share of the span that has passed.
             let due = (((now - began).div_duration_f64(span) * logs.len() as f64) as usize).clamp(done + 1, logs.len());
 
-            let writes_files = due == logs.len() || now - written >= MAX_FILE_LAG;
+            let writes_files = due == logs.len() || now - written_at >= MAX_FILE_LAG;
             let next = logs[done..due].iter().filter_map(Weak::upgrade).collect();
             let _ = step(next, writes_files).await;
             done = due;
-            written = if writes_files { now } else { written };
+            written_at = if writes_files { now } else { written_at };
         }
     }
 }
@@ -66,6 +70,8 @@ fn logs_of(node: &Node, directory: &Arc<LogDirectory>) -> Vec<Arc<Log>> {
     grouped.into_iter().filter(|(other, _)| Arc::ptr_eq(other, directory)).flat_map(|(_, logs)| logs).collect()
 }
 
+/// Fsyncs `logs` and raises their recovery points. With `writes_files`, it also writes the recovery points of all logs
+/// of the directory to its checkpoint file.
 fn checkpoint(node: &Node, directory: &Arc<LogDirectory>, logs: &[Arc<Log>], writes_files: bool) {
     if directory.failure().is_some() {
         return;

@@ -6,9 +6,12 @@ use config::{Listener, SecurityProtocol, Settings};
 pub(super) fn of(settings: &Settings, listener: &Listener) -> Option<&'static str> {
     let has_authorizer = !settings.get_str("authorizer.class.name").is_empty();
     let value = |key: &str| settings.listener_value(&listener.name, None, key);
-    let takes = |mechanism: &str| value("sasl.enabled.mechanisms").items().iter().any(|item| item == mechanism);
-    let is_super_user = settings.get_str("super.users").split(';').any(|user| user.trim() == "User:ANONYMOUS");
-    let lets_anybody = !has_authorizer || is_super_user || settings.get_bool("allow.everyone.if.no.acl.found");
+    let has_mechanism = |mechanism: &str| value("sasl.enabled.mechanisms").items().iter().any(|item| item == mechanism);
+    let is_anonymous_super_user =
+        settings.get_str("super.users").split(';').any(|user| user.trim() == "User:ANONYMOUS");
+    let allows_anonymous =
+        !has_authorizer || is_anonymous_super_user || settings.get_bool("allow.everyone.if.no.acl.found");
+
     match listener.security_protocol {
         SecurityProtocol::Plaintext if has_authorizer => {
             Some("traffic is not encrypted and clients cannot authenticate: use SASL_SSL")
@@ -17,14 +20,14 @@ pub(super) fn of(settings: &Settings, listener: &Listener) -> Option<&'static st
             "any client that can connect can consume and produce without authentication, and traffic is not \
              encrypted: use SASL_SSL",
         ),
-        SecurityProtocol::Ssl if lets_anybody && value("ssl.client.auth").text() != Some("required") => Some(
+        SecurityProtocol::Ssl if allows_anonymous && value("ssl.client.auth").text() != Some("required") => Some(
             "any client that can connect can consume and produce without authentication: set \
              ssl.client.auth=required, or use SASL_SSL",
         ),
-        SecurityProtocol::SaslPlaintext if takes("PLAIN") => {
+        SecurityProtocol::SaslPlaintext if has_mechanism("PLAIN") => {
             Some("passwords and records are sent unencrypted: use SASL_SSL")
         }
-        SecurityProtocol::SaslPlaintext if takes("OAUTHBEARER") => Some(
+        SecurityProtocol::SaslPlaintext if has_mechanism("OAUTHBEARER") => Some(
             "tokens and records are sent unencrypted, and a captured token can be used to authenticate: use SASL_SSL",
         ),
         SecurityProtocol::SaslPlaintext => Some("records are sent unencrypted: use SASL_SSL"),

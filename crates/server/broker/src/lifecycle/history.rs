@@ -3,6 +3,9 @@
 //! The file `vltava-history` has what the node's next process must write, one change on each line. While a node runs,
 //! that is a gap, because a crash loses the queue. A clean stop replaces it with the rest of the queue, and with the
 //! running services that no other broker knows of. Otherwise a restart of all brokers would hide a service's crash.
+//!
+//! A *gap* is an entry that marks missing changes. A *service* is a process beside the brokers, such as the Schema
+//! Registry, that reports its callers' changes.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -38,10 +41,12 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Leaves the gap for a crash before the node takes its first request.
 pub(super) async fn prepare(node: &Arc<Node>, group: &TaskGroup) {
-    // The file is missing after a clean stop, but also on the empty disk that replaces a lost one.
+    // The file is missing after a clean stop, but also on the empty disk that replaces a lost one. So the registration
+    // decides whether the previous process has crashed.
     let follows_crash = node.activity.changes.follows_crash.load(Ordering::Relaxed);
     if follows_crash && node.cluster.image().topic(CHANGE_HISTORY).is_some() {
         let worker = node.clone();
+        // Blocking work fails only if it panics, and the start continues without the file then.
         let _ = group.blocking(move || leave_gap(&worker)).await;
     }
 
@@ -51,8 +56,11 @@ pub(super) async fn prepare(node: &Arc<Node>, group: &TaskGroup) {
     }
 }
 
+/// Appends the queue to the topic for as long as the node runs. A change leaves the queue only after its write has
+/// succeeded.
 pub(super) async fn write(node: Arc<Node>, group: TaskGroup) {
     let changes = &node.activity.changes;
+    // A node that runs without the history records nothing, so an existing history needs a gap for this time.
     if !is_enabled(&node) {
         if node.cluster.image().topic(CHANGE_HISTORY).is_some() {
             let worker = node.clone();
@@ -64,6 +72,7 @@ pub(super) async fn write(node: Arc<Node>, group: TaskGroup) {
             _ = node.cluster.wait_for(|_| is_enabled(&node)) => {}
         }
     }
+    // This does nothing if `prepare` has already taken the file over.
     let worker = node.clone();
     let _ = group.blocking(move || take_over_file(&worker)).await;
 
@@ -85,10 +94,12 @@ pub(super) async fn write(node: Arc<Node>, group: TaskGroup) {
             Ok(()) => {
                 changes.remove(oldest.len());
                 retry.succeeded();
+                // Once the topic is known to exist, the configuration from an earlier version is updated.
                 if !has_checked_topic {
                     has_checked_topic = tasks::timeout(TIMEOUT, history_topic::upgrade(&node)).await == Some(true);
                 }
             }
+            // `passing` raises the condition only if the failures last, and returns the backoff.
             Err(cause) if is_enabled(&node) => tasks::sleep(retry.passing(HISTORY_STALLED.because(cause))).await,
             // The history has been turned off. The changes wait in case it returns, and need no operator's attention.
             Err(_) => {
@@ -103,6 +114,7 @@ fn is_enabled(node: &Node) -> bool {
     node.is_on(key!("vltava.history.enable"))
 }
 
+/// Appends the changes as one batch, and creates the topic first if it is missing.
 async fn append(node: &Node, brokers: &BrokerClient, changes: &[Vec<u8>]) -> Result<(), String> {
     if node.cluster.image().topic(CHANGE_HISTORY).is_none() {
         history_topic::create(node).await?;
@@ -113,13 +125,15 @@ async fn append(node: &Node, brokers: &BrokerClient, changes: &[Vec<u8>]) -> Res
     });
     let (topic_id, leader) = led.ok_or_else(|| format!("{CHANGE_HISTORY} has no leader"))?;
 
-    let mut builder = BatchBuilder::new(0);
+    let base_offset = 0;
+    let mut builder = BatchBuilder::new(base_offset);
     for json in changes {
+        // The records have no key and no headers.
         builder.append(node.clock.now_ms(), None, Some(json), &[]);
     }
     let batch = builder.build().map_err(|error| error.to_string())?;
 
-    // A node in a container may be unable to reach the address that it advertises.
+    // A leader appends directly, because a node in a container may be unable to reach the address that it advertises.
     let code = if leader == node.id {
         append_here(node, &batch).await
     } else {
@@ -134,12 +148,16 @@ async fn append(node: &Node, brokers: &BrokerClient, changes: &[Vec<u8>]) -> Res
     }
 }
 
+/// Appends to this broker's own replica, and waits for the ISR as `acks=all` does.
 async fn append_here(node: &Node, batch: &Bytes) -> ErrorCode {
     let Some(partition) = node.broker().partitions.topic(CHANGE_HISTORY).and_then(|topic| topic.partition(0)) else {
         return ErrorCode::NotLeaderOrFollower;
     };
+    // As for a coordinator's batch, sequence numbers are not checked. The version matters only for transaction markers.
     let origin = Origin::Coordinator { transaction_version: 0 };
-    match partition.append_own(None, batch, origin, None) {
+    let any_term = None;
+    let no_verification_guard = None;
+    match partition.append_own(any_term, batch, origin, no_verification_guard) {
         Ok(appended) => {
             let records =
                 Unacknowledged { term: appended.term, end: appended.end_offset, needs_isr: true, needs_disk: false };
@@ -149,6 +167,7 @@ async fn append_here(node: &Node, batch: &Bytes) -> ErrorCode {
     }
 }
 
+/// Sends the batch to the leader with `acks=all`, and returns the partition's error code.
 async fn produce(brokers: &BrokerClient, leader: NodeId, topic_id: Uuid, batch: Bytes) -> Result<ErrorCode, String> {
     let partition = PartitionData { index: 0, records: Some(batch.into()), ..PartitionData::default() };
     let topic =
@@ -180,16 +199,21 @@ fn take_over_file(node: &Node) {
     // A gap is an empty line. An empty file is also what a power failure can leave of any other.
     if let Ok(content) = disk.read_bounded(&path, MAX_FILE_BYTES) {
         for line in content.split(|byte| *byte == b'\n') {
+            // Such a line is a running instance of a service. Its timeout starts again now.
             if let Ok((id, service, sequence)) = serde_json::from_slice(line) {
                 let heartbeat = Heartbeat { sequence, ..Heartbeat::default() };
-                node.activity.changes.note_heartbeat(id, service, &heartbeat, -1, now_ms);
+                // No other broker is known to have heard of the instance.
+                let no_broker_epoch = -1;
+                node.activity.changes.note_heartbeat(id, service, &heartbeat, no_broker_epoch, now_ms);
                 continue;
             }
             let change = serde_json::from_slice(line).unwrap_or_else(|_| Change::gap(&crash, now_ms));
             node.activity.changes.restore(change);
         }
     }
+
     node.activity.changes.owns_file.store(true, Ordering::Relaxed);
+    // The empty file is the gap that the next process finds if this one crashes.
     if let Err(error) = disk.write_durably(&path, b"") {
         tracing::warn!(path = %path.display(), %error, "cannot write a file, so the history will not show a crash of this node");
     }
@@ -201,6 +225,7 @@ fn leave_gap(node: &Node) {
     let content = match disk.read_bounded(&path, MAX_FILE_BYTES) {
         Ok(content) if content.is_empty() || content.ends_with(b"\n") => return,
         Ok(content) => [&content[..], b"\n"].concat(),
+        // Without a readable file, an empty one stands for the gap.
         Err(_) => Vec::new(),
     };
     if let Err(error) = disk.write_durably(&path, &content) {
@@ -210,6 +235,7 @@ fn leave_gap(node: &Node) {
 
 /// Gives the queue a moment to empty.
 pub(super) async fn flush(node: &Node) {
+    // The sums count the changes that were not written one by one. They are queued now, although they are not due.
     node.activity.changes.add_sums(node.clock.now_ms());
     let deadline = tasks::now() + FLUSH_TIMEOUT;
     while !node.activity.changes.is_empty() && tasks::now() < deadline {
@@ -228,10 +254,12 @@ pub(super) fn close(node: &Node) {
     let mut rest = changes.oldest(usize::MAX);
     let image = node.cluster.image();
     let others = image.brokers().values().filter(|broker| broker.id != node.id && broker.is_active());
+    // The next process must watch the services whose crash no other broker would notice.
     for instance in changes.heard_only_here(others.map(|other| other.epoch).min()) {
         rest.push(serde_json::to_vec(&instance).expect("an instance has only numbers and text"));
     }
 
+    // Without a file, the next process writes no gap.
     let closed = if rest.is_empty() { disk.remove_file(&path) } else { disk.write_durably(&path, &rest.join(&b'\n')) };
     if let Err(error) = closed {
         tracing::debug!(path = %path.display(), %error, "cannot update a file, so the history will show a gap");

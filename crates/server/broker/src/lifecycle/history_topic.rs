@@ -13,10 +13,11 @@ use crate::api::topics::auto_create;
 /// With this limit, one user could push out the entries of all.
 const EARLIER_RETENTION_BYTES: &str = "268435456";
 
+/// Creates the topic unless it exists, and returns when this node's metadata has it.
 pub(super) async fn create(node: &Node) -> Result<(), String> {
     let mut topic = auto_create::topic(&node.settings, CHANGE_HISTORY);
     let mut created = auto_create::create_internal(node, topic.clone()).await;
-    // A controller that runs Apache Kafka does not know the key.
+    // A controller that runs Apache Kafka does not know the key for deletion protection, so the topic does without it.
     if matches!(created, Ok((ErrorCode::InvalidConfig, _))) {
         topic.configs.retain(|config| config.name != PROTECTION);
         created = auto_create::create_internal(node, topic).await;
@@ -60,6 +61,7 @@ pub(super) async fn upgrade(node: &Node) -> bool {
     true
 }
 
+/// Sets configs of the history's topic through the active controller.
 async fn set_configs(node: &Node, configs: &[(&str, &str)]) -> Result<(), ErrorCode> {
     let resource = ConfigResource::topic(CHANGE_HISTORY);
     let config =
@@ -76,6 +78,7 @@ async fn set_configs(node: &Node, configs: &[(&str, &str)]) -> Result<(), ErrorC
         return Some(code_of(&response)).filter(|code| !code.is_none()).map_or(Ok(()), Err);
     }
 
+    // This node is the active controller, so it submits the command itself.
     let change = |&(name, value): &(&str, &str)| ConfigChange {
         name: name.into(),
         operation: ConfigOperation::Set,
@@ -83,7 +86,9 @@ async fn set_configs(node: &Node, configs: &[(&str, &str)]) -> Result<(), ErrorC
     };
     let resources = vec![ResourceChanges { resource, changes: configs.iter().map(change).collect() }];
     let command = Command::IncrementalAlterConfigs(IncrementalAlterConfigs { resources, validate_only: false });
-    let (Answer::IncrementalAlterConfigs(mut results), _) = node.controller.ask_here(command, None).await? else {
+    let no_memory_permit = None;
+    let (Answer::IncrementalAlterConfigs(mut results), _) = node.controller.ask_here(command, no_memory_permit).await?
+    else {
         return Err(ErrorCode::UnknownServerError);
     };
     results.pop().ok_or(ErrorCode::UnknownServerError)?.result.map_err(|error| error.code)

@@ -36,7 +36,8 @@ pub(super) fn establish(options: &ServerOptions, settings: &Settings) -> Result<
         tracing::info!(cluster_id, "formatted the empty log directories");
         return Ok(Identity { cluster_id, paths, has_lost_metadata: false });
     }
-    let nothing = || StartError::Configuration("log.dirs is empty".to_owned());
+
+    let no_directories = || StartError::Configuration("log.dirs is empty".to_owned());
     let has_lost_metadata = survey.has_lost_metadata;
     if has_lost_metadata {
         tracing::warn!(
@@ -45,7 +46,7 @@ pub(super) fn establish(options: &ServerOptions, settings: &Settings) -> Result<
              metadata.log.dir or restore the log"
         );
     }
-    Ok(Identity { cluster_id: survey.cluster_id.ok_or_else(nothing)?, paths, has_lost_metadata })
+    Ok(Identity { cluster_id: survey.cluster_id.ok_or_else(no_directories)?, paths, has_lost_metadata })
 }
 
 /// The state of a node's directories before the start.
@@ -60,6 +61,7 @@ pub(super) struct Survey {
 }
 
 /// Reads each directory's cluster id with `look`. Fails if a node cannot start with these directories.
+/// `look` returns `None` for a directory that is not formatted.
 pub(super) fn survey(
     disk: &Disk,
     settings: &Settings,
@@ -77,6 +79,7 @@ pub(super) fn survey(
                 continue;
             }
             Err(error) => {
+                // `take` returns the error if the node can start without this directory, and fails otherwise.
                 survey.failed.push((path.clone(), failures.take(path, error)?));
                 continue;
             }
@@ -123,6 +126,7 @@ impl Survey {
 fn can_fetch_metadata(disk: &Disk, settings: &Settings, paths: &[PathBuf]) -> bool {
     let metadata = Path::new(settings.metadata_log_dir());
     let name = TopicPartition::new(CLUSTER_METADATA, 0).to_string();
+    // Without a static list the quorum is dynamic, and bootstrap servers show that it has other voters.
     let has_other_voters = match settings.quorum_voters().len() {
         0 => !settings.get_list("controller.quorum.bootstrap.servers").is_empty(),
         voters => voters > 1,
@@ -132,11 +136,12 @@ fn can_fetch_metadata(disk: &Disk, settings: &Settings, paths: &[PathBuf]) -> bo
     has_other_voters && !lists_voters && !is_elsewhere
 }
 
-/// Without the metadata log every topic would count as deleted, and its records would be removed. The same applies to a
-/// freshly formatted metadata log that replaces a lost disk.
+/// Fails if the directories have partitions but no metadata log. Every topic would then count as deleted, and its
+/// records would be removed. The same applies to a freshly formatted metadata log that replaces a lost disk.
 fn check_metadata(disk: &Disk, metadata: &Path, paths: &[PathBuf]) -> Result<(), StartError> {
     let log = metadata.join(TopicPartition::new(CLUSTER_METADATA, 0).to_string());
-    // While a voter replaces its log with the leader's snapshot, it has no segment for a moment.
+    // While a voter replaces its log with the leader's snapshot, it has no segment for a moment. So a snapshot counts
+    // too, except for the one at offset 0, which formatting writes.
     let is_snapshot = |name: &str| {
         CheckpointName::parse(name).is_some_and(|file| file.stage == Stage::Complete && file.id.end_offset > 0)
     };
@@ -146,6 +151,7 @@ fn check_metadata(disk: &Disk, metadata: &Path, paths: &[PathBuf]) -> Result<(),
     {
         return Ok(());
     }
+
     match paths.iter().find(|path| LogDirectory::has_partitions_besides(disk, path, &log)) {
         None => Ok(()),
         Some(path) => Err(StartError::Metadata(format!(

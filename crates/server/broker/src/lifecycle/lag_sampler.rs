@@ -47,6 +47,7 @@ type Assignments = BTreeMap<(Key, i32), TimestampMs>;
 pub(super) async fn run(node: Arc<Node>, group: TaskGroup) {
     let assigned = Arc::new(Mutex::new(Assignments::new()));
     loop {
+        // The next sample comes at the full minute, or earlier if it is requested.
         let due = tasks::until_multiple(node.clock.now_ms(), INTERVAL);
         tasks::timeout(due, node.activity.lags.requested.notified()).await;
         // `None` means that blocking work panicked; the next round tries again.
@@ -54,24 +55,27 @@ pub(super) async fn run(node: Arc<Node>, group: TaskGroup) {
     }
 }
 
+/// Takes one sample, and records it in the node's activity. `kept` carries the times of assignments to the next sample.
 async fn sample(node: &Arc<Node>, group: &TaskGroup, kept: &Arc<Mutex<Assignments>>) -> Option<()> {
     let started_ms = node.clock.now_ms();
-    let own = node.clone();
-    let (mut readers, skipped_groups) = group.blocking(move || read_groups(&own)).await.ok()?;
+    let worker = node.clone();
+    let (mut readers, skipped_groups) = group.blocking(move || read_groups(&worker)).await.ok()?;
     add_share_offsets(node, group, &mut readers).await;
 
     let readers = Arc::new(readers);
     let all = readers.clone();
     let partitions = group.blocking(move || partitions_of(&all)).await.ok()?;
+    // The first query to the leaders returns only the bounds of the logs.
     let measured = logs::query(node, group, partitions).await;
 
-    let own = node.clone();
+    let worker = node.clone();
     let all = readers.clone();
     let assigned = kept.clone();
+    // The plan lists the offsets whose oldest unread record is not known yet. The second query searches for those.
     let plan = move || {
         let mut assigned = assigned.lock();
         *assigned = assignments(&all, &assigned, started_ms);
-        own.activity.lags.backlogs.lock().plan(
+        worker.activity.lags.backlogs.lock().plan(
             measured.iter().map(|log| (log.id, log.bounds)),
             offsets(&all),
             started_ms,
@@ -94,7 +98,8 @@ async fn sample(node: &Arc<Node>, group: &TaskGroup, kept: &Arc<Mutex<Assignment
     group.blocking(record).await.ok()
 }
 
-/// Also returns the number of groups beyond [`MAX_POSITIONS`].
+/// Lists the offsets of each group in each topic. Also returns the number of groups that are left out, because the
+/// sample has reached `MAX_POSITIONS`.
 fn read_groups(node: &Node) -> (Vec<Reader>, usize) {
     let image = node.cluster.image();
     let coordinators = &node.broker().groups;
@@ -110,9 +115,12 @@ fn read_groups(node: &Node) -> (Vec<Reader>, usize) {
         if count >= MAX_POSITIONS {
             return (readers, ids.len() - index);
         }
+        // `ledger` is the coordinator's replicated state, and `soft` its in-memory state. A group whose coordinator is
+        // not loaded here is skipped.
         coordinators.look_at(id, partitions, |ledger, soft| {
             let (_, members) = ledger.overview(soft, id)?;
             let mut topics: BTreeMap<Uuid, BTreeMap<i32, Position>> = BTreeMap::new();
+            // The first position of a partition stays, so a committed offset takes precedence over an assignment.
             let mut add = |topic, partition, offset, is_uncommitted| {
                 let position = Position { partition, offset, complete_count: 0, is_uncommitted };
                 topics.entry(topic).or_default().entry(partition).or_insert(position);
@@ -120,20 +128,25 @@ fn read_groups(node: &Node) -> (Vec<Reader>, usize) {
 
             for (topic, partition, committed) in ledger.committed_offsets(soft, id) {
                 if let Some(topic) = image.topic(topic).filter(|_| committed.offset >= 0) {
-                    add(topic.id, partition, Some(committed.offset), false);
+                    let is_uncommitted = false;
+                    add(topic.id, partition, Some(committed.offset), is_uncommitted);
                 }
             }
             for (topic, partition) in ledger.assigned_partitions(soft, id) {
                 if image.topic_by_id(topic).is_some_and(|known| known.partitions.contains_key(&partition)) {
-                    add(topic, partition, Some(0), true);
+                    // Offset 0 stands for the log start.
+                    let is_uncommitted = true;
+                    add(topic, partition, Some(0), is_uncommitted);
                 }
             }
 
+            // A share group's offsets are at the share coordinators. `add_share_offsets` fills them in.
             let share_group = ledger.share_group(id);
             for (topic, numbers) in share_group.iter().flat_map(|group| group.initialized().iter()) {
                 if image.topic_by_id(*topic).is_some() {
                     for partition in numbers.iter() {
-                        add(*topic, *partition, None, false);
+                        let is_uncommitted = false;
+                        add(*topic, *partition, None, is_uncommitted);
                     }
                 }
             }
@@ -149,6 +162,7 @@ fn read_groups(node: &Node) -> (Vec<Reader>, usize) {
     (readers, 0)
 }
 
+/// Fills in the start offsets of the share groups, and removes the partitions that they have not started to read.
 async fn add_share_offsets(node: &Arc<Node>, group: &TaskGroup, readers: &mut Vec<Reader>) {
     let mut keys = Vec::new();
     for reader in readers.iter().filter(|reader| reader.is_share) {
@@ -159,9 +173,12 @@ async fn add_share_offsets(node: &Arc<Node>, group: &TaskGroup, readers: &mut Ve
     if keys.is_empty() {
         return;
     }
+
+    // The results are in the order of the keys.
     let mut results = share_offsets::query(node, group, keys).await.into_iter();
     for reader in readers.iter_mut().filter(|reader| reader.is_share) {
         reader.positions.retain_mut(|position| {
+            // If the coordinator has not responded, the position stays with an unknown offset.
             let Some((start_offset, complete_count)) = results.next().flatten() else { return true };
             position.offset = Some(start_offset);
             position.complete_count = complete_count.max(0);
@@ -172,6 +189,7 @@ async fn add_share_offsets(node: &Arc<Node>, group: &TaskGroup, readers: &mut Ve
     readers.retain(|reader| !reader.positions.is_empty());
 }
 
+/// The known offsets of all readers, each with its partition.
 fn offsets(readers: &[Reader]) -> impl Iterator<Item = (PartitionId, Offset)> {
     readers.iter().flat_map(|reader| {
         reader.positions.iter().filter_map(move |position| Some(((reader.key.1, position.partition), position.offset?)))
@@ -185,8 +203,10 @@ fn partitions_of(readers: &[Reader]) -> Vec<(PartitionId, Vec<Offset>)> {
     partitions.into_iter().map(|id| (id, Vec::new())).collect()
 }
 
+/// The partitions that are assigned and have no committed offset. Those of the `earlier` sample keep their time.
 fn assignments(readers: &[Reader], earlier: &Assignments, now_ms: TimestampMs) -> Assignments {
-    // The last sample may be an interval old, and its coordinator may have had the assignment for as long.
+    // A new assignment can be two intervals old: the last sample may be an interval old, and its coordinator may have
+    // had the assignment for as long.
     let new_ms = now_ms - 2 * INTERVAL.as_millis() as TimestampMs;
     let uncommitted = readers.iter().flat_map(|reader| {
         reader
@@ -217,6 +237,7 @@ fn sum(reader: &Reader, backlogs: &Backlogs, assignments: &Assignments) -> Progr
 
         let offset = if position.is_uncommitted { backlog.offsets.start } else { offset };
         let finished = offset.saturating_add(position.complete_count.into());
+        // Records before the oldest unread one, such as those that retention has deleted, are no lag.
         let lag = backlog.offsets.end.saturating_sub(finished.max(backlog.offsets.start)).max(0);
 
         sum.partitions += 1;
@@ -227,6 +248,8 @@ fn sum(reader: &Reader, backlogs: &Backlogs, assignments: &Assignments) -> Progr
             sum.age_ms = sum.age_ms.max(backlog.age_ms.unwrap_or(0));
             sum.lacks_an_age |= backlog.age_ms.is_none();
 
+            // The backlog is certain if the group has a committed offset, or if the log has grown since the assignment.
+            // An unknown age counts as long.
             let assigned_ms =
                 position.is_uncommitted.then(|| assignments.get(&(reader.key.clone(), position.partition)));
             if assigned_ms.flatten().is_none_or(|since_ms| backlog.appended_ms >= *since_ms) {
@@ -235,6 +258,7 @@ fn sum(reader: &Reader, backlogs: &Backlogs, assignments: &Assignments) -> Progr
         }
     }
 
+    // Otherwise the consumer may have started at the log's end, and only looks behind because it has committed nothing.
     sum.predates_assignment = sum.age_ms >= GroupLag::BEHIND_MS && certain_age_ms < GroupLag::BEHIND_MS;
     sum
 }

@@ -16,31 +16,39 @@ pub(crate) fn forget_producers(node: &Node) {
     forget_silent(&node.memory.logs, || node.all_partitions());
 }
 
-/// A follower may become the leader, and should then know every producer that the old leader knew. So followers
+/// Expires the producers that have been silent for `SILENT_MS`, in the topics that are short of memory for producer
+/// state. A follower may become the leader, and should then know every producer that the old leader knew. So followers
 /// expire producers early only if their topic would otherwise reject new ones on this broker.
 pub fn forget_silent(memory: &LogAccounts, partitions: impl Fn() -> Vec<Arc<Partition>>) {
     if memory.has_ample_producer_memory() {
         return;
     }
-    let expire = |mut partitions: Vec<Arc<Partition>>, from: ProducerPressure| {
+
+    // The pressure says how close a topic is to its own limit. It is `High` above three quarters, and `Full` at the
+    // limit.
+    let expire = |mut partitions: Vec<Arc<Partition>>, min_pressure: ProducerPressure| {
         // Chosen first, so that all partitions of a topic expire and it does not stay just below its limit.
-        partitions.retain(|partition| partition.log().options().memory.producer_pressure() >= from);
+        partitions.retain(|partition| partition.log().options().memory.producer_pressure() >= min_pressure);
         for partition in partitions.iter() {
             partition.log().expire_producers_after(SILENT_MS);
         }
     };
+
     let (leaders, followers) = partitions().into_iter().partition(|partition| partition.is_leader());
+    // If the memory is low although each topic is well below its limit, all leaders expire their producers.
     let is_short = memory.is_short_of_producer_memory();
     expire(leaders, if is_short { ProducerPressure::Normal } else { ProducerPressure::High });
     expire(followers, ProducerPressure::Full);
 }
 
 /// Keeps indexes and tail caches within their limit. Waits for the disk.
+/// A tail cache holds the latest records of a log in memory.
 pub(crate) fn shrink_indexes(node: &Node) {
     let memory = &node.memory.logs;
     let limit = memory.indexes().limit();
     let is_over = || memory.indexes().is_over_limit();
 
+    // First the entries of the largest indexes move to their files, down to half of what the tail caches leave.
     if is_over() {
         shrink_largest(node, limit.saturating_sub(memory.tail_bytes()) / 2, Log::evict_index);
     }
@@ -49,7 +57,7 @@ pub(crate) fn shrink_indexes(node: &Node) {
             partition.log().release_tail();
         }
     }
-    // Only a roll frees the list of aborted transactions.
+    // Only a roll frees the list of aborted transactions, which counts as part of the index.
     if memory.index_bytes() > limit {
         shrink_largest(node, limit / 4 * 3, Log::roll);
     }
@@ -63,6 +71,7 @@ fn shrink_largest(node: &Node, target: usize, shrink: fn(&Log) -> Result<(), Sto
     for partition in
         partitions.iter().take_while(|partition| memory.index_bytes() > target && partition.log().index_bytes() > 0)
     {
+        // A log that is gone or cannot be written at the moment is skipped without an error.
         match shrink(partition.log()) {
             Ok(())
             | Err(

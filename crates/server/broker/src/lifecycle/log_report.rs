@@ -13,15 +13,19 @@ pub(crate) fn report(node: &Node) -> Option<LogReport> {
     // The image comes first, so that the list is at least as new.
     let image = node.cluster.image();
     let mut report = LogReport::default();
+    // `inherited` describes the logs as this process found them at its start. A replica is *unconfirmed* if it is
+    // electable only because of what an earlier process held, so it is no more complete than those logs.
     let (inherited, replicas) = node.directories.log_reports.leaderless()?;
 
     // The checks of the files cannot find every loss. So for one session timeout the election waits for the other
     // replicas, which are probably starting too.
     let session = tasks::millis(node.settings.get_int("broker.session.timeout.ms"));
-    let unconfirmed = match inherited.completeness {
+    let inherited_completeness = match inherited.completeness {
         Completeness::Intact if node.clock.monotonic() < inherited.registered_at + session => Completeness::JustStarted,
         completeness => completeness,
     };
+    // The covered brokers are fenced ones whose committed records this broker has fsynced, so an election need not wait
+    // for them.
     report.covered = node.directories.log_reports.covered().unwrap_or_default();
     report.has_rebooted = inherited.has_rebooted;
 
@@ -29,7 +33,7 @@ pub(crate) fn report(node: &Node) -> Option<LogReport> {
         let registration = image.topic_by_id(key.0).and_then(|topic| topic.partitions.get(&key.1));
         let is_confirmed =
             !is_unconfirmed && registration.is_some_and(|registration| is_electable(registration, node.id));
-        let completeness = if is_confirmed { Completeness::Complete } else { unconfirmed };
+        let completeness = if is_confirmed { Completeness::Complete } else { inherited_completeness };
         report.logs.extend(describe(node, &image, key, completeness).map(|log| (key, log)));
         report.incomplete.extend(remains(node, &image, key).map(|remains| (key, remains.missing())));
         report.deletions.extend(deleted_epoch(node, key).map(|epoch| (key, epoch)));
@@ -38,11 +42,12 @@ pub(crate) fn report(node: &Node) -> Option<LogReport> {
     Some(report)
 }
 
-/// What is left of an incomplete log that the controller may elect as it is.
+/// What is left of an incomplete log, one that lacks segments, if the controller may elect it as it is.
 fn remains(node: &Node, image: &ClusterImage, (topic_id, number): Key) -> Option<Remains> {
     let topic = image.topic_by_id(topic_id)?;
     let registration = topic.partitions.get(&number)?;
-    // The publisher recognises its election by the end of this state, so it must have seen it.
+    // This node's publisher recognises the election by the end of the directory assignment LOST, so it must have seen
+    // that.
     if registration.directory_of(node.id) != Some(Uuid::DIRECTORY_LOST) {
         return None;
     }
@@ -52,12 +57,14 @@ fn remains(node: &Node, image: &ClusterImage, (topic_id, number): Key) -> Option
     }
 }
 
+/// The highest leader epoch that DeleteRecords has deleted, if the log still starts where that request moved its start.
 fn deleted_epoch(node: &Node, (topic_id, number): Key) -> Option<LeaderEpoch> {
     let start = node.broker().partitions.topic_by_id(topic_id)?.partition(number)?.explained_log_start();
     start.deletion.filter(|deletion| deletion.offset == start.offset).map(|deletion| deletion.epoch)
 }
 
-/// `None` if the replica's role has changed since the image.
+/// Describes this broker's log of a partition without a leader. `None` if the replica's role has changed since the
+/// image.
 fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completeness) -> Option<ReportedLog> {
     let topic = image.topic_by_id(key.0)?;
     let number = key.1;
@@ -84,10 +91,12 @@ fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completen
         };
 
     let directories = &node.directories;
+    // Without an open replica, the log is incomplete, unreadable or absent.
     let Some(replica) = node.broker().partitions.topic_by_id(topic.id).and_then(|topic| topic.partition(number)) else {
         if let Some(end) = directories.incomplete_end(&topic.name, number) {
             return Some(incomplete(end));
         }
+        // Records may exist in a corrupt log, in an old log that was set aside, or in a failed directory.
         let may_exist = directories.is_damaged(&topic.name, number)
             || directories.replaced.may_exceed(&topic.name, number, 0)
             || directories.iter().any(|directory| directory.is_offline());
@@ -98,6 +107,7 @@ fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completen
         return Some(without_log(Completeness::Unreadable));
     }
     if let Some(remains) = directories.remains_of_open(&replica, registration, node.id) {
+        // The end offset is final only once the replica has stopped following in this leader epoch.
         return (replica.current_leader() == (NO_NODE, leader_epoch)).then(|| incomplete(remains.end));
     }
 
@@ -110,15 +120,19 @@ fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completen
         return Some(incomplete(end));
     }
 
+    // The replica is being fetched again, and the old log that it replaces may reach further.
     let is_partial = directories.replaced.may_exceed(&topic.name, number, position.fetch_offset);
     // A log with a hole must lose against a whole one that is as long.
     let completeness = if replica.is_damaged() { Completeness::Doubtful } else { completeness };
-    // The start matters only if the epoch has no committed record, and looking it up can read a file.
+    // The start of the last epoch matters only if that epoch has no committed record, and looking it up can read a
+    // file. It is -1 if it is not reported.
     let last_epoch_start = match replica.high_watermark() < position.fetch_offset {
         true => replica.log().epoch_starts().ok()?.last().map_or(-1, |epoch| epoch.start_offset),
         false => -1,
     };
 
+    // The role is checked last, so that the offsets are known to be from this leader epoch. `plausible_epoch` guards
+    // against a corrupt epoch in the last batch, which would win against longer logs.
     (replica.current_leader() == (NO_NODE, leader_epoch)).then_some(ReportedLog {
         leader_epoch,
         last_epoch: replica.plausible_epoch(position.last_fetched_epoch, leader_epoch).ok()?,

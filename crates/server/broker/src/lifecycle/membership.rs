@@ -33,6 +33,7 @@ const SHUTDOWN_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRIABLE: [ErrorCode; 3] = [ErrorCode::RequestTimedOut, ErrorCode::KafkaStorageError, ErrorCode::NotController];
 
 /// Registers this controller's listeners and features (KIP-919).
+/// Returns when this node's metadata has the registration.
 pub(super) async fn register_controller(node: &Node) -> Result<(), String> {
     let endpoints = controller_endpoints(&node.settings);
     let endpoints = endpoints.iter().map(|endpoint| Endpoint {
@@ -45,6 +46,7 @@ pub(super) async fn register_controller(node: &Node) -> Result<(), String> {
         controller_id: node.id,
         incarnation_id: node.incarnation_id,
         endpoints: endpoints.collect(),
+        // Private features tell the other nodes what this one can do beyond Apache Kafka.
         features: node
             .cluster
             .supported_features()
@@ -54,6 +56,7 @@ pub(super) async fn register_controller(node: &Node) -> Result<(), String> {
             .chain(security_features(node))
             .collect(),
     });
+
     let mut backoff = Backoff::constant(RETRY_INTERVAL);
     loop {
         match submit(node, &command).await? {
@@ -66,6 +69,7 @@ pub(super) async fn register_controller(node: &Node) -> Result<(), String> {
             _ => tasks::sleep(backoff.next_delay(node.random.next_u64())).await,
         }
     }
+
     let is_own = |image: &ClusterImage| {
         image.controllers().get(&node.id).is_some_and(|controller| controller.incarnation_id == node.incarnation_id)
     };
@@ -94,10 +98,14 @@ pub(super) fn registration(
         port,
         security_protocol: listener.security_protocol.code(),
     });
+    // Private features tell the other nodes what this one does beyond Apache Kafka: it reports problems such as a hung
+    // disk, applies ACLs for groups, or validates schema ids.
     let fitness = node.fitness.is_enabled().then(metadata::controller::FitnessReports::feature);
     let groups = node.authorization.groups_claim.is_some().then(broker_state::authorization::groups::feature);
     let validates = node.broker().schemas.has_registry().then(|| private_features::range(schemas::FEATURE));
     let private = [LogReport::feature(), balancer_feature()].into_iter().chain(fitness).chain(groups).chain(validates);
+
+    let offline = false;
     RegisterBroker {
         broker_id: node.id,
         cluster_id: node.cluster_id.clone(),
@@ -105,8 +113,9 @@ pub(super) fn registration(
         endpoints: endpoints.collect(),
         features: node.cluster.supported_features().cloned().chain(private).chain(security_features(node)).collect(),
         rack: node.settings.get_optional_str("broker.rack").map(Into::into),
-        log_dirs: node.directories.ids_where(false),
+        log_dirs: node.directories.ids_where(offline),
         previous_broker_epoch: if lacks_replicas(node) { -1 } else { previous_broker_epoch },
+        // The controller fills this in.
         next_offset: 0,
     }
 }
@@ -115,7 +124,11 @@ pub(super) fn registration(
 /// unclean registration ends that, so that the replica can be fetched again.
 fn lacks_replicas(node: &Node) -> bool {
     let image = node.cluster.image();
-    let online = node.directories.ids_where(false);
+    // A replica is lacking if its directory is gone, if its log lacks segments, or if its log was set aside and is
+    // being fetched again. The last two count only if there is another replica to fetch from.
+    let offline = false;
+    let online = node.directories.ids_where(offline);
+    // A reserved id, such as UNASSIGNED, names no particular directory.
     let is_gone = |id: Uuid| id == Uuid::DIRECTORY_LOST || !id.is_reserved() && !online.contains(&id);
     let mut partitions = image.topics().flat_map(|topic| topic.partitions.values());
     let mut incomplete = node.directories.incomplete().filter_map(|name| image.partition(&name.topic, name.partition));
@@ -127,6 +140,7 @@ fn lacks_replicas(node: &Node) -> bool {
 }
 
 /// Registers the broker, and stores its epoch.
+/// The *predecessor* is the previous process that was registered with this broker's id.
 pub(super) async fn register_broker(node: &Node, registration: &RegisterBroker) -> Result<(), String> {
     let mut duplicate_until = None;
     let mut controller = node.kraft.active().get();
@@ -138,8 +152,10 @@ pub(super) async fn register_broker(node: &Node, registration: &RegisterBroker) 
         let known = node.cluster.image().broker(node.id).cloned();
         predecessor = known.filter(|broker| broker.incarnation_id != node.incarnation_id).or(predecessor);
         let known_epoch = predecessor.as_ref().map_or(-1, |broker| broker.epoch);
+        // If replicas are missing, the predecessor's files prove nothing, and the logs count as doubtful.
         let trusted = predecessor.as_deref().filter(|_| !lacks_replicas(node));
         let inherited = run_record::inherited(node, registration, trusted);
+        // Intact logs have all records although the predecessor did not shut down cleanly.
         let command = match inherited.completeness {
             Completeness::Intact => Command::ReplaceIntactBroker(registration.clone(), known_epoch),
             _ => Command::ReplaceBroker(registration.clone(), known_epoch),
@@ -151,15 +167,18 @@ pub(super) async fn register_broker(node: &Node, registration: &RegisterBroker) 
             Answer::RegisterBroker(Ok(epoch)) => {
                 let replaced = predecessor.as_ref().map(|broker| broker.incarnation_id);
                 let was_clean = registration.previous_broker_epoch == known_epoch;
+                // After a crash, the record of the topics' users and the history of changes may lack their last
+                // entries.
                 node.activity.topic_users.check_predecessor(replaced, was_clean, &node.cluster, node.clock.now_ms());
                 node.activity.changes.follows_crash.store(replaced.is_some() && !was_clean, Ordering::Relaxed);
+                // An election of the best log needs to know how complete the logs were at this start.
                 node.directories.log_reports.set_inherited(inherited);
                 node.cluster.set_broker_epoch(epoch);
                 return Ok(());
             }
             // An earlier process of this broker holds the id until its session expires.
             Answer::RegisterBroker(Err(refusal)) if refusal.code == ErrorCode::DuplicateBrokerRegistration => {
-                // A new active controller grants that process a new session.
+                // A new active controller grants that process a new session, so the wait starts again.
                 if std::mem::replace(&mut controller, node.kraft.active().get()) != controller {
                     duplicate_until = None;
                 }
@@ -170,6 +189,7 @@ pub(super) async fn register_broker(node: &Node, registration: &RegisterBroker) 
                     );
                     tasks::now() + 2 * tasks::millis(node.settings.get_int("broker.session.timeout.ms"))
                 });
+                // A process that outlasts two session timeouts is alive.
                 if tasks::now() >= until {
                     return Err(explain(node, &refusal));
                 }
@@ -195,11 +215,13 @@ async fn submit(node: &Node, command: &Command) -> Result<Answer, String> {
     }
 }
 
+/// Whether the rejection may be transient, so that the registration should be tried again.
 fn may_pass(node: &Node, refusal: &Refusal) -> bool {
     // With its own controller's disk full, a node reports that instead of waiting silently.
     RETRIABLE.contains(&refusal.code) && !(refusal.code == ErrorCode::KafkaStorageError && node.kraft.is_active_here())
 }
 
+/// The error message for a rejected registration, with a remedy where one is known.
 fn explain(node: &Node, refusal: &Refusal) -> String {
     let remedy = match refusal.code {
         ErrorCode::DuplicateBrokerRegistration => {
@@ -222,12 +244,14 @@ pub(super) async fn send_heartbeats(node: Arc<Node>, registration: RegisterBroke
     let interval = tasks::millis(node.settings.get_int("broker.heartbeat.interval.ms").max(1));
     let timeout = tasks::millis(node.settings.get_int("broker.session.timeout.ms") / 2).max(interval);
     node.cluster.wait_for(|image| is_registered(&node, image)).await;
+    // The raiser holds the condition that reports failing heartbeats, until one succeeds.
     let raiser = node.conditions.raiser();
     loop {
         register_directories(&node, &registration, timeout).await;
         let offset = node.cluster.published_offset();
         let controller = node.kraft.active().get();
-        let pause = match heartbeat(&node, false, timeout).await.inspect(|_| raiser.clear()) {
+        let want_shut_down = false;
+        let pause = match heartbeat(&node, want_shut_down, timeout).await.inspect(|_| raiser.clear()) {
             Ok(reply) if !reply.is_fenced => interval,
             Ok(_) => RETRY_INTERVAL.min(interval),
             Err(code) => match recover(&node, code, &raiser).await {
@@ -235,11 +259,16 @@ pub(super) async fn send_heartbeats(node: Arc<Node>, registration: RegisterBroke
                 Err(reason) => return node.fail(reason),
             },
         };
-        // A broker that shuts down waits until the others report that they have seen its partitions move.
+
+        // New metadata causes a heartbeat at once in two cases. A broker that shuts down waits until the others report
+        // that they have seen its partitions move. And a fenced broker is unfenced only after it has reported its
+        // progress.
         let is_awaited = |image: &ClusterImage| {
             let is_leaving = image.brokers().values().any(|broker| broker.in_controlled_shutdown && !broker.fenced);
             node.cluster.published_offset() > offset && (is_leaving || !image.is_active(node.id))
         };
+        // The pause also ends when a replica has lost its leader, so that the election gets its log report, and when
+        // another controller becomes active.
         tokio::select! {
             biased;
             () = tasks::sleep(pause) => {}
@@ -270,8 +299,9 @@ fn is_registered(node: &Node, image: &ClusterImage) -> bool {
 
 /// Reacts to a failed heartbeat. An error means that the broker must stop.
 async fn recover(node: &Node, code: ErrorCode, raiser: &Raiser) -> Result<(), String> {
-    let successor = node.cluster.image().broker(node.id).map(|broker| broker.incarnation_id != node.incarnation_id);
-    match (code, successor) {
+    // Whether another process holds this broker's id; `None` if the id is not registered at all.
+    let is_replaced = node.cluster.image().broker(node.id).map(|broker| broker.incarnation_id != node.incarnation_id);
+    match (code, is_replaced) {
         (ErrorCode::StaleBrokerEpoch, Some(true)) => Err(format!(
             "another process has registered with node.id {}: give each node its own node.id and its own directories",
             node.id
@@ -296,7 +326,8 @@ pub(super) async fn controlled_shutdown(node: &Node) {
         tasks::now() + tasks::millis(node.settings.get_int("broker.session.timeout.ms")) + SHUTDOWN_HEARTBEAT_TIMEOUT;
     let mut backoff = Backoff::new(Duration::from_millis(1), RETRY_INTERVAL);
     let code = loop {
-        match heartbeat(node, true, SHUTDOWN_HEARTBEAT_TIMEOUT).await {
+        let want_shut_down = true;
+        match heartbeat(node, want_shut_down, SHUTDOWN_HEARTBEAT_TIMEOUT).await {
             Ok(reply) if reply.should_shut_down => return,
             Ok(_) if tasks::now() < deadline => tasks::sleep(backoff.next_delay(node.random.next_u64())).await,
             Ok(_) => break ErrorCode::RequestTimedOut,
@@ -306,22 +337,28 @@ pub(super) async fn controlled_shutdown(node: &Node) {
     tracing::info!(%code, "controlled shutdown failed; the broker session will time out");
 }
 
+/// Sends one heartbeat, with a report of the logs that have no leader. If the broker is unfenced, that renews its lease
+/// for taking writes.
 async fn heartbeat(node: &Node, want_shut_down: bool, timeout: Duration) -> Result<HeartbeatReply, ErrorCode> {
     let has_cordons = node.cluster.image().metadata_version().has_cordoned_directories();
+    let offline = true;
     let heartbeat = BrokerHeartbeat {
         broker_id: node.id,
         broker_epoch: node.cluster.broker_epoch(),
         current_metadata_offset: node.cluster.published_offset(),
         want_fence: false,
         want_shut_down,
-        offline_log_dirs: node.directories.ids_where(true),
+        offline_log_dirs: node.directories.ids_where(offline),
         // An older version of the request has no such field.
         cordoned_log_dirs: node.directories.cordoned().filter(|_| has_cordons),
+        // The controller fills this in.
         next_offset: 0,
     };
     let report = if want_shut_down { None } else { log_report::report(node) };
+
     let setting = |key: &str| tasks::millis(node.settings.get_int(key));
     let session = setting("broker.session.timeout.ms").max(2 * setting("broker.heartbeat.interval.ms"));
+    // The lease counts from before the request, so that it ends no later than the session at the controller.
     let session_end = node.clock.monotonic() + session;
     match node.controller.ask_within(timeout, Command::heartbeat(heartbeat, report)).await? {
         Answer::BrokerHeartbeat(Ok(reply)) if !reply.is_fenced => {

@@ -41,14 +41,17 @@ pub(super) fn open(options: &ServerOptions, settings: &Settings, identity: &Iden
         let opened = LogDirectory::open(disk, path, &identity.cluster_id, settings.node_id(), clock.clone());
         all.push(Arc::new(match opened {
             Ok(directory) => directory,
+            // `take` fails if the node cannot start without this directory.
             Err(error) => LogDirectory::offline(disk, path, clock, &failures.take(path, error)?),
         }));
     }
+
     let is_topic_path =
         |path: &Path| settings.is_broker() && settings.log_dirs().iter().any(|dir| Path::new(dir) == path);
     let for_topics: Vec<_> = all.iter().filter(|directory| is_topic_path(directory.path())).cloned().collect();
     // Rejects a copy of a directory before recovery sets its logs aside as duplicates.
     storage::LogDirectories::new(for_topics.clone())?;
+
     let metadata_options = Arc::new(metadata_log_options(settings));
     let mut found = load(&all, settings, &metadata_options, &mut failures)?;
     let damaged = damaged_logs(&found, &for_topics)?;
@@ -59,6 +62,7 @@ pub(super) fn open(options: &ServerOptions, settings: &Settings, identity: &Iden
         .find(|directory| directory.path() == metadata_path)
         .cloned()
         .ok_or_else(|| StartError::Configuration("metadata.log.dir is not among the log directories".to_owned()))?;
+    // An interrupted move can leave a partition in two directories. One log is used, and the other is set aside.
     let resolve =
         |found: &mut Found| resolve_duplicates(found).map_err(|error| StartError::Metadata(error.to_string()));
     resolve(&mut found)?;
@@ -66,10 +70,11 @@ pub(super) fn open(options: &ServerOptions, settings: &Settings, identity: &Iden
 
     // Only the directories of topics count: Apache Kafka writes no marker into a separate metadata directory.
     found.retain(|(directory, _)| is_topic_path(directory.path()));
+    // The marker of a clean shutdown has the broker epoch at that time.
     let marks: Vec<Option<i64>> = found.iter().map(|(_, loaded)| loaded.clean_broker_epoch).collect();
     let clean_broker_epoch = common_epoch(&marks, for_topics.len());
 
-    // A log that gets its id back can turn out to be the duplicate of one without records.
+    // Logs without a topic id get theirs back. Such a log can then turn out to be the duplicate of one without records.
     if topic_ids::restore(&mut found, &metadata_directory, &metadata_log, settings.node_id())? {
         resolve(&mut found)?;
     }
@@ -135,13 +140,18 @@ fn load(
     let threads = settings.get_int(key!("num.recovery.threads.per.data.dir")).max(1) as usize;
     let online: Vec<_> = all.iter().filter(|directory| directory.failure().is_none()).cloned().collect();
     let mut found = Vec::with_capacity(online.len());
+
+    // The copies are the records that a truncation has saved instead of deleting them.
     for directory in online.iter() {
         directory.limit_copies(settings.get_long(key!("vltava.log.truncated.max.bytes")) as u64);
     }
-    // Also without a store: a start with a missing URL must not move the log start offsets past the remote records.
+
+    // The load keeps log start offsets that precede the first local segment. That applies also without a store: a start
+    // with a missing URL must not move the log start offsets past the remote records.
     for directory in online.iter() {
         directory.expect_tiered_logs();
     }
+
     for (directory, loaded) in online.iter().zip(load_all(&online, &options_of, threads)) {
         match loaded {
             Ok(loaded) => {
@@ -154,8 +164,8 @@ fn load(
     Ok(found)
 }
 
-/// Returns the broker epoch in which all directories were closed. There is none if a directory is unreadable or was
-/// missing at the last shutdown, because it may lack records.
+/// Returns the broker epoch in which all directories were closed, or -1. There is none if a directory is unreadable or
+/// was missing at the last shutdown, because it may lack records.
 fn common_epoch(marks: &[Option<i64>], directories: usize) -> i64 {
     let first = marks.first().copied().flatten().unwrap_or(-1);
     let is_common = marks.len() == directories && marks.iter().all(|mark| *mark == Some(first));

@@ -29,8 +29,9 @@ pub(super) async fn open_listeners(settings: &Settings, memory: &Memory) -> Resu
     Ok(listeners)
 }
 
-/// `0.0.0.0` covers IPv6 too, unless an IPv6 listener has the same port.
+/// The host that a listener binds. `0.0.0.0` covers IPv6 too, unless an IPv6 listener has the same port.
 fn host_to_bind<'a>(settings: &Settings, host: &'a str, port: u16) -> &'a str {
+    // With port 0, each listener gets a port of its own.
     let is_shared = port != 0
         && settings.listeners().all.iter().any(|listener| listener.port == port && listener.host.contains(':'));
     if is_shared && host == "0.0.0.0" { Port::IPV4_ONLY } else { host }
@@ -69,6 +70,7 @@ pub(super) fn ending_certificates(listener_security: &[Arc<ListenerSecurity>], n
         .collect()
 }
 
+/// The limits of a listener's connections, from the settings and the node's memory budgets.
 fn limits(settings: &Settings, memory: &Memory) -> Limits {
     let count = |name: &str| usize::try_from(settings.get_int(name)).unwrap_or(0).max(1);
     let buffer = |name: &str| usize::try_from(settings.get_int(name)).ok().filter(|&bytes| bytes > 0);
@@ -82,9 +84,11 @@ fn limits(settings: &Settings, memory: &Memory) -> Limits {
         },
         pipeline: count(key!("vltava.connection.pipeline")),
         outbox_bytes: count(key!("vltava.connection.answer.bytes")),
+        // A negative value turns the idle timeout off.
         idle: u64::try_from(idle).ok().map(Duration::from_millis),
         backlog: settings.get_int(key!("socket.listen.backlog.size")).max(1) as u32,
-        // The kernel tunes its buffers automatically, and Kafka's default of 100 KiB would limit that.
+        // The kernel tunes its buffers automatically, and Kafka's default of 100 KiB would limit that. So only an
+        // explicit size applies.
         send_buffer: settings
             .explicit(key!("socket.send.buffer.bytes"))
             .and_then(|_| buffer(key!("socket.send.buffer.bytes"))),
@@ -137,6 +141,7 @@ pub(super) async fn try_listeners(
             }
             opened => opened?,
         };
+        // The address shows the configured port, also if another one was bound in its place.
         let mut address = listener.address();
         if *port != 0 {
             address.set_port(*port);

@@ -12,6 +12,7 @@ use super::StartError;
 use super::identity::Identity;
 
 /// Checks the owner of every directory and the metadata log. Returns the bootstrap records.
+/// Those are the records with which formatting has set up a new cluster's metadata.
 pub(super) fn check(disk: &Disk, settings: &Settings, identity: &Identity) -> Result<Bootstrap, StartError> {
     for path in &identity.paths {
         // The node may start without a failed directory.
@@ -23,7 +24,7 @@ pub(super) fn check(disk: &Disk, settings: &Settings, identity: &Identity) -> Re
     }
     let metadata = Path::new(settings.metadata_log_dir());
     kraft::inspect(disk, metadata).map_err(|reason| match LogDirectory::inspect(disk, metadata, settings.node_id()) {
-        // Another process was writing the files.
+        // Another process was writing the files, so its lock is the real cause.
         Err(error @ DirectoryError::Locked(_)) => error.into(),
         _ => StartError::Metadata(reason),
     })

@@ -56,6 +56,7 @@ pub enum DirectoryPreview {
 pub async fn preview(options: &ServerOptions) -> Result<Preview, StartError> {
     let mut in_use = Vec::new();
     let preview = preview_beside(options, &mut in_use).await;
+    // A port or a directory that another process holds would fail the start first.
     in_use.into_iter().next().map_or(preview, Err)
 }
 
@@ -64,6 +65,7 @@ pub async fn preview(options: &ServerOptions) -> Result<Preview, StartError> {
 pub async fn preview_beside(options: &ServerOptions, in_use: &mut Vec<StartError>) -> Result<Preview, StartError> {
     let settings = &options.settings;
     let disk = &options.disk;
+    // This rejects a configuration that needs an unsupported feature.
     check_served(settings)?;
     let listener_security = listener_security(&Arc::new(settings.clone()), disk)?;
     let opened = try_listeners(settings, in_use).await?;
@@ -79,7 +81,9 @@ pub async fn preview_beside(options: &ServerOptions, in_use: &mut Vec<StartError
     };
 
     let survey = survey_beside(options, in_use)?;
+    // Only the error matters here: it names a directory that the operator must format.
     survey.would_be_formatted(options.formats_itself)?;
+    // The metadata log may store values that override those of the configuration file.
     let (_, stored) =
         kraft::inspect_configs(disk, Path::new(settings.metadata_log_dir())).map_err(StartError::Metadata)?;
     warnings.extend(LiveConfig::of(&stored, settings.node_id()).layers(settings).overridden_keys());
@@ -112,6 +116,7 @@ pub async fn preview_beside(options: &ServerOptions, in_use: &mut Vec<StartError
     })
 }
 
+/// Inspects the directories. One that another process has locked is added to `in_use`, and only its cluster id is read.
 fn survey_beside(options: &ServerOptions, in_use: &mut Vec<StartError>) -> Result<Survey, StartError> {
     let settings = &options.settings;
     let disk = &options.disk;

@@ -59,6 +59,7 @@ impl Process {
     ) -> Result<Option<Process>, StartError> {
         let Assembled { node, driver, publisher, background, isr_changes, clean_broker_epoch } = assembled;
         let spawned = |result: std::io::Result<_>| result.map_err(|error| StartError::Metadata(error.to_string()));
+        // The driver runs the quorum, and the publisher applies the committed metadata to this node.
         let loops = [spawned(driver.spawn())?, spawned(publisher.spawn())?];
 
         background::start_services(&node, &background, isr_changes);
@@ -87,25 +88,34 @@ impl Process {
         joined.transpose().map(|_| None)
     }
 
+    /// Waits for the metadata, and registers this node in each of its roles. A broker is unfenced when this returns.
     async fn join(&self, addresses: &[(String, SocketAddr)]) -> Result<(), String> {
         let node = &self.node;
-        // A node that has not read the metadata log yet would hold its registration while it catches up.
+        // The node waits for the first metadata record, because it would otherwise hold its registration while it
+        // catches up.
         node.cluster.reached(0).await;
         voter_list::check(node).await?;
         if node.settings.is_controller() {
             membership::register_controller(node).await?;
         }
 
+        // `vltava-boot` lets the next start distinguish corruption from a torn write. A broker writes it in
+        // `keep_recorded`. Blocking work fails only if it panics, and the start continues then.
         if node.broker.is_none() {
             let worker = node.clone();
             let _ = self.background.blocking(move || run_record::record_boot(&worker)).await;
         }
         if node.broker.is_some() {
+            // The record of the topics' users must name this process before it registers, or the next start distrusts
+            // it.
             let worker = node.clone();
             let _ =
                 self.background.blocking(move || worker.activity.topic_users.begin_run(worker.incarnation_id)).await;
+
             let registration = membership::registration(node, addresses, self.clean_broker_epoch);
             membership::register_broker(node, &registration).await?;
+
+            // This keeps `vltava-run` current, from which the next process learns how complete its logs are.
             self.background.spawn(run_record::keep_recorded(node.clone(), self.background.clone()));
             self.heartbeats.spawn(membership::send_heartbeats(node.clone(), registration));
             let epoch = node.cluster.broker_epoch();
@@ -118,6 +128,7 @@ impl Process {
             let _ = self.background.blocking(move || crate::survey::measure_disks(&worker)).await;
         }
 
+        // This makes sure that a crash of this process leaves a gap in the history of administrative changes.
         history::prepare(node, &self.background).await;
         Ok(())
     }
@@ -135,15 +146,19 @@ impl Process {
             let _ = ended.await;
         }
         listeners.close(Role::Controller).await;
+
         // A broker that never registered has changed no log, so its last clean shutdown still counts.
         let epoch =
             Some(self.node.cluster.broker_epoch()).filter(|&epoch| epoch >= 0).unwrap_or(self.clean_broker_epoch);
         let reports = &self.node.directories.log_reports;
+        // With -1, the next start counts as unclean. That is necessary while a replica is electable although it may
+        // have lost records, or may be a restored disk snapshot.
         let epoch = if reports.has_doubtful_replica() || reports.has_unverified_replica() { -1 } else { epoch };
         let node = self.node;
         tasks::blocking(move || close_logs(&node, epoch)).await.unwrap_or_else(|error| Err(error.to_string()))
     }
 
+    /// Flushes what the broker has pending, gives up its leaderships, and closes its listeners.
     async fn stop_broker(&self, broker: &Broker, listeners: &mut dyn Listeners) {
         let node = &*self.node;
         let has_successors =
@@ -155,14 +170,18 @@ impl Process {
 
         history::flush(node).await;
         broker.moves.stop().await;
+        // The WAL is the diskless topics' log in the object store. The flush brings the bucket up to date.
         if let Some(wal) = broker.wal.as_ref().filter(|_| node.cluster.image().is_active(node.id)) {
             wal.flush().await;
         }
 
+        // Only a broker that has registered has anything to tell the controller.
         if node.cluster.broker_epoch() >= 0 {
+            // The controller should know the log directory of every replica after a clean shutdown.
             tasks::timeout(HANDOVER_TIMEOUT, moves::report_now(&broker.moves)).await;
             self.heartbeats.stop().await;
             match has_successors {
+                // No leadership can move, but the fencing lets the next process register at once.
                 false => membership::controlled_shutdown(node).await,
                 true if node.settings.get_bool("controlled.shutdown.enable") => hand_over(node, broker).await,
                 true => {}
@@ -170,6 +189,7 @@ impl Process {
         }
 
         listeners.close(Role::Broker).await;
+        // The other brokers learn when each topic was last used here.
         usage_handover::send(node).await;
     }
 
@@ -183,18 +203,23 @@ impl Process {
 /// Moves this broker's leaderships to other brokers while it still serves. Produce requests that arrive meanwhile wait,
 /// and are then rejected with the new leader's address.
 async fn hand_over(node: &Node, broker: &Broker) {
+    // The partitions that this broker leads and that have a possible successor. `replicas` is `None` on a follower.
     let led: Vec<_> = broker
         .partitions
         .all()
         .into_iter()
         .filter(|partition| partition.replicas().is_some_and(|replicas| replicas.in_sync > 1))
         .collect();
+
     broker.handing_over.set(true);
+    // With Produce requests held back, the followers can fetch the last records.
     let deadline = tasks::now() + CATCH_UP_TIMEOUT;
     for partition in &led {
         let deadline = if Diskless::of(partition).is_on() { deadline + UPLOAD_TIMEOUT } else { deadline };
         partition.wait_until(deadline, || (partition.high_watermark() >= partition.log_end()).then_some(())).await;
     }
+
+    // The waiting requests continue once this broker is no longer active, and so knows the new leaders.
     let release = async {
         tasks::timeout(HANDOVER_TIMEOUT, node.cluster.wait_for(|image| !image.is_active(node.id))).await;
         broker.handing_over.set(false);
@@ -205,17 +230,21 @@ async fn hand_over(node: &Node, broker: &Broker) {
     tokio::join!(biased; membership::controlled_shutdown(node), release);
 }
 
+/// Saves the node's in-memory records, closes all logs, and marks each directory as clean with `broker_epoch`.
 fn close_logs(node: &Node, broker_epoch: i64) -> Result<(), String> {
     history::close(node);
     // A broker that never registered has no current metadata, and its usage tracker would forget topics.
     if node.cluster.broker_epoch() >= 0 {
+        // The call adds the latest uses to the tracker. Its result is only the lock on it.
         drop(node.activity.current_users(&node.cluster, node.clock.now_ms()));
         node.activity.topic_users.close();
     }
 
+    // No reader is left, so the files of deleted logs need not wait for their delay.
     node.directories.remove_waiting();
     let threads = node.settings.get_int("num.recovery.threads.per.data.dir").max(1) as usize;
     let grouped = node.directories.grouped(&node.all_partitions());
+    // After a directory is closed, `record_stop` writes what the next process must know about fenced brokers.
     let closed = grouped.iter().map(|(directory, logs)| {
         let closed = directory.close(logs, broker_epoch, threads);
         closed

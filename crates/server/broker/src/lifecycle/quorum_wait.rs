@@ -17,6 +17,7 @@ pub(super) async fn watch(node: &Node) -> String {
     let mut next_report = tasks::now() + FIRST_REPORT;
     loop {
         tasks::sleep(CHECK_INTERVAL).await;
+        // A contact is the result of the last request to a voter or a bootstrap server.
         let contacts = node.kraft.contacts();
         let has_leader = node.kraft.reaches_controller();
         if !has_leader && is_rejected_by_quorum(node, &contacts) {
@@ -25,6 +26,7 @@ pub(super) async fn watch(node: &Node) -> String {
                 list(contacts.iter().filter(|contact| contact.is_misconfigured()))
             );
         }
+
         if tasks::now() < next_report {
             continue;
         }
@@ -67,9 +69,11 @@ pub(super) async fn warn_without_quorum(node: Arc<Node>) {
 /// Whether this node is rejected by all bootstrap servers, or by at least half of the voters.
 fn is_rejected_by_quorum(node: &Node, contacts: &[Contact]) -> bool {
     let misconfigured = contacts.iter().filter(|contact| contact.is_misconfigured());
+    // A bootstrap server has a negative id.
     let (as_voters, as_servers) = misconfigured.partition::<Vec<_>, _>(|contact| contact.id >= 0);
     let voters = node.kraft.status().report().voters;
     let servers = node.settings.get_list("controller.quorum.bootstrap.servers").len();
+    // Without bootstrap servers, the static voters serve as such.
     let servers = if servers == 0 { voters } else { servers };
     (voters > 0 && as_voters.len() * 2 >= voters) || (servers > 0 && as_servers.len() >= servers)
 }

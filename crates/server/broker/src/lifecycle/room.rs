@@ -23,7 +23,7 @@ const URGENT_RETENTION: Duration = Duration::from_secs(5);
 
 /// Polls the disks until it is dropped. Each poll runs on a blocking thread, because a network file system can be slow.
 pub(super) async fn watch(node: Arc<Node>, group: TaskGroup) {
-    let marks = marks(&node.settings);
+    let thresholds = marks(&node.settings);
     let mut next_retention = tasks::now();
     loop {
         let worker = node.clone();
@@ -32,13 +32,15 @@ pub(super) async fn watch(node: Arc<Node>, group: TaskGroup) {
             return;
         }
 
-        let fullest = group.blocking(move || poll_disks(&worker, &marks)).await.unwrap_or_default();
+        let fullest = group.blocking(move || poll_disks(&worker, &thresholds)).await.unwrap_or_default();
         let is_time = tasks::now() >= next_retention;
         if is_time {
             next_retention = tasks::now() + URGENT_RETENTION;
         }
 
+        // The levels are ordered: at `Little` the node warns, and from `Scarce` on it rejects producers.
         let is_retention_due = is_time && (fullest >= SpaceLevel::Scarce || is_any_disk_full(&node));
+        // `may_repair` is the switch `vltava.auto.repair.enable`.
         if (fullest >= SpaceLevel::Little || is_retention_due) && node.may_repair() {
             let worker = node.clone();
             // An error means that the work panicked; the next round tries again.
@@ -52,23 +54,25 @@ pub(super) async fn watch(node: Arc<Node>, group: TaskGroup) {
             SpaceLevel::Enough => POLL_INTERVAL,
             _ => FILLING_POLL_INTERVAL,
         };
+        // Polls fall on multiples of the period, so that an idle node wakes once for all its periodic work.
         tasks::sleep(tasks::until_multiple(node.clock.now_ms(), period)).await;
     }
 }
 
-/// A full follower frees space only when its leaders apply retention.
+/// Whether any node of the cluster has a full disk. A full follower frees space only when its leaders apply retention.
 fn is_any_disk_full(node: &Node) -> bool {
     let fitness = node.fitness.describe();
     fitness.reports().values().any(|report| report.established().any(|problem| problem.cause == Cause::FullDisk))
 }
 
 /// Does now what would free space in a few minutes anyway.
-fn free_space(node: &Node, room: SpaceLevel, applies_retention: bool) {
+fn free_space(node: &Node, level: SpaceLevel, applies_retention: bool) {
     if applies_retention {
         super::background::retain(node);
     }
-    if room >= SpaceLevel::Little && node.directories.hurry_removals() {
+    if level >= SpaceLevel::Little && node.directories.hurry_removals() {
         let what = "removed deleted files before the end of file.delete.delay.ms, because a disk is nearly full";
+        // This counts and logs the repair.
         node.conditions.repaired(&DISK_LOW, what);
     }
 
@@ -85,19 +89,20 @@ fn free_space(node: &Node, room: SpaceLevel, applies_retention: bool) {
 }
 
 /// Returns the space level of the fullest directory.
-fn poll_disks(node: &Node, marks: &SpaceThresholds) -> SpaceLevel {
-    let looked = node.directories.with_metadata().map(|directory| {
-        directory.update_space_level(marks).unwrap_or_else(|error| {
+fn poll_disks(node: &Node, thresholds: &SpaceThresholds) -> SpaceLevel {
+    let levels = node.directories.with_metadata().map(|directory| {
+        directory.update_space_level(thresholds).unwrap_or_else(|error| {
             tracing::debug!(directory = %directory.path().display(), %error, "cannot read the free disk space");
             SpaceLevel::Enough
         })
     });
-    let least = looked.max().unwrap_or_default();
+    let fullest = levels.max().unwrap_or_default();
     check_presence(node);
-    least
+    fullest
 }
 
-/// The node can continue without any directory but that of the metadata log.
+/// Takes each directory offline that has been deleted or replaced. The node can continue without any directory but that
+/// of the metadata log.
 fn check_presence(node: &Node) {
     for directory in node.directories.with_metadata() {
         if let Some(reason) = directory.check_presence()

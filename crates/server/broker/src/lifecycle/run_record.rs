@@ -20,8 +20,8 @@ fn log_directories(node: &Node) -> impl Iterator<Item = &Arc<LogDirectory>> {
     (0..).map_while(|index| node.directories.at(index))
 }
 
-/// Determines how complete the logs are if this process replaces `predecessor`. The files of any older process are a
-/// restored copy.
+/// Determines how complete the logs are if this process replaces `predecessor`, the broker's last registration. The
+/// files of any older process are a restored copy, so they leave the logs doubtful.
 pub(crate) fn inherited(
     node: &Node,
     registration: &RegisterBroker,
@@ -38,8 +38,11 @@ pub(crate) fn inherited(
     // A directory that failed is no longer in the registration, and may have lost its page cache.
     let before = &predecessor.log_dirs;
     let now = &registration.log_dirs;
+    // An old `metadata.version` stores no directories, and then there is nothing to compare.
     let has_same_directories =
         before.is_empty() || before.len() == now.len() && now.iter().all(|id| before.contains(id));
+    // Every directory must have the predecessor's record. A run is intact if its logs have all records that it
+    // acknowledged.
     let runs = log_directories(node)
         .map(|directory| directory.previous_run().filter(|run| run.broker_epoch == predecessor.epoch));
     if let Some(runs) = runs.collect::<Option<Vec<_>>>().filter(|_| has_same_directories) {
@@ -47,22 +50,26 @@ pub(crate) fn inherited(
             inherited.completeness = Completeness::Intact;
             inherited.has_rebooted = runs.iter().any(|run| run.has_rebooted);
         }
+        // A broker is covered only if every directory lists it.
         inherited.covered = runs.first().map(|run| run.covered.clone()).unwrap_or_default();
         inherited.covered.retain(|broker| runs.iter().all(|run| run.covered.contains(broker)));
     }
 
+    // The predecessor has shut down cleanly.
     if registration.previous_broker_epoch == predecessor.epoch {
         inherited.completeness = Completeness::Complete;
     }
     inherited
 }
 
-/// Follows the clean shutdown of a directory, which has removed the file.
+/// Writes the covered brokers for the next process. It follows the clean shutdown of a directory, which has removed the
+/// file.
 pub(super) fn record_stop(node: &Node, directory: &LogDirectory, broker_epoch: i64) {
     // A process that never registered passes on what it found.
     let found =
         || directory.previous_run().filter(|run| run.broker_epoch == broker_epoch).map(|run| run.covered.clone());
     let covered = node.directories.log_reports.covered().or_else(found).unwrap_or_default();
+    // The record of a stopped process lists no logs, so `Vec::new` supplies them.
     if broker_epoch >= 0
         && !covered.is_empty()
         && let Err(error) = directory.record_run(&Run::stopped(broker_epoch, covered), &Vec::new)
@@ -71,14 +78,19 @@ pub(super) fn record_stop(node: &Node, directory: &LogDirectory, broker_epoch: i
     }
 }
 
-/// Runs from the broker's registration on. The only broker of a cluster writes only `vltava-boot`.
+/// Keeps the files current, from the broker's registration on. The only broker of a cluster writes only `vltava-boot`,
+/// with which the next start distinguishes corruption from a torn write.
 pub(crate) async fn keep_recorded(node: Arc<Node>, group: TaskGroup) {
     let cluster = &node.cluster;
     let interval = tasks::millis(node.settings.get_int("broker.session.timeout.ms").max(1));
     let worker = node.clone();
     let _ = group.blocking(move || record_boot(&worker)).await;
+
+    // The file would vouch for the logs. So it waits until the metadata has decided which logs are in use, and until no
+    // replica is electable that may have lost records.
     let is_ready = || node.directories.are_claimed() && !node.directories.log_reports.has_doubtful_replica();
     cluster.wait_for(|image| image.brokers().len() > 1 && is_ready()).await;
+
     let mut recorded = None;
     let mut absent = Vec::new();
     loop {
@@ -86,6 +98,7 @@ pub(crate) async fn keep_recorded(node: Arc<Node>, group: TaskGroup) {
         let worker = node.clone();
         recorded = group.blocking(move || record(&worker, recorded, absent)).await.ok();
         let has_returned = |image: &ClusterImage| fenced.iter().any(|broker| !is_fenced(image, *broker));
+        // The brokers count as absent only if all of them have stayed fenced for the whole interval.
         absent = match tasks::timeout(interval, cluster.wait_for(has_returned)).await {
             None => fenced,
             Some(()) => Vec::new(),
@@ -93,7 +106,8 @@ pub(crate) async fn keep_recorded(node: Arc<Node>, group: TaskGroup) {
     }
 }
 
-/// Includes `metadata.log.dir`: without the file, a start cannot recognize a copy of it.
+/// Writes `vltava-boot` in each directory. That includes `metadata.log.dir`: without the file, a start cannot recognize
+/// a copy of it.
 pub(super) fn record_boot(node: &Node) {
     for directory in node.directories.with_metadata().filter(|directory| directory.failure().is_none()) {
         if let Err(error) = directory.record_boot() {
@@ -116,13 +130,18 @@ fn is_fenced(image: &ClusterImage, (id, epoch): (NodeId, i64)) -> bool {
 }
 
 /// Covers the `absent` brokers where possible, and writes the files that are out of date.
+/// `before` is the result of the previous call.
 fn record(node: &Node, before: Option<Run>, mut absent: Vec<(NodeId, i64)>) -> Run {
     let image = Arc::clone(&node.cluster.image());
     let reports = &node.directories.log_reports;
-    let first = || Run::new(node.cluster.broker_epoch(), false, reports.covered().unwrap_or_default());
+    let is_synced = false;
+    let first = || Run::new(node.cluster.broker_epoch(), is_synced, reports.covered().unwrap_or_default());
     let mut run = before.clone().unwrap_or_else(first);
+    // While a log may be a restored disk snapshot, the next process must report that too.
     run.has_rebooted = reports.has_unverified_replica();
 
+    // A broker that has returned is no longer covered. An absent one is covered once this broker has fsynced all
+    // committed records that they share.
     run.covered.retain(|broker| is_fenced(&image, *broker));
     absent.retain(|broker| !run.covered.contains(broker) && has_committed_records_of(&image, node.id, broker.0));
     if !absent.is_empty() && checkpoint(node) {
@@ -130,6 +149,7 @@ fn record(node: &Node, before: Option<Run>, mut absent: Vec<(NodeId, i64)>) -> R
     }
     reports.set_own_covered(run.covered.clone());
 
+    // A run is synced if every record that it has acknowledged is fsynced.
     if !run.is_synced && Durability::named(node.settings.get_str("vltava.durability")) == Durability::Synced {
         // An earlier process with another mode may have left records in the page cache.
         run.is_synced = log_directories(node)
@@ -137,7 +157,8 @@ fn record(node: &Node, before: Option<Run>, mut absent: Vec<(NodeId, i64)>) -> R
             || checkpoint(node);
     }
 
-    // Compaction may have replaced the segments of a log that gets no writes.
+    // The file also has the end of each log, which a write updates. Compaction may have replaced the segments of a log
+    // that gets no writes.
     for partition in node.all_partitions().iter() {
         partition.log().record_end();
     }
@@ -160,6 +181,7 @@ fn has_committed_records_of(image: &ClusterImage, node: NodeId, other: NodeId) -
     shared.all(|partition| partition.has_leader() && partition.isr.contains(&node))
 }
 
+/// Fsyncs all logs and writes their recovery points. Returns whether that has succeeded in every directory.
 fn checkpoint(node: &Node) -> bool {
     let grouped = node.directories.grouped(&node.all_partitions());
     grouped.iter().all(|(directory, logs)| directory.checkpoint(logs).is_ok())

@@ -22,6 +22,7 @@ async fn start_offsets(persister: &Persister, id: &Str, group: &ShareGroup) -> S
     for (&topic_id, numbers) in group.initialized() {
         keys.extend(numbers.iter().map(|&partition| ShareKey { group: id.clone(), topic_id, partition }));
     }
+    // The group itself has the start offsets that have not reached the share coordinators yet.
     let mut offsets = group.arriving_offsets();
     for (key, summary) in keys.iter().zip(persister.summaries(keys.clone()).await) {
         match summary {
@@ -63,6 +64,8 @@ impl LocalGroups for SharedGroups {
     }
 
     fn read(&self, group: &str, partitions: usize, read: &mut GroupReader<'_>) {
+        // `ledger` is the coordinator's replicated state, and `soft` its in-memory state. `read` is not called if the
+        // coordinator is not loaded on this node.
         self.0.look_at(group, partitions, |ledger, soft| {
             read(ledger, soft);
             Some(())

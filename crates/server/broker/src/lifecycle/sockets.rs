@@ -46,6 +46,7 @@ impl Listeners for Sockets {
             node.settings.listeners().is_controller(listener.name()) == for_controllers
         };
         let (stops, connections) = &self.serving[role as usize];
+        // A node that is only a controller closes its other listeners without serving them.
         for (listener, security) in
             self.unopened.extract_if(.., has_role).filter(|_| for_controllers || node.broker.is_some())
         {
@@ -58,6 +59,7 @@ impl Listeners for Sockets {
     fn close(&mut self, role: Role) -> BoxFuture<'_, ()> {
         let (stops, connections) = &self.serving[role as usize];
         Box::pin(async move {
+            // `stop` ends the reading of new requests, and `abort` also ends the requests in progress.
             stops.stop.cancel();
             connections.close();
             if tasks::timeout(DRAIN_TIMEOUT, connections.wait()).await.is_none() {

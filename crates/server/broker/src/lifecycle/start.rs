@@ -134,6 +134,7 @@ impl Server {
         Box::pin(Server::start_now(options, cancelled))
     }
 
+    /// Checks the settings, opens the ports, loads the logs, and joins the cluster, in that order.
     async fn start_now(
         options: ServerOptions,
         cancelled: tasks::BoxFuture<'static, ()>,
@@ -167,6 +168,7 @@ impl Server {
 
         let store = settings.store().map(|config| bucket_client::Store::open(&config)).transpose();
         let store = store.map_err(|error| StartError::Configuration(error.to_string()))?;
+        // `assemble` opens the directories and recovers the logs, which blocks.
         let assembled =
             tasks::block_in_place(|| assemble(options, settings, listener_security, memory, transport, store))?;
         gauges::register(&assembled.node);
@@ -175,6 +177,7 @@ impl Server {
         let Some(server) = Server::join(assembled, sockets, addresses, cancelled).await? else {
             return Ok(None);
         };
+        // The health checks report from now on that the start is over.
         probes.set_started();
         Ok(Some(Server { metrics_address, ..server }))
     }
@@ -306,13 +309,16 @@ pub(super) fn check_served(settings: &Settings) -> Result<(), StartError> {
     check_own_voter_entry(settings)
 }
 
-/// If all nodes list broker ports as voters, none of them serves, so no peer's response can reveal the mistake.
+/// Rejects an entry in `controller.quorum.voters` that gives this node the port of its broker listener. If all nodes
+/// list broker ports as voters, none of them serves, so no peer's response can reveal the mistake.
 fn check_own_voter_entry(settings: &Settings) -> Result<(), StartError> {
     let voters = settings.quorum_voters();
     let listeners = settings.listeners();
+    // A sole voter connects to no other, so its entry does not matter.
     let Some(own) = voters.iter().find(|voter| voter.id == settings.node_id() && voters.len() > 1) else {
         return Ok(());
     };
+    // If several listeners share the port, one of them may be the controller's.
     let mut on_that_port = listeners.all.iter().filter(|listener| listener.port == own.port);
     match on_that_port
         .next()

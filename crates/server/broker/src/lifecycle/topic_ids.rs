@@ -34,10 +34,12 @@ impl Evidence<'_> {
     /// The log's topic, if it is certain.
     fn topic_id(self) -> Option<Uuid> {
         match (self.candidates, self.recorded) {
+            // The namesake is the replica, so this log is not.
             _ if self.has_namesake => None,
             // The process has removed the logs of earlier topics if it got as far as opening the latest one. Any other
             // recorded id may be outdated, and so may the metadata log after a power failure.
             ([.., latest], Some(recorded)) if recorded == *latest => Some(recorded),
+            // The name has had only one id. A directory that was offline may still have a log from before that.
             ([only], None) if !self.was_offline => Some(*only),
             _ => None,
         }
@@ -53,11 +55,14 @@ pub(super) fn restore(
     node: NodeId,
 ) -> Result<bool, StartError> {
     let all_logs = || found.iter().flat_map(|(_, loaded)| &loaded.logs);
+    // A canary is a deliberate bug that only tests turn on.
     if !all_logs().any(|log| lacks_id(log)) || canary::planted("log-adopted-by-name") {
         return Ok(false);
     }
+
     let identified = all_logs().filter(|log| !log.topic_id().is_zero() && log.log_end_offset() > 0);
     let identified: BTreeSet<TopicPartition> = identified.map(|log| log.partition().clone()).collect();
+    // The metadata log shows which ids each name has had since this broker last registered.
     let last = LastRegistration::read(metadata_directory, metadata_log, node)
         .map_err(|error| StartError::Metadata(format!("the metadata log cannot be used: {error}")))?;
 
@@ -78,6 +83,7 @@ pub(super) fn restore(
                 Err(error) => directory.fail(&error),
             }
         }
+        // The logs that still lack an id have been set aside, or are in a failed directory.
         loaded.logs.retain(|log| !lacks_id(log));
     }
     Ok(true)

@@ -20,12 +20,14 @@ pub(super) async fn send(node: &Node) {
     let image = node.cluster.image();
     let others = image.brokers().values().filter(|broker| broker.id != node.id && broker.is_active());
     let receivers: Vec<NodeId> = others.map(|other| other.id).take(MAX_RECEIVERS).collect();
+    // A negative epoch means that this broker has never registered.
     if epoch < 0 || receivers.is_empty() {
         return;
     }
 
     let parts = node.activity.current_users(&node.cluster, node.clock.now_ms()).hand_over(node.id, epoch);
     let mut requests = Vec::new();
+    // Each part travels as JSON in a tagged field of DescribeActivity.
     for part in parts {
         let query = ActivityQuery { handover: Some(part), ..ActivityQuery::default() };
         let mut request = DescribeActivityRequest::default();
@@ -42,13 +44,15 @@ pub(super) async fn send(node: &Node) {
 
 async fn send_to(node: &Node, id: NodeId, requests: &[DescribeActivityRequest]) -> Result<(), PeerError> {
     let address = Address::of_broker(&node.cluster.image(), id, &node.settings.listeners().inter_broker_name)?;
-    let pool = Pool::new(node.peers.clone(), Role::Broker, 1);
+    let max_connections = 1;
+    let pool = Pool::new(node.peers.clone(), Role::Broker, max_connections);
     let mut lease = pool.lease(&address).await?;
+    // Apache Kafka does not track the use of topics.
     if !lease.connection.is_vltava() {
         return Ok(());
     }
 
-    // The last request claims that all earlier ones were taken.
+    // The last request claims that all earlier ones were taken, so none may follow a rejected one.
     for request in requests {
         if lease.connection.ask_version(0, request).await?.error_code != 0 {
             break;

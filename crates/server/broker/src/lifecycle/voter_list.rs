@@ -45,6 +45,7 @@ async fn voters_of_leader(node: &Node) -> Option<(NodeId, BTreeSet<NodeId>)> {
         partitions.any(|partition| partition.error_code == ErrorCode::NotLeaderOrFollower.code())
     };
     let sent = tasks::timeout(TIMEOUT, node.controller.send(&request, is_not_leader)).await?;
+    // `Routed::Here` would mean that this node is the active controller.
     let Ok(Routed::Response(response)) = sent else { return None };
     let quorum = response.topics.first()?.partitions.first().filter(|quorum| quorum.error_code == 0)?;
     Some((quorum.leader_id, quorum.current_voters.iter().map(|voter| voter.replica_id).collect()))

@@ -6,6 +6,9 @@
 //!
 //! The guard is a file in the metadata log, which brokers and controllers load before anything else. Kafka takes it for
 //! a snapshot, and exits because the first 20 characters of its name are no offset. Every version of Vltava ignores it.
+//!
+//! A *mirror* copies topics from another cluster, and keeps them read-only. Its *switch* ends that and makes them
+//! writable.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -35,6 +38,7 @@ impl MirrorGuard {
         let directory = metadata_log_dir.join(TopicPartition::new(CLUSTER_METADATA, 0).to_string());
         let path = directory.join(FILE);
         let stored_offset = || String::from_utf8_lossy(&disk.read(&path).ok()?).lines().last()?.parse::<Offset>().ok();
+        // A file without a readable offset counts as older than every image.
         let written_at = disk.exists(&path).then(|| stored_offset().unwrap_or(0));
         MirrorGuard { disk, directory, written_at, has_failed: false }
     }
@@ -42,6 +46,7 @@ impl MirrorGuard {
     /// Call this before the node acts on the image. The next image repeats a change that has failed.
     pub(super) fn follow(&mut self, image: &ClusterImage, offset: Offset) {
         let result = self.update(image.mirrors().next().is_some(), offset);
+        // Only the first of a series of failures is logged.
         if let Err(error) = &result
             && !self.has_failed
         {
@@ -51,13 +56,14 @@ impl MirrorGuard {
         self.has_failed = result.is_err();
     }
 
+    /// Writes the file if the image at `offset` has a mirror, and removes it if a later image has none.
     fn update(&mut self, has_mirror: bool, offset: Offset) -> io::Result<()> {
         match self.written_at {
             None if has_mirror => {
                 self.disk.write_durably(&self.directory.join(FILE), format!("{EXPLANATION}{offset}\n").as_bytes())?;
                 self.written_at = Some(offset);
             }
-            // A node that starts can publish an image from before the mirror.
+            // A node that starts can publish an image from before the mirror, which must not remove the file.
             Some(written_at) if !has_mirror && offset > written_at => {
                 let path = self.directory.join(FILE);
                 if self.disk.exists(&path) {

@@ -3,6 +3,9 @@
 //! It runs in its own event loop, so that opening or deleting many logs cannot delay the quorum. If it falls behind, it
 //! skips to the latest image. It touches no partition before an image holds this process's own broker registration: an
 //! older image could make this broker lead by outdated metadata, or take its logs for strays.
+//!
+//! The *driver* is the loop that runs the quorum and commits the images. A *stray* is a log that belongs to no replica
+//! of this broker.
 
 mod mirror_guard;
 mod replicas;
@@ -55,15 +58,18 @@ impl Publisher {
     pub(crate) fn spawn(mut self) -> std::io::Result<oneshot::Receiver<()>> {
         let wakeup = self.kraft.publisher_wakeup();
         let step = move || {
+            // This is read first, so that the last step still publishes what the driver committed before it stopped.
             let is_last = self.kraft.active().get() == ActiveController::Stopped;
             if let Some(committed) = self.kraft.take_committed() {
                 self.publish(committed);
             }
+            // `None` ends the loop.
             (!is_last).then_some(MAX_WAIT)
         };
         tasks::spawn_loop("metadata", wakeup, Box::new(step))
     }
 
+    /// Applies one image to each part of the node. Requests see it only after the ACLs, quotas and replicas have it.
     fn publish(&mut self, committed: Committed) {
         let Committed { image, offset, kraft_version, origin, deleted_topics } = committed;
         let began = self.clock.monotonic();
@@ -74,6 +80,7 @@ impl Publisher {
         self.kraft.status().count_elections(&changes, &before, &image);
         // The first image is the replayed log, whose changes happened before this node started.
         if self.cluster.published_offset() != types::NO_OFFSET {
+            // This is the history of elections.
             self.kraft.status().history.follow(&changes, &before, &image, self.clock.now_ms());
         }
 
@@ -85,16 +92,20 @@ impl Publisher {
 
         let is_registered = image.broker(self.node).is_some_and(|broker| broker.incarnation_id == self.incarnation_id);
         if let Some(replicas) = self.replicas.as_ref().filter(|_| is_registered) {
+            // This tracks the replicas without a leader, whose logs the heartbeats describe to the controller.
             replicas.directories.log_reports.follow(self.node, &changes, &image, offset);
         }
 
         let show = || self.cluster.show(image.clone(), kraft_version);
         match &mut self.replicas {
             Some(replicas) if replicas.is_started() => replicas.publish(&changes, &before, &image, show),
+            // A canary is a deliberate bug that only tests turn on.
             Some(replicas) if is_registered || types::canary::planted("old-image-published") => {
                 replicas.start(deleted_topics, &image, show);
             }
             Some(replicas) => {
+                // The replicas must wait for this process's registration. The deletions are kept, so that their logs
+                // are removed then.
                 replicas.directories.expect_deleted(deleted_topics.into_iter());
                 show();
             }
@@ -102,9 +113,12 @@ impl Publisher {
         }
 
         self.kraft.status().applications.record(self.clock.monotonic().saturating_sub(began).as_micros() as u64);
+        // This wakes the tasks that wait for the offset.
         self.cluster.announce(offset);
     }
 
+    /// Applies changed dynamic broker configs to the connection limits, the listeners' security, and the connections to
+    /// other nodes.
     fn update_listeners(&self, changes: &Changes, before: &ClusterImage, image: &ClusterImage) {
         if !changes.configs.iter().any(|config| config.kind == ConfigResourceType::BROKER) {
             return;

@@ -1,5 +1,10 @@
 //! Applies metadata images to a broker: it opens and deletes replicas, changes their roles, starts and stops fetchers
 //! and coordinators, and updates configurations.
+//!
+//! A replica's directory assignment (KIP-858) is *LOST* if its log is corrupt, lacks segments, or was in a directory
+//! that has failed. A replica is *electable* if the controller trusts it to have all committed records. The *WAL* is
+//! the log of the diskless topics in the object store, the *bucket*. A *canary* is a deliberate bug that only tests
+//! turn on.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -59,6 +64,7 @@ impl ReplicaPublisher {
         self.directories.expect_deleted(deleted_topics.into_iter());
         let nothing = ClusterImage::new();
         self.publish(&Changes::between(&nothing, image), &nothing, image, show);
+        // The closure says whether a stray's partition has been reassigned to other brokers.
         self.directories.remove_strays(|name, topic_id| {
             let partition = image.topic_by_id(topic_id).and_then(|topic| topic.partitions.get(&name.partition));
             partition.is_some_and(|partition| partition.has_leader() && !partition.replicas.contains(&self.node))
@@ -74,8 +80,10 @@ impl ReplicaPublisher {
         image: &Arc<ClusterImage>,
         show: impl FnOnce(),
     ) {
+        // The group coordinators see the image before the rest of the node.
         self.groups.show(image.clone());
         let live = LiveConfig::of(image, self.node);
+        // True if this broker's dynamic settings have changed.
         let brokers_changed = self.update_coordinators(changes, before, image, &live);
         if brokers_changed || !self.is_started() {
             self.directories.set_cordoned(live.settings(&self.settings).get_list("cordoned.log.dirs"));
@@ -87,7 +95,8 @@ impl ReplicaPublisher {
             self.share_state.set_options(share_coordinator_options(&settings));
         }
 
-        // An upgrade of `metadata.version` can introduce directory assignments.
+        // The report tells the controller the log directories of replicas. An upgrade of `metadata.version` can
+        // introduce directory assignments.
         let mut is_report_due = !changes.features.is_empty();
         self.update_mirrored(changes, image);
         let deleted = changes.topics.iter().filter(|change| change.event == TopicEvent::Deleted);
@@ -113,7 +122,8 @@ impl ReplicaPublisher {
         if is_report_due {
             self.context.activity.directories.notify_one();
         }
-        // From here on, no offset commit for a deleted topic passes its checks.
+        // From here on, no offset commit for a deleted topic passes its checks, so none can follow the deletion of its
+        // offsets.
         self.notify_groups(changes, before, image);
     }
 
@@ -134,7 +144,8 @@ impl ReplicaPublisher {
         }
     }
 
-    /// Precedes the changes of role, so that no new leader acts on a mirrored topic's earlier state.
+    /// Gives each replica the new state of its topic's mirroring from another cluster. This precedes the changes of
+    /// role, so that no new leader acts on a mirrored topic's earlier state.
     fn update_mirrored(&self, changes: &Changes, image: &ClusterImage) {
         let changed = changes.configs.iter().filter(|config| config.kind == metadata::image::mirror::RESOURCE_TYPE);
         for topic in changed.filter_map(|resource| self.partitions.topic_by_id(image.topic_id(&resource.name)?)) {
@@ -145,7 +156,8 @@ impl ReplicaPublisher {
         }
     }
 
-    /// Corrupt logs that are out of use have no replica, so the deletion of replicas misses them.
+    /// Deletes or sets aside the corrupt logs that this broker no longer needs. Corrupt logs that are out of use have
+    /// no replica, so the deletion of replicas misses them.
     fn release_damaged(&self, changes: &Changes, image: &ClusterImage) {
         let damaged = self.directories.damaged();
         if damaged.is_empty() {
@@ -155,6 +167,8 @@ impl ReplicaPublisher {
         let deleted: Vec<_> = changes.topics.iter().filter(|change| change.event == TopicEvent::Deleted).collect();
 
         for name in damaged.iter().filter(|name| !self.is_started() || changed.contains(&*name.topic)) {
+            // The closure says whether the log with this topic id can be deleted: its topic is gone, or its partition
+            // has been reassigned to other brokers.
             self.directories.release_damaged(name, image.topic(&name.topic).is_some(), |id| {
                 // A log whose `partition.metadata` was removed has no id.
                 let is_deleted =
@@ -167,6 +181,7 @@ impl ReplicaPublisher {
         }
     }
 
+    /// Removes a topic from this broker's registry, and returns its replicas for the deletion of their logs.
     fn delete_topic(&self, id: Uuid) -> Vec<Arc<Partition>> {
         let Some(topic) = self.partitions.remove(id) else { return Vec::new() };
         tracing::info!(topic = topic.name(), %id, "topic deleted");
@@ -187,12 +202,16 @@ impl ReplicaPublisher {
 
     /// Ends a replica's role before its log is deleted or set aside.
     fn retire(&self, partition: &Arc<Partition>) {
+        // The flag shows the self-check that the metadata is being applied.
         self.context.activity.roles.raise();
-        partition.set_placement(self.node, None);
+        let no_registration = None;
+        partition.set_placement(self.node, no_registration);
         self.follow(partition, NO_NODE, partition.leader_epoch());
     }
 
-    /// Returns true if the log directory of one of the replicas must be reported to the controller.
+    /// Applies the changes of a topic's partitions `numbers`: it opens new replicas, replaces corrupt ones, deletes
+    /// those that were reassigned, and changes their roles. Returns true if the log directory of one of the replicas
+    /// must be reported to the controller.
     fn update_topic(
         &self,
         image: &ClusterImage,
@@ -201,7 +220,7 @@ impl ReplicaPublisher {
         before: Option<&TopicImage>,
         config: impl FnOnce() -> TopicConfig,
     ) -> bool {
-        // Only a new log needs it, and a change of leader can touch thousands of topics.
+        // The config is computed lazily: only a new log needs it, and a change of leader can touch thousands of topics.
         let config = LazyCell::new(config);
         let was_here = |number: i32| {
             let earlier = before.and_then(|topic| topic.partitions.get(&number));
@@ -224,6 +243,9 @@ impl ReplicaPublisher {
 
             let was_here = was_here(number);
             let place = LogPlacement::of(registration, self.node);
+            // `can_be_fetched` means that another broker leads and this replica is not electable, so an empty log loses
+            // nothing. With the assignment LOST, a log that is corrupt or starts later than the leader's is then set
+            // aside.
             let is_given_up = place.can_be_fetched && place.assigned == Uuid::DIRECTORY_LOST;
             if let Some(corrupt) =
                 here.take_if(|replica| is_given_up && (replica.is_replaceable() || replica.lacks_first_records()))
@@ -239,11 +261,14 @@ impl ReplicaPublisher {
             // An unclean election can also assign it to a new disk, where it is rebuilt from the bucket.
             let earlier = before.and_then(|topic| topic.partitions.get(&number)?.directory_of(self.node));
             let is_moved = !place.assigned.is_reserved() && earlier != Some(place.assigned);
+
             // Only the election of an incomplete log ends LOST for a replica that is not open.
             let was_lost = earlier == Some(Uuid::DIRECTORY_LOST);
             let is_found = was_lost && place.assigned == Uuid::DIRECTORY_UNASSIGNED;
             let is_elected = is_found && registration.leader == self.node;
             is_report_due |= is_found;
+
+            // A partition is lost everywhere if it has no leader and the assignment of every replica is LOST.
             let is_needed = place.can_be_fetched || place.is_lost_everywhere || is_elected;
             if here.is_none() && (!was_here || is_needed || is_moved) {
                 let is_retry = was_here && place.can_be_fetched;
@@ -252,8 +277,9 @@ impl ReplicaPublisher {
                 opened.extend(here.clone());
             }
 
-            // The leader may lack this replica's first records, which its first response shows. A follower that
-            // continues with its leader may get no response.
+            // The leader may lack this replica's first records, which its first response shows. So the replica stays
+            // offline for the controller until then. A follower that continues with its leader may get no response, so
+            // it does not wait.
             if let Some(replica) = here.as_ref().filter(|replica| is_given_up && replica.log().size() > 0) {
                 let (leader, epoch) = replica.current_leader();
                 if leader != registration.leader || !was_lost && epoch != registration.leader_epoch {
@@ -261,7 +287,8 @@ impl ReplicaPublisher {
                 }
             }
 
-            // Without a leader, the replica reports its directory so that it can be elected. That ends LOST.
+            // Without a leader, the replica would report its directory so that it can be elected, which ends LOST. A
+            // replica with records must wait for a leader's response first.
             if place.assigned == Uuid::DIRECTORY_LOST && !registration.has_leader() {
                 for replica in here.iter().filter(|replica| replica.log().size() > 0) {
                     replica.await_first_fetch();
@@ -272,6 +299,7 @@ impl ReplicaPublisher {
 
         if !opened.is_empty() || known.is_none() {
             self.partitions.enter(&topic.name, topic.id, opened);
+            // The flag tells the periodic flush that a topic may have `flush.ms` or `flush.messages`.
             self.context.activity.flush_rules.raise();
         }
         if let Some(known) = known.filter(|_| !removed.is_empty()) {
@@ -293,6 +321,8 @@ impl ReplicaPublisher {
             })
     }
 
+    /// Opens or creates the log of a replica; `None` if that fails, and the replica stays offline. `is_retry` means
+    /// that it has been offline and is to be fetched from its leader again.
     fn open(
         &self,
         name: TopicPartition,
@@ -309,11 +339,14 @@ impl ReplicaPublisher {
                 Mirrored::of(&partition).set_topic(config.mirrored.clone());
                 if is_retry {
                     tracing::info!(%partition, "fetching an offline replica again from its leader");
+                    // The leader may still count the end of the old log, so the replica stays offline for the
+                    // controller until it has fetched.
                     partition.await_first_fetch();
                 }
                 let partition = Arc::new(partition);
                 self.set_diskless(&partition, config);
                 if let Some(wal) = &self.wal {
+                    // The WAL checks whether this log is outdated, because the partition was rebuilt on another disk.
                     wal.note_opened(&partition, place);
                 }
                 Some(partition)
@@ -327,18 +360,25 @@ impl ReplicaPublisher {
         }
     }
 
+    /// Makes a replica the leader or a follower, as its registration says.
     fn change_role(&self, partition: &Arc<Partition>, registration: &PartitionRegistration, image: &ClusterImage) {
+        // The flag shows the self-check that the metadata is being applied.
         self.context.activity.roles.raise();
         partition.set_placement(self.node, Some(registration));
+        // During a failback, a mirror in the other direction, each replica first truncates what the other cluster
+        // lacks.
         for directory in self.directories.at(partition.directory()) {
             mirrors::rewind(partition, directory);
         }
+        // An electable replica has all committed records, so an old log that was set aside no longer matters to an
+        // election.
         if is_electable(registration, self.node) {
             self.directories.replaced.remove(partition.log().partition());
         }
 
         if registration.leader != self.node {
             if registration.has_leader() && partition.is_in_isr() {
+                // This notes that the replica has been in the ISR of a live leader since this process started.
                 partition.confirm();
             }
             return self.follow(partition, registration.leader, registration.leader_epoch);
@@ -358,12 +398,16 @@ impl ReplicaPublisher {
         let transactions = self.transactions.clone();
         let share_state = self.share_state.clone();
         let led = partition.clone();
+        // A new term as the leader of an internal topic's partition starts its coordinator.
         let lead = move || match (led.topic_name(), led.become_leader(view)) {
             (CONSUMER_OFFSETS, Some(term)) => groups.lead(led.clone(), term),
             (TRANSACTION_STATE, Some(term)) => transactions.lead(led.clone(), term),
             (SHARE_GROUP_STATE, Some(term)) => share_state.lead(led.clone(), term),
             _ => {}
         };
+
+        // An empty replica whose records may be in the bucket must recover them before it leads. Without a store it
+        // must not lead at all, because it would give out their offsets again.
         match &self.wal {
             Some(wal) => wal.lead_after_rebuild(partition, registration, image, Box::new(lead)),
             None if remote_storage::wal::needs_rebuild(partition, registration, image) => {
@@ -373,7 +417,9 @@ impl ReplicaPublisher {
         }
     }
 
+    /// Turns the diskless mode of a replica on or off, or changes it, as the topic's config says.
     fn set_diskless(&self, partition: &Arc<Partition>, config: &TopicConfig) {
+        // `None` for a topic that is not diskless, and otherwise the value of `vltava.diskless.direct`.
         let mode = config.tier.remote.diskless.then_some(config.tier.remote.direct);
         if Diskless::of(partition).mode() != mode {
             Diskless::configure(
@@ -385,10 +431,12 @@ impl ReplicaPublisher {
         }
     }
 
+    /// Makes a replica a follower of `leader`, which is `NO_NODE` if there is none to fetch from.
     fn follow(&self, partition: &Arc<Partition>, leader: NodeId, epoch: LeaderEpoch) {
         if let Some(wal) = &self.wal {
             wal.cancel_rebuild(partition);
         }
+        // `become_follower` returns true if that ends a term as the leader, and so the term of a coordinator.
         match (partition.become_follower(leader, epoch), partition.topic_name()) {
             (true, CONSUMER_OFFSETS) => self.groups.resign(partition.number()),
             (true, TRANSACTION_STATE) => self.transactions.resign(partition.number()),
@@ -404,7 +452,8 @@ impl ReplicaPublisher {
         }
     }
 
-    /// Returns true if this broker's dynamic settings have changed.
+    /// Applies changed broker configs, group configs and `transaction.version` to the coordinators. Returns true if
+    /// this broker's dynamic settings have changed.
     fn update_coordinators(
         &self,
         changes: &Changes,
@@ -437,6 +486,7 @@ impl ReplicaPublisher {
             .iter()
             .filter(|config| config.kind == ConfigResourceType::TOPIC || config.kind == RESOURCE_TYPE);
         let all = all || image.mirrors().any(|(name, _)| changes.configs.contains(&settings_resource(name)));
+
         let topics = match all {
             true => self.partitions.topics(),
             false => own.filter_map(|resource| self.partitions.topic(&resource.name)).collect(),
@@ -450,12 +500,14 @@ impl ReplicaPublisher {
                 Tiered::of(&partition).set_rules(config.tier);
                 config.apply_throttles(&partition);
             }
+            // The flag tells the periodic flush that a topic may have `flush.ms` or `flush.messages`.
             self.context.activity.flush_rules.raise();
         }
     }
 
     /// One image can hold a new `min.insync.replicas` and a new ISR, and a leader must not commit with the old value of
     /// one and the new value of the other. So a higher minimum applies before the ISRs change, and a lower one after.
+    /// `all` means that the broker's configs have changed, which can affect every topic.
     fn raise_min_in_sync(&self, changes: &Changes, all: bool, image: &ClusterImage, live: &LiveConfig) {
         if types::canary::planted("isr-shrinks-before-raise") {
             return;

@@ -1,4 +1,7 @@
 //! A topic's configuration in the form that its logs and partitions use.
+//!
+//! A *mirror* copies topics from another cluster, and its *switch* makes them writable. The *store* is the object
+//! store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -54,6 +57,8 @@ impl Throttled {
 }
 
 impl TopicConfig {
+    /// Resolves a topic's configuration from its own configs, the dynamic broker configs `live`, and the node's
+    /// settings.
     pub(super) fn of(
         topic: &str,
         live: &LiveConfig,
@@ -64,6 +69,7 @@ impl TopicConfig {
     ) -> TopicConfig {
         let layers = live.layers(settings);
         let mut set: BTreeMap<String, String> = set_for(image, &ConfigResource::topic(topic));
+        // This is `__remote_log_metadata`, for which another release's controller may have stored unsuitable values.
         if topic == CATALOG_TOPIC {
             catalog_topic::override_configs(&mut set, settings);
         }
@@ -77,12 +83,16 @@ impl TopicConfig {
         };
 
         let mut options_of_log = log_options(&options, &producers, settings, &memory.for_topic(topic));
+        // The retention limits that a mirror has copied are taken out of the log's options. They apply only to the
+        // records that the source has deleted.
         let copied_retention = mirrors::defer_retention(image, topic, &mut options_of_log);
 
         let mut remote = config::RemoteOptions::resolve(&set, |name| layers.value(name));
-        // A rehearsed restore uploads nothing, so its high watermarks must not wait for uploads.
+        // A cluster that rehearses a restore only reads the store. It uploads nothing, so its high watermarks must not
+        // wait for uploads.
         remote.diskless = remote.diskless && !image.store_claim().is_some_and(|claim| claim.is_read_only);
-        // WAL sections need this cluster's leader epochs, so a mirrored topic is only tiered until its switch.
+        // The sections of the WAL, the diskless topics' log in the store, need this cluster's leader epochs. So a
+        // mirrored topic is only tiered until its switch.
         remote.diskless = remote.diskless && image.read_only_topic(topic).is_none();
 
         let schemas = SchemaRules::of(topic, SchemaOptions::resolve(&set), validator);
@@ -115,8 +125,10 @@ fn is_exempt_from_schemas(topic: &str, settings: &Settings) -> bool {
     types::is_internal(topic) || [CATALOG_TOPIC, "_schemas"].contains(&topic) || of_own_registry == Some(topic)
 }
 
-/// A compacted state topic that sets a local retention of -2 keeps all its records on the disks. Its `retention.*`,
-/// which a mirror copies from the source, deletes nothing, so it must not make reads depend on the store either.
+/// The rules for tiered storage. A state topic holds the state of a service, as a changelog of Streams does. A
+/// compacted one that sets a local retention of -2, which means the same as `retention.*`, keeps all its records on the
+/// disks. Its `retention.*`, which a mirror copies from the source, deletes nothing, so it must not make reads depend
+/// on the store either.
 fn tier_rules(
     topic: &str,
     set: &BTreeMap<String, String>,
@@ -127,6 +139,7 @@ fn tier_rules(
     let keys = [key!(Topic, "local.retention.ms"), key!(Topic, "local.retention.bytes")];
     let keeps_all = keys.iter().all(|key| set.get(*key).is_some_and(|value| value == "-2"));
     if keeps_all && !options.cleanup_policy.delete && StateTopic::named(topic).is_some() {
+        // -1 is no limit.
         rules.local_retention_ms = -1;
         rules.local_retention_bytes = -1;
     }

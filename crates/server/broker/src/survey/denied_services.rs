@@ -2,6 +2,9 @@
 //!
 //! A service needs an ACL to report its conditions, so one that has none would be silent. Only the cluster's own
 //! certificates count: if any denied client could raise this condition, it could have a grant recommended for itself.
+//!
+//! A *service*, such as the Schema Registry, has an *identity* if its certificate is from the cluster's own CA. A
+//! *condition* is a report of a problem for the operator.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -29,6 +32,7 @@ struct Need<'a> {
     resource: Resource<'a>,
 }
 
+/// One condition for each service that lacks a permission, which names the first such permission.
 pub(super) fn conditions(node: &Node) -> Vec<Condition> {
     if node.broker.is_none() || !node.authorization.is_enforced() || !super::has_identity(node) {
         return Vec::new();
@@ -44,7 +48,8 @@ pub(super) fn conditions(node: &Node) -> Vec<Condition> {
         let own_denials = denials.iter().filter(|denial| denial.principal.as_str() == name);
         let mut needs = Vec::from_iter(own_denials.filter_map(|denial| need_of(denial, uses_only_own_state)));
 
-        // An idle service is denied nothing, but its first caller would be rejected.
+        // An idle service is denied nothing, but its first caller would be rejected. So each connected service is also
+        // checked for the permissions on the cluster.
         let connections = node.activity.clients.of_principal(&name);
         let hosts: BTreeSet<IpAddr> = connections.iter().filter_map(|(_, client)| client.host.parse().ok()).collect();
         for host in hosts {
@@ -59,6 +64,7 @@ pub(super) fn conditions(node: &Node) -> Vec<Condition> {
 fn need_of(denial: &Denial, uses_only_own_state: bool) -> Option<Need<'_>> {
     let operation = Operation::ALL.into_iter().find(|known| known.name() == denial.operation.as_str())?;
     let kind = ResourceType::ALL.into_iter().find(|known| known.name() == denial.resource_type.as_str())?;
+    // A service reports its conditions with DescribeActivity.
     let is_report = denial.api.as_str() == Api::DescribeActivity.name();
     let is_needed = match kind {
         ResourceType::Cluster => CLUSTER_OPERATIONS.contains(&operation),
@@ -69,7 +75,8 @@ fn need_of(denial: &Denial, uses_only_own_state: bool) -> Option<Need<'_>> {
     is_needed.then_some(Need { host: denial.host.parse().ok()?, operation, resource })
 }
 
-/// The current ACLs decide, so that a grant ends the condition at once.
+/// The condition for a permission that the service lacks; `None` if it has it. The current ACLs decide, so that a grant
+/// ends the condition at once.
 fn unmet(service: &str, principal: &Principal, need: &Need<'_>, authorizer: &Authorizer) -> Option<Condition> {
     let Need { host, operation, resource } = *need;
     let decision = authorizer.decide(principal, host, operation, resource);
@@ -77,6 +84,7 @@ fn unmet(service: &str, principal: &Principal, need: &Need<'_>, authorizer: &Aut
         return None;
     }
 
+    // The resource as the message names it, and as a flag of `vltava acls`.
     let (noun, flag) = match resource.kind {
         ResourceType::Cluster => ("the cluster".to_owned(), "--cluster".to_owned()),
         kind => {
@@ -92,5 +100,6 @@ fn unmet(service: &str, principal: &Principal, need: &Need<'_>, authorizer: &Aut
         _ => SERVICE_DENIED.because(format_args!("no ACL allows it {operation:?} on {noun}")),
     };
     let grant = format!("--operation {} {flag}", operation.name().to_lowercase().replace('_', "-"));
+    // `with` fills the placeholders in the remedy.
     Some(condition.key(service).with("service", service).with("principal", principal).with("grant", grant))
 }

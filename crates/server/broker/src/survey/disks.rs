@@ -36,7 +36,8 @@ pub(super) struct Disks {
 }
 
 impl Disks {
-    /// Waits for the disk.
+    /// Measures the directories, updates their forecasts if a sample is due, and returns a condition for each that is
+    /// full within `WARNING`. Waits for the disk.
     pub(super) fn conditions(&mut self, node: &Node) -> Vec<Condition> {
         if node.broker.is_none() {
             return Vec::new();
@@ -45,6 +46,7 @@ impl Disks {
         let now = node.clock.monotonic();
         if now >= self.due {
             self.due = now + SAMPLE_INTERVAL;
+            // The balancer's copies are no growth.
             for (directory, bytes) in self.copies.sample(replicas(node)) {
                 for growth in self.growths.get_mut(directory) {
                     growth.disregard(bytes);
@@ -58,7 +60,8 @@ impl Disks {
         for (measured, time) in measured.iter().zip(full_in) {
             let (Some((disk, _)), Some(time)) = (measured, time.filter(|time| *time < WARNING)) else { continue };
             let cause = format!("at the present rate, it is full in {}", format_duration(time.as_millis() as i64));
-            // The forecast has counted these as free, so waiting for their eviction would not help.
+            // The forecast has counted the stored and the active segments as free, so waiting for their eviction would
+            // not help, and the remedy must not suggest it.
             let remedy = DiskUse { stored_bytes: 0, active_bytes: 0, ..disk.clone() }.remedy();
             let condition = DISK_LOW.because(disk.explain(&cause)).remedy(remedy);
             let condition = condition.path(&disk.path).with("directory", &disk.path);
@@ -67,11 +70,13 @@ impl Disks {
         found
     }
 
+    /// Adds a sample for each directory. Returns the time until each is full; `None` if it is offline or not filling.
     fn sample(&mut self, measured: &[Option<(DiskUse, u64)>], now: Duration) -> Vec<Option<Duration>> {
         self.growths.resize_with(measured.len(), Growth::default);
         let forecasts = measured.iter().zip(&mut self.growths).map(|(measured, growth)| {
             let (disk, available) = measured.as_ref()?;
-            // Without the store, the active segments are the first to show the growth.
+            // While eviction works, the active segments of tiered topics count as free, because they will be uploaded.
+            // Without the store, they are the first to show the growth.
             let active_bytes = if disk.eviction == Eviction::Working { disk.active_bytes } else { 0 };
             growth.add(now, disk.total_bytes.saturating_sub(available + disk.stored_bytes + active_bytes));
             growth.time_to_use(available + disk.evictable_bytes() + active_bytes)
@@ -81,6 +86,7 @@ impl Disks {
 }
 
 /// Updates what the broker reports about its log directories. Waits for the disk.
+/// Returns the use and the free bytes of each; `None` for one that is offline.
 pub(crate) fn measure_disks(node: &Node) -> Vec<Option<(DiskUse, u64)>> {
     let measured = measure(node);
     *node.surveyed.disks.lock() = measured.iter().flatten().map(|(disk, _)| disk.clone()).collect();
@@ -103,7 +109,9 @@ fn measure(node: &Node) -> Vec<Option<(DiskUse, u64)>> {
 
     let measured = node.directories.iter().enumerate().map(|(index, directory)| {
         let space = directory.space().ok().filter(|_| !directory.is_offline())?;
+        // The segments that the object store has too, or will have.
         let cached = remote.map(|remote| Cached::of(remote, &partitions, index)).unwrap_or_default();
+        // Deleted files still take space while unread responses keep them open.
         let deleted_bytes = node.memory.connections.deleted_bytes(directory.path());
         let file_system_id = file_systems[index];
         let own_bytes = file_system_id.and_then(|id| log_bytes.get(&id).copied()).unwrap_or(0) + deleted_bytes;
@@ -193,18 +201,20 @@ impl Growth {
         }
     }
 
-    /// `None` if the disk is not filling, or if that is not known yet.
+    /// The time until the disk has grown by `bytes`; `None` if it is not filling, or if that is not known yet.
     fn time_to_use(&self, bytes: u64) -> Option<Duration> {
         let first = self.0.front()?.0;
         let last = self.0.back()?.0;
         let time_at = |rate: f64| Duration::try_from_secs_f64(bytes as f64 / rate).ok().filter(|_| rate > 0.0);
-        // The shorter window ends a warning soon after the growth has ended.
+        // The trend is the lower of the recent rate and that of the whole history. The shorter window ends a warning
+        // soon after the growth has ended.
         let trend = self.rate(TREND).zip(self.rate(last - first)).and_then(|(recent, all)| time_at(recent.min(all)));
         let burst = self.rate(BURST).and_then(time_at).filter(|time| *time < URGENT);
         trend.into_iter().chain(burst).min()
     }
 
     /// The bytes per second between the low points of the two halves of the last `window`.
+    /// `None` if the samples do not cover the window.
     fn rate(&self, window: Duration) -> Option<f64> {
         let first = self.0.front()?.0;
         let start = self.0.back()?.0.checked_sub(window).filter(|start| *start >= first)?;

@@ -9,9 +9,12 @@ use wire::create_topics_request::Topic;
 /// Clients retry within seconds, so after this time none waits any more.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
 
-/// A client needs the topic `name`, and the controller has rejected `wanted`.
+/// Raises the condition for a missing topic. A client needs the topic `name`, and the controller has rejected its
+/// creation as `wanted`.
 pub(crate) fn note_missing_topic(node: &Node, name: &'static str, wanted: &Topic) {
     let brokers = active_brokers(node);
+    // The remedy's flags create the topic with the brokers that run, so `min.insync.replicas` must not exceed their
+    // number.
     let mut flags = format!("--partitions {} --replication-factor {brokers}", wanted.num_partitions);
     for config in &wanted.configs {
         let value = config.value.as_deref().unwrap_or_default();
@@ -23,13 +26,16 @@ pub(crate) fn note_missing_topic(node: &Node, name: &'static str, wanted: &Topic
     let cause = format!("its replication factor is {}, and {brokers} of the brokers run", wanted.replication_factor);
     let mut missing = node.surveyed.missing_topics.lock();
     let needed_at = node.clock.monotonic();
-    // Requests wait for this lock, so its holder must not write to the log.
+    // Requests wait for this lock, so its holder must not write to the log. This kind of raiser leaves its lines to the
+    // next tick.
     let first_need = || MissingTopic { needed_at, raiser: node.conditions.non_blocking_raiser() };
     let topic = missing.entry(name).or_insert_with(first_need);
     topic.needed_at = needed_at;
     topic.raiser.raise(INTERNAL_TOPIC_MISSING.because(cause).key(name).with("flags", flags));
 }
 
+/// Ends the conditions of the topics that exist now, or that no client has needed lately. Dropping a raiser clears its
+/// condition.
 pub(super) fn clear_ended(node: &Node) {
     let image = node.cluster.image();
     let now = node.clock.monotonic();

@@ -15,6 +15,7 @@ const BUDGET: &str = "vltava.memory.bytes";
 /// How long a rejected connection is reported.
 const REJECTION_LASTS: Duration = Duration::from_secs(10);
 
+/// The conditions for the limits that are reached or near: of memory, counts, connections and open files.
 pub(super) fn conditions(node: &Node) -> Vec<Condition> {
     let memory = node.memory_use().into_iter().filter(|(kind, ..)| LASTING_STATE.contains(kind));
     let counts = [
@@ -28,20 +29,24 @@ pub(super) fn conditions(node: &Node) -> Vec<Condition> {
 
 fn near_limit(node: &Node, used: usize, key: &'static str) -> Option<Condition> {
     let limit = node.settings.get_long(key);
-    // Some kinds reject new state at 7/8, and what is in use stays a little below that.
+    // Some kinds reject new state at 7/8, and what is in use stays a little below that. So the condition starts at 6/7.
     if (used as i64) < limit - limit / 7 {
         return None;
     }
-    let flags = restart_flags(&node.settings, key, 0);
+    let unknown_need = 0;
+    let flags = restart_flags(&node.settings, key, unknown_need);
     Some(LIMIT_REACHED.because(format_args!("{used} of {limit} are in use")).key(key).with("flags", flags))
 }
 
 /// The flags of `vltava serve` that raise a key, together with the memory budget if that would hold the key down.
+/// `needed` is the value that the rejected work would have needed, or 0 if that is unknown.
 pub(super) fn restart_flags(settings: &Settings, key: &str, needed: i64) -> String {
     let higher = higher_value(Scope::Broker, key, settings.get_long(key), needed);
     let flag = format!("--set {key}={higher}");
+    // `in_force` is the value that the key would really get under the present budget.
     match settings.in_force(key, &higher.to_string()) {
         Some(in_force) if in_force < higher && key != BUDGET => {
+            // The budget must grow by the same factor, rounded up.
             let factor = higher.saturating_add(in_force - 1) / in_force;
             format!("{flag} --set {BUDGET}={}", settings.get_long(BUDGET).saturating_mul(factor))
         }
@@ -59,6 +64,7 @@ pub(super) fn higher_value(scope: Scope, key: &str, value: i64, needed: i64) -> 
     value.max(needed).max(1).saturating_mul(2).min(max)
 }
 
+/// The condition for a connection that was recently rejected at a limit.
 fn connections(node: &Node) -> Option<Condition> {
     let last = node
         .connections
@@ -66,12 +72,15 @@ fn connections(node: &Node) -> Option<Condition> {
         .filter(|rejection| node.clock.monotonic() < rejection.at + REJECTION_LASTS)?;
     let prefix = last.listener.map(|name| format!("listener.name.{}.", name.to_lowercase())).unwrap_or_default();
     let cause = format!("the limit is {}, and the last client was {}", last.limit, last.address);
+    // The limit that the remedy proposes.
     let higher = last.limit.saturating_mul(2).clamp(100, i32::MAX as usize);
     Some(CONNECTIONS_REJECTED.because(cause).key(prefix + last.key).with("limit", higher))
 }
 
 fn open_files() -> Option<Condition> {
+    // `Few` means that three quarters of the file descriptors are in use.
     let limit = (Descriptors::now() >= Descriptors::Few).then(runtime::open_file_limit)?;
     let cause = format!("3/4 of the open file limit of {limit} is in use");
+    // The remedy proposes four times the limit.
     Some(OPEN_FILES_LOW.because(cause).with("limit", limit.saturating_mul(4)))
 }

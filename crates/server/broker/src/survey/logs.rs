@@ -1,4 +1,7 @@
 //! The problems of this broker's logs. Both functions raise what they find, and return it.
+//!
+//! A *stray* is a directory of records that the broker does not serve. An *incomplete* log lacks segments. A *failback*
+//! returns from a standby cluster to the original one.
 
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
@@ -36,6 +39,7 @@ fn incomplete_cause(node: &Node, name: &TopicPartition, remains: &Remains) -> St
         let more = if holes.len() > MAX_HOLES { " and more" } else { "" };
         offsets = format!("{offsets} except {}{more}", listed.join(", "));
     }
+
     format!(
         "segments of {name} were removed, and broker {} has {offsets}; if it has no leader although all its brokers \
          run, `vltava partitions elect --unclean {topic}:{partition}` elects the log that ends last, or a whole \
@@ -44,9 +48,10 @@ fn incomplete_cause(node: &Node, name: &TopicPartition, remains: &Remains) -> St
     )
 }
 
-/// Missing segments have remedies of their own, which the cause names.
+/// The cause of the condition for a corrupt log. Missing segments have remedies of their own, which the cause names.
 fn corruption_cause(log: &Log) -> String {
     let TopicPartition { topic, partition } = log.partition();
+    // `end` is the offset after the first segments, if their files were removed.
     let Some(end) = log.missing_start_end() else {
         if !log.has_removed_segment() {
             return CORRUPT_LOG.usual_cause.to_owned();
@@ -56,6 +61,7 @@ fn corruption_cause(log: &Log) -> String {
              records yet; to compare what the replicas have, {RESTART_ALL}"
         );
     };
+    // DeleteRecords works only for a topic whose cleanup policy deletes.
     let deletion = match log.options().delete {
         true => {
             format!("; to give them up on all replicas, run `vltava topics delete-records {topic}:{partition}={end}`")
@@ -93,6 +99,7 @@ pub(crate) fn strays(node: &Node) -> Option<Vec<Condition>> {
     let (listings, journals): (Vec<_>, Vec<_>) =
         online.map(|directory| (needed_strays(node, directory), directory.corrupt_journals())).unzip();
     let is_complete = listings.iter().all(Result::is_ok);
+    // The kind of condition follows from why the records were set aside. A whole log has no truncation.
     let found = listings.into_iter().flatten().flatten().map(|stray| {
         let kind = match stray.truncation {
             Some(Truncation::Committed) => &TRUNCATED_COMMITTED,
@@ -107,8 +114,10 @@ pub(crate) fn strays(node: &Node) -> Option<Vec<Condition>> {
     });
     let corrupt = |path: PathBuf| CORRUPT_JOURNAL.because(CORRUPT_JOURNAL.usual_cause).path(path.display());
     let found: Vec<Condition> = found.chain(journals.into_iter().flatten().map(corrupt)).collect();
+
     if !is_complete {
-        // A lack of file descriptors, for example, must not clear a condition.
+        // A lack of file descriptors, for example, must not clear a condition. So this only adds, whereas `set`
+        // replaces all.
         for condition in found {
             node.surveyed.strays.raise(condition);
         }
@@ -130,7 +139,7 @@ fn needed_strays(node: &Node, directory: &LogDirectory) -> Result<Vec<Stray>, St
     Ok(strays)
 }
 
-/// The logs in use. Only a broker has them.
+/// The problems of the logs in use. Only a broker has them.
 pub(crate) fn logs(node: &Node) -> Vec<Condition> {
     let mut found = Vec::new();
     let mut has_tiered = false;
@@ -146,7 +155,9 @@ pub(crate) fn logs(node: &Node) -> Vec<Condition> {
     }
 
     found.extend(waiting_replicas(node, &image));
+
     let partitions = &node.broker().partitions;
+    // A topic is flooded if it has too many producer ids.
     for topic in node.memory.logs.flooded_topics(node.clock.monotonic()) {
         let kind = if topic.is_rejecting { &PRODUCERS_REJECTED } else { &PRODUCERS_EVICTED };
         // The partition with the most producers stands for the topic.
@@ -157,6 +168,8 @@ pub(crate) fn logs(node: &Node) -> Vec<Condition> {
         found.extend(largest.map(|replica| usual(kind, replica.log().partition())));
     }
 
+    // The visit of all partitions is skipped while no replica has ever been corrupt, waited for compaction, or lacked
+    // the store.
     if partitions.activity().has_had_alerts.load(Ordering::Relaxed) {
         partitions.for_each(|partition| {
             let log = partition.log();
@@ -164,9 +177,11 @@ pub(crate) fn logs(node: &Node) -> Vec<Condition> {
             if partition.is_damaged() {
                 found.push(about(&CORRUPT_LOG, log.partition(), &corruption_cause(log)).path(log.path().display()));
             }
+            // This follower's log starts later than its leader's, and the leader still has the earlier records.
             if matches!(partition.later_start(), Some(LaterStart::Confirmed | LaterStart::Replaceable)) {
                 found.push(usual(&MISSING_RECORDS, log.partition()).path(log.path().display()));
             }
+            // The brokers for which this replica keeps expired tombstones or transaction markers.
             let awaited = log_upkeep::compaction::awaited(&image, partition);
             found.extend(awaited.into_iter().map(|broker| usual(&COMPACTION_WAITS, log.partition()).node(broker)));
         });
@@ -190,6 +205,7 @@ fn awaits_restored_offsets(node: &Node) -> bool {
     })
 }
 
+/// The conditions of the object store: it fails, or this broker needs one and has none.
 fn store(node: &Node, has_tiered: bool) -> Vec<Condition> {
     const NO_STORE: &str = "it has replicas of tiered topics, but no vltava.store.url";
     const NO_OFFSETS: &str = "it has no vltava.store.url, so it cannot read the restored group offsets, and \
@@ -198,6 +214,7 @@ fn store(node: &Node, has_tiered: bool) -> Vec<Condition> {
         Some(remote) => Vec::from_iter(remote.failure().map(|failure| STORE_FAILING.because(failure))),
         None if has_tiered || awaits_restored_offsets(node) => {
             let cause = if has_tiered { NO_STORE } else { NO_OFFSETS };
+            // The claim is the metadata's record of which store the cluster uses, so the remedy can name its URL.
             let claim = node.cluster.image().store_claim();
             let wrong_url = claim.map(|claim| remote_storage::remote::wrong_url(&claim, cause));
             wrong_url.into_iter().chain([STORE_FAILING.because(cause)]).collect()

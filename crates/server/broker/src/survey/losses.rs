@@ -1,4 +1,6 @@
 //! Decides whether the records that a replica lacked at the start are lost, and reports those until a dismissal.
+//!
+//! A *dismissal* is a time in the configuration, with which the operator acknowledges all losses until then.
 
 use std::collections::BTreeMap;
 
@@ -15,6 +17,7 @@ use crate::config_rules::{DISMISSED_LOSSES_KEY, dismissal_time};
 pub(super) fn conditions(node: &Node, image: &ClusterImage) -> Vec<Condition> {
     let mut by_partition: BTreeMap<TopicPartition, Vec<(Loss, TimestampMs)>> = BTreeMap::new();
     for directory in node.directories.with_metadata() {
+        // A loss can be decided only once the metadata has determined which logs are in use.
         if node.directories.are_claimed()
             && directory.failure().is_none()
             && let Err(error) = directory.update_losses(|loss| review(node, image, loss))
@@ -28,7 +31,8 @@ pub(super) fn conditions(node: &Node, image: &ClusterImage) -> Vec<Condition> {
         }
     }
 
-    // With the current time, any broker's command also dismisses what the others report.
+    // The remedy's command dismisses the losses until this time. With the current time, any broker's command also
+    // dismisses what the others report.
     let latest_ms = by_partition.values().flatten().map(|(_, time_ms)| *time_ms).max();
     let time_ms = latest_ms.unwrap_or(0).max(node.clock.now_ms());
     let conditions = by_partition.into_iter().map(|(name, losses)| {
@@ -43,9 +47,11 @@ pub(super) fn conditions(node: &Node, image: &ClusterImage) -> Vec<Condition> {
     conditions.collect()
 }
 
-/// Returns false if the loss needs no report, or none any more.
+/// Decides a loss if that is possible yet, and then marks it as `Lost`. Returns false if the loss needs no report, or
+/// none any more, so that its entry is removed.
 fn review(node: &Node, image: &ClusterImage, loss: &mut Loss) -> bool {
     let TopicPartition { topic, partition } = &loss.partition;
+    // The topic has been deleted. A loss without a topic id belongs to the topic with its name.
     let Some(topic) = image.topic(topic).filter(|known| known.id == loss.topic_id || loss.topic_id.is_zero()) else {
         return false;
     };
@@ -54,14 +60,17 @@ fn review(node: &Node, image: &ClusterImage, loss: &mut Loss) -> bool {
         return time_ms > dismissed_ms;
     }
 
-    // The other replicas had all committed records, or the reassignment would not have ended.
+    // This broker no longer has the replica. The other replicas had all committed records, or the reassignment would
+    // not have ended.
     if !topic.partitions.get(partition).is_some_and(|partition| partition.replicas.contains(&node.id)) {
         return false;
     }
+    // The loss stays undecided while the replica is offline.
     let Some(replica) = node.broker().partitions.topic_by_id(topic.id).and_then(|local| local.partition(*partition))
     else {
         return true;
     };
+
     // A mirror copies the records from its source again. Until there is a leader, the election needs the entry.
     let (leader, epoch) = replica.current_leader();
     if replica.has_foreign_source() {
@@ -77,13 +86,15 @@ fn review(node: &Node, image: &ClusterImage, loss: &mut Loss) -> bool {
             loss.topic_id = topic.id;
             loss.first = first;
             if loss.state == LossState::Start {
-                // The leader may have lacked fewer segments.
+                // The records were in the first segments. The leader may have lacked fewer of those, so the loss ends
+                // where the log starts now.
                 loss.end = loss.end.min(replica.log_start()).max(first + 1);
             }
             // An earlier dismissal must not cover it, whatever the clocks say.
             loss.state = LossState::Lost(node.clock.now_ms().max(dismissed_ms.saturating_add(1)));
             true
         }
+        // The replica has got all the records back.
         Ok(None) => false,
         // The next survey tries again.
         Err(_) => true,

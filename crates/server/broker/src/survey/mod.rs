@@ -1,5 +1,9 @@
 //! Raises the conditions that follow from the node's state rather than from a failed operation: its logs, its limits
 //! and its certificates, and the growth of its disks.
+//!
+//! A *condition* is a named report for the operator that something has stopped or is at risk. A `Raiser` holds
+//! conditions, and its `set` clears those that are not passed again. A *stray* is a directory of records that the
+//! broker does not serve.
 
 mod denied_services;
 mod disks;
@@ -70,7 +74,8 @@ impl Survey {
         }
     }
 
-    /// Waits for the disk.
+    /// Runs a survey if the interval has passed, or at once if the node has rejected something new at a limit. Waits
+    /// for the disk.
     pub(crate) fn run_if_due(&mut self, node: &Node) {
         let now = node.clock.monotonic();
         let has_new_rejections = self.rejections.add(node.take_rejections(), now);
@@ -93,22 +98,27 @@ impl Survey {
         self.raiser.set(found.chain(self.transactions.conditions(node)).chain(self.rejections.conditions(node, now)));
 
         if node.broker.is_some() {
+            // This raises its conditions itself.
             logs(node);
         }
+        // The survey's interval also serves to reload the cluster's CA.
         for reserved_names in node.listener_security.iter().filter_map(|security| security.reserved_names()) {
             reserved_names.reload(now);
         }
 
-        // An idle node does not list its directories. `cluster health` does, and may have found a stray.
+        // An idle node does not list its directories, unless a stray was added or is reported. `cluster health` does
+        // list them, and may have found one.
         let added = node.directories.with_metadata().map(|directory| directory.strays_added()).sum();
         if self.strays_added != Some(added) || !node.surveyed.strays.is_empty() {
+            // After a failed listing, `None` makes the next survey try again.
             self.strays_added = strays(node).is_some().then_some(added);
         }
     }
 }
 
-/// The controller moves the leaderships off a broker that the others cannot reach. The followers then have nothing to
-/// fetch from it, and end their own conditions.
+/// The conditions for brokers that another broker has long failed to reach. The controller moves the leaderships off
+/// such a broker. The followers then have nothing to fetch from it and end their own conditions, so these take their
+/// place.
 fn broken_links(node: &Node) -> Vec<Condition> {
     let condition = |(from, to)| {
         let cause = format!(
@@ -143,8 +153,9 @@ fn has_identity(node: &Node) -> bool {
     node.listener_security.iter().any(|security| security.reserved_names().is_some())
 }
 
-/// A broker reports a claim that its tokens lack, and that no broker has one. Apache Kafka and older versions cannot
-/// report themselves, so the first broker that applies groups reports those that do not.
+/// The conditions for ACLs that deny a group of users something, and that a broker does not apply. A broker reports a
+/// groups claim that its tokens lack, and that no broker has one. Apache Kafka and older versions cannot report
+/// themselves, so the first broker that applies groups reports those that do not.
 fn ignored_group_denials(node: &Node) -> Vec<Condition> {
     let authorization = &node.authorization;
     if node.broker.is_none() || !authorization.has_group_denials() {
@@ -168,7 +179,7 @@ fn ignored_group_denials(node: &Node) -> Vec<Condition> {
     found.into_iter().map(|(id, cause)| GROUP_DENIALS_IGNORED.because(cause).key(id.to_string())).collect()
 }
 
-/// One condition for each certificate, under the first listener that has it.
+/// One condition for each certificate that has expired or will soon, under the first listener that has it.
 fn certificates(node: &Node) -> Vec<Condition> {
     let mut endings: Vec<(Ending, Vec<&str>)> = Vec::new();
     for security in node.listener_security.iter() {
@@ -182,7 +193,7 @@ fn certificates(node: &Node) -> Vec<Condition> {
     }
 
     let conditions = endings.into_iter().map(|(ending, listeners)| {
-        // Without the node's name, all nodes report one problem.
+        // A CA's certificate is described without the node's name, so that all nodes report one problem.
         let of_ca = ending.issuer.as_ref().map(|name| format!("the certificate of the CA {name}"));
         let certificate = of_ca.unwrap_or_else(|| format!("a certificate of {}", node.conditions.reporter()));
         let condition = CERTIFICATE_EXPIRING.because(ending.describe(&listeners.join(", "))).key(listeners[0]);
@@ -191,6 +202,7 @@ fn certificates(node: &Node) -> Vec<Condition> {
     conditions.collect()
 }
 
+/// One condition for each listener that cannot load its identity provider's signing keys.
 fn token_keys(node: &Node) -> impl Iterator<Item = Condition> {
     node.listener_security.iter().filter_map(|security| {
         let failure = security.bearer().and_then(Bearer::keys)?.failure()?;

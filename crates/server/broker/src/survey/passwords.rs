@@ -1,4 +1,7 @@
 //! Finds the clients that still use the old password of a rotation, and the SCRAM users with reserved names.
+//!
+//! During a *rotation*, a user's old password stays valid beside the new one until its end. A name is *reserved* if it
+//! has the part `O=vltava-system`, which only the certificates of the cluster's own CA may have.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -39,6 +42,7 @@ impl Passwords {
         found
     }
 
+    /// Updates the old passwords and the reserved names from the credentials that have changed since the last call.
     fn follow(&mut self, credentials: &Credentials) {
         let seen = std::mem::replace(&mut self.seen, credentials.clone());
         seen.differences(credentials, Arc::ptr_eq, |key, before, after| {
@@ -57,8 +61,10 @@ impl Passwords {
         });
     }
 
-    /// A connection from before the rotation counts too: its client has the old password, and needs it to reconnect.
+    /// One condition for each user whose old password a client still uses. A connection from before the rotation counts
+    /// too: its client has the old password, and needs it to reconnect.
     fn old_passwords_in_use(&self, node: &Node) -> Vec<Condition> {
+        // This comes before the early return, because it also drops the authentications that are no longer recent.
         let mut logins = node.activity.old_password_logins.recent(node.clock.monotonic());
         if self.old.is_empty() {
             return Vec::new();

@@ -1,4 +1,6 @@
 //! Turns what the node has rejected at its limits (`state_machine::limits`) into conditions that name the key.
+//!
+//! A rejection's *subject* is the group or the topic that it concerns, and is empty if there is none.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +24,7 @@ const REPORTED_FOR: Duration = Duration::from_secs(60);
 pub(super) struct RecentRejections(BTreeMap<&'static Limit, Vec<(Rejection, Duration)>>);
 
 impl RecentRejections {
-    /// Returns true if a limit or a subject is new.
+    /// Adds the rejections to those of their limit and subject. Returns true if a limit or a subject is new.
     pub(super) fn add(&mut self, rejections: Vec<Rejection>, now: Duration) -> bool {
         let mut has_news = false;
         for rejection in rejections {
@@ -46,6 +48,7 @@ impl RecentRejections {
             of_limit.retain(|(rejection, last)| {
                 let is_recent = now < *last + REPORTED_FOR;
                 let condition = is_recent.then(|| condition(node, rejection)).flatten();
+                // A rejection stays only if it still has a condition.
                 condition.map(|condition| found.push(condition)).is_some()
             });
         }
@@ -53,8 +56,10 @@ impl RecentRejections {
     }
 }
 
+/// The condition for a rejection; `None` if its topic is gone or the topic's limit has been raised.
 fn condition(node: &Node, rejection: &Rejection) -> Option<Condition> {
     let Rejection { limit, subject, count, needed } = rejection;
+    // The value at which the limit would have allowed the rejected work; zero if that is unknown.
     let needed = i64::try_from(*needed).unwrap_or(i64::MAX);
     let cause = |value: Option<i64>| {
         let value = value.map(|limit| format!("; the limit is {limit}")).unwrap_or_default();
@@ -67,9 +72,10 @@ fn condition(node: &Node, rejection: &Rejection) -> Option<Condition> {
 
     Some(match limit.bound {
         Bound::Node(keys) => {
+            // Of several keys, the smallest one that is set is the limit.
             let values = keys.iter().map(|key| (*key, node.settings.get_long(key)));
             let smallest = values.clone().filter(|(_, value)| *value >= 0).min_by_key(|(_, value)| *value);
-            // This key replaces the other one, even if it is larger.
+            // If it is set, this key replaces the other one of its limit, even if it is larger.
             let replacing = values.clone().find(|(key, value)| *key == "queued.max.request.bytes" && *value > 0);
             let (key, value) = replacing.or(smallest)?;
             let flags = restart_flags(&node.settings, key, needed);
@@ -82,11 +88,13 @@ fn condition(node: &Node, rejection: &Rejection) -> Option<Condition> {
         Bound::InternalTopic(topic) => {
             let (key, value, flags) = too_low(node, topic, BATCH_KEYS, needed)?;
             let condition = STATE_TOO_LARGE.because(cause(Some(value))).key(key).with("flags", flags);
-            // A group's owner must see it without Describe on the internal topic.
+            // A group's owner must see the condition without Describe on the internal topic. So with a group, the topic
+            // only fills a placeholder.
             if subject.is_empty() { condition.topic(topic) } else { condition.group(subject).with("topic", topic) }
         }
         Bound::OpenFiles => {
             let value = runtime::open_file_limit();
+            // The remedy proposes four times the limit.
             OPEN_FILES_LOW.because(cause(i64::try_from(value).ok())).with("limit", value.saturating_mul(4))
         }
         Bound::Fixed(name) => with_group(FIXED_LIMIT_REACHED.because(cause(None)).key(name)),
@@ -94,6 +102,7 @@ fn condition(node: &Node, rejection: &Rejection) -> Option<Condition> {
 }
 
 /// The first of a topic's keys that is below `needed`, its value, and the flags that raise all such keys.
+/// `None` if the topic is gone or no key is too low. If `needed` is 0, which is unknown, all keys count.
 fn too_low(node: &Node, topic: &str, keys: &[&'static str], needed: i64) -> Option<(&'static str, i64, String)> {
     let image = node.cluster.image();
     image.topic(topic)?;

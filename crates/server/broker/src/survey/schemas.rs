@@ -15,6 +15,7 @@ pub(super) fn conditions(node: &Node) -> Vec<Condition> {
     found.extend(broker.schemas.outage().map(|cause| SCHEMA_LOOKUPS_FAILING.because(cause)));
 
     for rejected in broker.schemas.rejections() {
+        // `part` is the key or the value of the records. Rejections are reported only while its validation is still on.
         let key = format!("confluent.{}.schema.validation", rejected.part.name());
         let value = image.config(&ConfigResource::topic(&rejected.topic), &key);
         if value.is_some_and(|value| SchemaOptions::is_turned_on_by(&key, value)) {
@@ -30,14 +31,16 @@ pub(super) fn conditions(node: &Node) -> Vec<Condition> {
     found
 }
 
-/// Apache Kafka and older versions cannot report themselves. So the first broker that validates reports all that do
-/// not. If there is none, each broker of this version does.
+/// One condition for each running broker that does not validate, if any topic has schema validation. Apache Kafka and
+/// older versions cannot report themselves. So the first broker that validates reports all that do not. If there is
+/// none, each broker of this version does.
 fn missing_validation(node: &Node, image: &ClusterImage) -> Vec<Condition> {
     let validates = |broker: &BrokerRegistration| broker.features.iter().any(|feature| feature.name == FEATURE);
     let running = || image.brokers().values().filter(|broker| !broker.fenced);
     let lacking: Vec<_> = running().filter(|broker| !validates(broker)).map(|broker| broker.id).collect();
     let is_reporter = running().find(|broker| validates(broker)).is_none_or(|first| first.id == node.id);
-    // The rehearsal of a restore has no registry, and accepts no records anyway.
+    // A cluster that rehearses a restore, and so only reads the object store, has no registry and accepts no records
+    // anyway.
     let is_rehearsal = image.store_claim().is_some_and(|claim| claim.is_read_only);
     if lacking.is_empty() || !is_reporter || is_rehearsal {
         return Vec::new();

@@ -16,6 +16,7 @@ use types::{Offset, TRANSACTION_STATE, TopicPartition};
 pub(super) struct OpenTransactions(BTreeMap<(TopicPartition, Offset), Duration>);
 
 impl OpenTransactions {
+    /// One condition for each led partition whose last stable offset has stood still for too long.
     pub(super) fn conditions(&mut self, node: &Node) -> Vec<Condition> {
         let Some(broker) = node.broker.as_ref().filter(|_| node.cluster.image().topic(TRANSACTION_STATE).is_some())
         else {
@@ -26,9 +27,11 @@ impl OpenTransactions {
         let earlier = std::mem::take(&mut self.0);
         broker.partitions.for_each(|partition| {
             let offset = partition.log().last_stable_offset();
-            // A mirror's transactions end when the source's markers arrive.
+            // A topic that is mirrored from another cluster is exempt, because its transactions end when the source's
+            // markers arrive.
             let is_open = offset < partition.high_watermark() && partition.is_leader();
             if is_open && Mirrored::of(partition).with(|state| state.read_only_topic().is_some()) != Some(true) {
+                // The key includes the offset, so the time starts again whenever the last stable offset moves.
                 let key = (partition.log().partition().clone(), offset);
                 let since = earlier.get(&key).copied().unwrap_or(now);
                 self.0.insert(key, since);
@@ -37,6 +40,7 @@ impl OpenTransactions {
 
         let timeout_ms = node.settings.get_int("transaction.max.timeout.ms");
         let cleanup_ms = node.settings.get_int("transaction.abort.timed.out.transaction.cleanup.interval.ms");
+        // A coordinator aborts a transaction only at its next cleanup after the timeout.
         let allowed = tasks::millis(timeout_ms) + 2 * tasks::millis(cleanup_ms);
         let hanging = self.0.iter().filter(|(_, since)| now - **since > allowed).map(|((name, offset), _)| {
             let cause = format!("the transaction at offset {offset} has outlasted transaction.max.timeout.ms");

@@ -20,7 +20,7 @@ const MAX_READS: usize = 64;
 pub(super) struct UnnamedState(BTreeMap<Uuid, Option<StateTopic>>);
 
 impl UnnamedState {
-    /// Waits for the disk.
+    /// One condition for each such topic of which this broker leads a partition. Waits for the disk.
     pub(super) fn conditions(&mut self, node: &Node) -> Vec<Condition> {
         let Some(broker) = &node.broker else { return Vec::new() };
         if !node.settings.has_store() || !node.settings.get_bool("vltava.backup.enable") {
@@ -33,6 +33,8 @@ impl UnnamedState {
         let mut found = Vec::new();
         for (resource, configs) in image.configs().iter() {
             let name = resource.name.as_str();
+            // A candidate is a compacted topic that its name and configs do not mark as state, and about whose backup
+            // the operator has not decided.
             let is_candidate = resource.kind == ConfigResourceType::TOPIC
                 && configs.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
                 && !types::is_internal(name)
@@ -40,12 +42,14 @@ impl UnnamedState {
                 && StateTopic::is_unprotected(&image, name, configs);
             let Some(topic) = broker.partitions.topic(name).filter(|_| is_candidate) else { continue };
 
-            // Most partitions of an offset topic are empty.
+            // Most partitions of an offset topic are empty, so the first one with records is read.
             let partitions = topic.partitions();
             let mut filled = partitions
                 .iter()
                 .filter(|partition| partition.is_leader() && partition.high_watermark() > partition.local_start());
             let Some(partition) = filled.next() else { continue };
+            // `None` is undecided, and `Some(None)` a topic that holds no state of Connect. A decided topic is not read
+            // again.
             let mut holds = earlier.get(&partition.topic_id()).copied();
             if holds.is_none() && reads < MAX_READS {
                 reads += 1;

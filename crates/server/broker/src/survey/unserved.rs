@@ -68,11 +68,13 @@ pub(super) struct Unserved {
 }
 
 impl Unserved {
+    /// Notes the signs of the services, and returns the conditions for the requests that have had none for too long.
     /// Waits for the disk.
     pub(super) fn conditions(&mut self, node: &Node) -> Vec<Condition> {
         let Some(broker) = &node.broker else { return Vec::new() };
         let image = node.cluster.image();
         let now = node.clock.monotonic();
+        // The topics whose offsets a table service has listed since the last survey.
         let polled: BTreeSet<Uuid> = std::mem::take(&mut *node.activity.polled_by_tables.lock());
         let earlier = std::mem::take(&mut self.signs);
         let fetch_timeout = if broker.selects_by_rack { FOLLOWER_FETCH_TIMEOUT } else { TIMEOUT };
@@ -109,12 +111,15 @@ impl Unserved {
         found
     }
 
+    /// One condition for each connector that should run, in the config topics that no worker fetches.
     fn connector_conditions(&self, node: &Node, image: &ClusterImage, unfetched: &[Arc<Partition>]) -> Vec<Condition> {
+        // This only reads the topics' new records, which `started_connectors` needs. The visitor has nothing to do.
         self.config_topics.for_each(unfetched, image, node.clock.now_ms(), &mut |_, _| {});
         let mut found = Vec::new();
         for partition in unfetched {
             let connectors = self.config_topics.started_connectors(partition.topic_id());
             let sign = self.signs.get(&(partition.topic_id(), Work::Connectors));
+            // The topic may be a copy from another cluster if nothing has ever fetched it, or if its name has a dot.
             // MirrorMaker 2 puts its source's name and a dot before the name of a copy.
             let may_be_copy = sign.is_none_or(|sign| sign.fetched_ms.is_none()) || partition.topic_name().contains('.');
             let remedy = if may_be_copy { CONNECTOR_UNSERVED.remedy } else { STOPPED_WORKERS_REMEDY };
@@ -127,9 +132,11 @@ impl Unserved {
     }
 }
 
-/// The broker that stored `vltava.backup.all.topics` could check only its own file, and only at that time.
+/// The condition for a broker that writes no backup, although the cluster requests one for all topics. The broker that
+/// stored `vltava.backup.all.topics` could check only its own file, and only at that time.
 fn omitted_backup(image: &ClusterImage, settings: &Settings) -> Option<Condition> {
     let requested = image.config(&ConfigResource::cluster(), all_topics::KEY)?;
+    // A cluster that rehearses a restore only reads the object store.
     let is_rehearsal = image.store_claim().is_some_and(|claim| claim.is_read_only);
     if !requested.trim().eq_ignore_ascii_case("true") || is_rehearsal {
         return None;
@@ -145,7 +152,7 @@ fn omitted_backup(image: &ClusterImage, settings: &Settings) -> Option<Condition
 
 /// The first partitions that this broker leads of the topics that hold a request, or may hold one.
 fn requests(node: &Node, image: &ClusterImage) -> Vec<(Work, Arc<Partition>)> {
-    // No service works in the rehearsal of a restore.
+    // No service works in the rehearsal of a restore, in which the cluster only reads the object store.
     if image.store_claim().is_some_and(|claim| claim.is_read_only) {
         return Vec::new();
     }
@@ -156,6 +163,7 @@ fn requests(node: &Node, image: &ClusterImage) -> Vec<(Work, Arc<Partition>)> {
         }
         let name = resource.name.as_str();
         let has_table = configs.get("vltava.table.enable").is_some_and(|flag| flag.trim().eq_ignore_ascii_case("true"));
+        // Connect's config topic can have any name, but it is compacted and has one partition.
         let may_hold_connectors = configs.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
             && image.topic(name).is_some_and(|topic| topic.partitions.len() == 1);
         if !(has_table || may_hold_connectors) || types::is_internal(name) || is_standby_copy(image, name) {
@@ -174,7 +182,8 @@ fn requests(node: &Node, image: &ClusterImage) -> Vec<(Work, Arc<Partition>)> {
     found
 }
 
-/// The requests in such a topic are for the other cluster's services.
+/// Whether a topic is mirrored from another cluster, or is writable only for a test of the failover. The requests in
+/// such a topic are for the other cluster's services.
 fn is_standby_copy(image: &ClusterImage, topic: &str) -> bool {
     image.read_only_topic(topic).is_some() || image.mirrored_topic(topic).filter(mirrors::is_rehearsal).is_some()
 }
@@ -185,8 +194,10 @@ fn last_fetch_ms(uses: &TopicUse) -> Option<TimestampMs> {
         let users = uses.users.iter().filter(|user| user.client_id.starts_with(MIRROR_CLIENT_PREFIX) == of_mirrors);
         users.filter_map(|user| user.last.read_ms).max()
     };
-    // At its limits, the tracker has a fetch without its client.
-    if uses.last.read_ms > latest(true) { uses.last.read_ms } else { latest(false) }
+    // At its limits, the usage tracker has a fetch without its client. So the topic's last fetch counts if it is later
+    // than every mirror's, and otherwise the last fetch of a known client that is no mirror.
+    let of_mirrors = true;
+    if uses.last.read_ms > latest(of_mirrors) { uses.last.read_ms } else { latest(!of_mirrors) }
 }
 
 #[cfg(test)]

@@ -24,6 +24,8 @@ const DEFAULT_DELETE_DELAY: Duration = Duration::from_secs(60);
 /// The reported replicas by broker, topic and partition. Nothing iterates over it.
 type Replicas<'a> = HashMap<(NodeId, &'a str, i32), &'a ReplicaLoad>;
 
+/// Builds the input of a round. `file` is this node's configuration, `unfit` has the problems that the nodes report,
+/// such as a hung disk, and `foreign_controller` is a voter without the balancer.
 pub(super) fn cluster(
     image: &ClusterImage,
     file: &config::Settings,
@@ -38,6 +40,7 @@ pub(super) fn cluster(
     let mut incoming: BTreeMap<NodeId, u64> = BTreeMap::new();
     let partitions = partitions(image, file, &replicas, &mut incoming);
 
+    // Problems that are only suspected do not count.
     let causes =
         |id: NodeId| unfit.get(&id).into_iter().flat_map(|report| report.established()).map(|problem| problem.cause);
     let brokers = image.brokers().values().map(|broker| BrokerState {
@@ -45,8 +48,9 @@ pub(super) fn cluster(
         rack: broker.rack.as_ref().map(|rack| rack.to_string()),
         is_active: broker.is_active(),
         is_cordoned: !broker.takes_new_replicas(),
-        // A broker without the object store still copies from a leader.
+        // A broker without the object store still copies from a leader, so that problem does not make it unfit.
         is_unfit: causes(broker.id).any(|cause| cause != Cause::DeniedStore),
+        // Apache Kafka and older versions have no balancer.
         is_foreign: !has_balancer(&broker.features),
         report: reports.get(&broker.id).map(|(at, load)| DiskReport {
             age: now.saturating_sub(*at),
@@ -75,7 +79,7 @@ pub fn disk_of(directory: &Directory) -> Disk {
     }
 }
 
-/// Adds to `incoming` what each broker had yet to copy when it reported.
+/// The state of all partitions. Also adds to `incoming` what each broker had yet to copy when it reported.
 fn partitions(
     image: &ClusterImage,
     file: &config::Settings,
@@ -95,7 +99,9 @@ fn partitions(
         for (&number, partition) in topic.partitions.iter() {
             let reported = |id: &NodeId| replicas.get(&(*id, topic.name.as_str(), number)).copied();
             let loads = || partition.replicas.iter().filter_map(reported);
+            // The largest replica gives the partition's size.
             let bytes = loads().map(|load| load.bytes).max().unwrap_or(0);
+            // The sum over the replicas is the partition's traffic, also after its leader has changed.
             let mut written = Mean::default();
             let mut served = Mean::default();
             for load in loads() {
@@ -103,6 +109,7 @@ fn partitions(
                 served.add(load.served);
             }
 
+            // A replica outside the ISR, or without a report, still has to copy the difference.
             for id in partition.replicas.iter().filter(|id| reported(id).is_none_or(|replica| !replica.is_in_isr)) {
                 let sum = incoming.entry(*id).or_default();
                 *sum = sum.saturating_add(bytes - reported(id).map_or(0, |replica| replica.bytes));

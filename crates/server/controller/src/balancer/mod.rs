@@ -6,6 +6,9 @@
 //!                          metadata image ───┴─▶ round (a blocking thread) ─▶ Command::Balance ─▶ controller
 //!  brokers ◀── status, on request ───────────────┘
 //! ```
+//!
+//! A *round* plans and submits one set of moves. A node's *file* is its configuration file. *Healing* moves the
+//! replicas of a broker whose outage has lasted too long, so every controller times the outages, also as a standby.
 
 mod input;
 mod status;
@@ -121,6 +124,7 @@ impl Balancer {
     /// Responds to a broker. For a report, the status says only whether it was taken, and when the next one is due.
     pub fn respond(&self, call: Call) -> Status {
         let image = self.cluster.image();
+        // A call without a load requests the status.
         let Some(load) = call.load else {
             let status = self.status();
             // The last round may have missed a reassignment that has started since.
@@ -172,6 +176,7 @@ impl Balancer {
     }
 
     /// Runs on each controller. `unfit` returns the problems of all nodes.
+    /// `record` is called for each move that starts or is cancelled.
     pub async fn run(self: Arc<Self>, unfit: &(dyn Fn() -> Reports + Sync), record: Recorder<'_>) {
         let mut machine = balancing::balancer::Balancer::default();
         let mut last_contact = self.clock.monotonic();
@@ -184,7 +189,8 @@ impl Balancer {
             let is_active = self.kraft.is_active_here();
             let has_changed = |image: &ClusterImage| self.settings(image) != settings;
 
-            // A broker may have come and gone while this process was paused, or its metadata was stale.
+            // A broker may have come and gone while this process was paused, or its metadata was stale. So after a long
+            // gap between two iterations, all timers start again.
             if now > std::mem::replace(&mut trusted_until, now + settings.report_lifetime()) {
                 machine = Default::default();
             }
@@ -193,11 +199,14 @@ impl Balancer {
             }
             let is_current = trusts_image(now - last_contact, &settings);
 
+            // With the balancer off, rounds continue until its own moves have been cancelled or have ended.
             let has_work = settings.is_enabled || (is_active && has_own_moves(&image));
             if !has_work {
-                // Turning it on must not delay healing. It polls only during an outage, to notice a pause.
+                // Outages are timed while the balancer is off, so that turning it on does not delay healing. The loop
+                // polls only during an outage, to notice a pause.
                 self.stand_by(&mut machine, &image, is_current);
                 let down = down_brokers(&image);
+                // A long wait must not keep the old image in memory.
                 drop(image);
                 tokio::select! {
                     biased;
@@ -214,6 +223,8 @@ impl Balancer {
             } else {
                 self.stand_by(&mut machine, &image, is_current);
             }
+            // The end of a move brings the next round forward, but only after this pause, which grows with the cost of
+            // a round.
             let pause = MIN_PAUSE + PAUSE_PER_PARTITION * image.partition_count() as u32;
             drop(image);
             tasks::sleep(pause.min(settings.round_interval())).await;
@@ -238,7 +249,8 @@ impl Balancer {
         *self.progress.lock() = Progress::default();
     }
 
-    /// Unless the image is current, a broker may have returned unseen, so its outage is timed again later.
+    /// Drops the state of the rounds, and only times the outages. Unless the image is current, a broker may have
+    /// returned unseen, so its outage is timed again later.
     fn stand_by(&self, machine: &mut balancing::balancer::Balancer, image: &ClusterImage, is_current: bool) {
         self.forget();
         machine.stand_by();
@@ -246,7 +258,8 @@ impl Balancer {
         machine.observe_outages(self.clock.monotonic(), &down);
     }
 
-    /// Returns the partitions that the balancer is moving.
+    /// Plans one round on a blocking thread, submits its changes, and updates the status. Returns the partitions that
+    /// the balancer is moving.
     async fn round(
         &self,
         machine: &mut balancing::balancer::Balancer,
@@ -260,6 +273,8 @@ impl Balancer {
             reports.retain(|id, _| image.is_active(*id));
             reports.clone()
         };
+
+        // The machine moves to the blocking thread, and comes back with the result.
         let mut taken = std::mem::take(machine);
         let now = self.clock.monotonic();
         let planned_for = image.clone();
@@ -283,7 +298,8 @@ impl Balancer {
         keys
     }
 
-    /// Returns the moves that run afterwards. A rejected change is planned again in the next round.
+    /// Sends the round's changes to the controller. Returns the moves that run afterwards. A rejected change is planned
+    /// again in the next round.
     async fn submit(&self, image: &ClusterImage, round: &Round, record: Recorder<'_>) -> Vec<Move> {
         let starts =
             round.starts.iter().map(|start| (&start.key, BalanceStep::Start(start.to.clone(), start.reason.code())));
@@ -291,6 +307,7 @@ impl Balancer {
         let elections = round.elections.iter().map(|key| (key, BalanceStep::Elect));
         let changes = starts.chain(cancels).chain(elections).map(|(key, step)| {
             let topic = image.topic(&key.topic).expect("the round was planned from this image");
+            // The epoch lets the controller reject a change whose partition has changed since the planning.
             let partition_epoch =
                 topic.partitions.get(&key.partition).map_or(-1, |partition| partition.partition_epoch);
             Balance { topic_id: topic.id, partition: key.partition, partition_epoch, step }
@@ -299,14 +316,17 @@ impl Balancer {
 
         let mut running: BTreeMap<&TopicPartition, &Move> =
             round.running.iter().map(|moving| (&moving.key, moving)).collect();
+        let no_memory_permit = None;
         if !changes.is_empty()
             && let Ok((Answer::Balance(results), offset)) =
-                self.kraft.ask_controller(Command::Balance(changes), None).await
+                self.kraft.ask_controller(Command::Balance(changes), no_memory_permit).await
         {
+            // The results are in the order of the changes. Those of the elections come last, and `zip` drops them.
             let decided = round.starts.iter().map(|start| (start, None));
             let decided = decided.chain(round.cancels.iter().map(|(moving, cause)| (moving, Some(*cause))));
             for ((decision, cancelled), _) in decided.zip(results).filter(|(_, result)| result.is_ok()) {
                 running.remove(&decision.key);
+                // A move that adds no replica has nothing to copy, so it does not keep running.
                 if cancelled.is_none() && decision.added().next().is_some() {
                     running.insert(&decision.key, decision);
                 }
@@ -321,14 +341,15 @@ impl Balancer {
     }
 }
 
-/// A failover leaves a standby without contact for a moment, first to the old leader and then during the election.
-/// One that has none for longer may be cut off from a leader, and miss a broker's return.
+/// Whether a controller's metadata is recent enough to time outages. A failover leaves a standby without contact for a
+/// moment, first to the old leader and then during the election. One that has none for longer may be cut off from a
+/// leader, and miss a broker's return.
 fn trusts_image(without_contact: Duration, settings: &Settings) -> bool {
     without_contact <= settings.report_interval()
 }
 
-/// A former voter stays registered, and only `metadata.version` 4.4 can unregister it. If the voters are not known,
-/// each controller counts.
+/// The first of these controllers that is a voter. A former voter stays registered, and only `metadata.version` 4.4 can
+/// unregister it. If the voters are not known, each controller counts.
 fn first_voter(mut controllers: impl Iterator<Item = NodeId>, voters: &[NodeId]) -> Option<NodeId> {
     controllers.find(|id| voters.is_empty() || voters.contains(id))
 }

@@ -32,6 +32,7 @@ impl Sizes {
         if self.0.back().is_none_or(|last| last.at < sample.at) {
             self.0.push_back(sample);
         }
+        // One sample from before the window stays, so that the rate covers all of it.
         while self.0.get(1).is_some_and(|second| second.at + RATE_WINDOW <= sample.at) {
             self.0.pop_front();
         }
@@ -45,7 +46,8 @@ impl Sizes {
         self.rate_of(|first, last| last.bytes.saturating_sub(first.bytes))
     }
 
-    /// What producers write meanwhile makes the replica grow, but does not bring its end nearer.
+    /// The time until the replica has caught up. It follows from how fast the missing bytes shrink: what producers
+    /// write meanwhile makes the replica grow, but does not bring its end nearer.
     fn remaining_ms(&self) -> Option<u64> {
         let gain_per_second = self.rate_of(|first, last| first.missing_bytes.saturating_sub(last.missing_bytes))?;
         remaining_ms(self.0.back()?.missing_bytes, gain_per_second)
@@ -66,6 +68,8 @@ pub(super) struct Progress {
 }
 
 impl Progress {
+    /// Adds a sample for each replica that a running move adds, from its broker's last report. All other replicas are
+    /// forgotten.
     pub(super) fn observe(&mut self, moves: &[Move], reports: &BTreeMap<NodeId, Report>) {
         let mut copies: BTreeMap<NodeId, BTreeMap<(&str, i32), &Move>> = BTreeMap::new();
         for moving in moves {
@@ -90,6 +94,7 @@ impl Progress {
 
     /// A move ends with its slowest new replica.
     fn describe(&self, moving: Move) -> Moving {
+        // The progress is unknown until every new replica has been reported.
         let all: Option<Vec<&Sizes>> = moving.added().map(|id| self.sizes.get(&(moving.key.clone(), id))).collect();
         let slowest = all.and_then(|all| all.into_iter().min_by_key(|sizes| sizes.bytes()));
         Moving {
@@ -108,6 +113,7 @@ impl Progress {
 
 /// `moves` are those that run after the round.
 pub(super) fn of_round(round: Round, moves: Vec<Move>, progress: &Progress) -> Status {
+    // A wait is something that keeps the balancer from acting.
     let waits = round.waits.into_iter().map(|wait| Wait {
         reason: (wait.reason != Reason::Requested).then(|| wait.reason.name().to_owned()),
         brokers: wait.brokers,
@@ -126,6 +132,7 @@ pub(super) fn of_round(round: Round, moves: Vec<Move>, progress: &Progress) -> S
     Status {
         is_enabled: true,
         is_known: true,
+        // Resting means that no move starts, because a node of the cluster lacks the balancer.
         is_resting: round.is_resting,
         is_blocked: round.is_blocked,
         moves: moves.into_iter().map(|moving| progress.describe(moving)).collect(),

@@ -7,6 +7,11 @@
 //!
 //! Every lease counts from a moment at which its holder sent something. A message that has waited in a socket during a
 //! pause or a cut therefore grants nothing.
+//!
+//! While it holds the lease, a leader may acknowledge records that a possible successor lacks. A *stamp* is the active
+//! controller's monotonic time in a response, which a voter echoes to confirm that it still follows. A lease is
+//! *offered* with a metadata offset, and starts when its holder has applied that offset, and so knows of every election
+//! until then. `PAUSE`, `TIMEOUT` and `LEASE` are numbers of probe intervals.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -61,12 +66,14 @@ impl Grants {
         Grants { interval, ..Grants::default() }
     }
 
-    /// 240 ms by default. A stamp is two intervals old when the next one returns.
+    /// The length of a lease, 240 ms by default. A stamp is two intervals old when the next one returns, so a lease
+    /// must last somewhat longer than that.
     fn duration(&self) -> Duration {
         self.interval * 12 / 5
     }
 
-    /// `decided` is the last offset in this node's metadata log. Returns the new end of this node's lease.
+    /// Advances the grants by one probe interval. `decided` is the last offset in this node's metadata log. Returns the
+    /// new end of this node's lease, or `None` if that has not changed.
     pub(super) fn tick(&mut self, now: Duration, view: &View, decided: Offset) -> Option<Duration> {
         if self.controller != view.controller {
             self.controller = view.controller;
@@ -87,6 +94,7 @@ impl Grants {
         self.is_voter = view.is_voter;
         self.voters = view.voters;
 
+        // A decided fencing is in the log up to `decided`, so a lease that is offered from now on starts only after it.
         self.fencing.retain(|_, is_decided| !*is_decided);
         self.grant_own(now, decided, view.published_offset).or_else(|| self.take_offer(view.published_offset))
     }
@@ -97,16 +105,19 @@ impl Grants {
         if self.is_active { self.offer(decided, until, published) } else { None }
     }
 
-    /// When a majority of the voters last followed this controller.
+    /// When a majority of the voters last followed this controller, by the `time` of each confirmation.
     fn confirmed(&self, now: Duration, time: impl Fn(&Confirmation) -> Duration) -> Duration {
+        // This controller counts itself, so a majority needs `voters / 2` others. A sole voter needs none.
         let Some(index) = (self.voters / 2).checked_sub(1) else { return now };
         let mut times: Vec<_> = self.confirmations.values().map(time).collect();
         times.sort_unstable_by(|one, other| other.cmp(one));
+        // With too few confirmations, zero grants no lease.
         times.get(index).copied().unwrap_or(if self.vouches_alone(now) { now } else { Duration::ZERO })
     }
 
-    /// Without enough voters that take part, Apache Kafka's timeouts replace the controller. A pause can outlast them,
-    /// and the writes that have waited in its sockets must not be acknowledged before it has heard of a successor.
+    /// Whether this controller may grant leases without a majority's confirmation. Without enough voters that take
+    /// part, Apache Kafka's timeouts replace the controller. A pause can outlast them, and the writes that have waited
+    /// in its sockets must not be acknowledged before it has heard of a successor.
     fn vouches_alone(&self, now: Duration) -> bool {
         self.ticks > INTRODUCTION_TICKS && !self.was_paused(now) && now >= self.may_be_replaced_until
     }
@@ -115,6 +126,8 @@ impl Grants {
         now.saturating_sub(self.last_tick) > self.interval * PAUSE
     }
 
+    /// Offers this node a lease that ends at `until`, and starts when `offset` is published. Returns the end of a lease
+    /// that starts now.
     fn offer(&mut self, offset: Offset, until: Duration, published: Offset) -> Option<Duration> {
         // An earlier offer stays, so that a node which is always a little behind still gets a lease.
         if offset <= published || self.offered.is_none() {
@@ -133,6 +146,7 @@ impl Grants {
     }
 
     /// The stamp in a probe. `follows` says that this node's quorum has a leader.
+    /// The stamp is -1 if this voter confirms nothing, and `None` if the probe is not from a voter to a controller.
     pub(super) fn probe_stamp(&self, now: Duration, target: Target, follows: bool) -> Option<i64> {
         (self.is_voter && target.role == Role::Controller).then(|| {
             let confirms = follows && self.is_controller(target) && now >= self.confirms_from;
@@ -153,15 +167,20 @@ impl Grants {
             return;
         }
         match stamp_ms {
+            // The limit bounds the memory, because the sender chooses its id.
             Some(ms) if self.confirmations.len() < MAX_BROKERS => {
                 let known = self.confirmations.entry(from).or_default();
+                // A stamp counts only if it is neither older than the last one nor from the future. -1 confirms
+                // nothing.
                 let stamp = u64::try_from(ms).ok().map(Duration::from_millis);
                 if let Some(stamp) = stamp.filter(|stamp| (known.stamp..=now).contains(stamp)) {
                     *known = Confirmation { stamp, probed: now.min(stamp + self.interval) };
                 }
             }
+            // The sender is no voter, or takes no part.
             _ => drop(self.confirmations.remove(&from)),
         }
+
         let left = (self.confirmed(now, |confirmation| confirmation.probed) + self.duration()).saturating_sub(now);
         response.set_lease_stamp_ms(now.as_millis() as i64);
         response.set_lease_offset(decided);
@@ -176,21 +195,24 @@ impl Grants {
         response: &ProbeResponse,
         published: Offset,
     ) -> Option<Duration> {
+        // A response without a metadata offset is from a controller that is no longer active.
         if !self.is_controller(from) || response.metadata_offset == NO_OFFSET {
             return None;
         }
         self.stamp = response.lease_stamp_ms();
-        // An earlier build sends none of the fields.
+        // An earlier build sends none of the lease's fields. It counts as granting the full duration.
         let granted = response.lease_duration_ms().map_or(Duration::MAX, |ms| Duration::from_millis(ms.max(0) as u64));
         let offset = response.lease_offset().unwrap_or(response.metadata_offset);
         self.offer(offset, sent + granted.min(self.duration()), published)
     }
 
     /// The target takes no part in failure detection. If it is the controller, Apache Kafka's timing applies.
+    /// The lease then has no end, which `Duration::MAX` stands for.
     pub(super) fn unsupported(&mut self, target: Target) -> Option<Duration> {
         self.is_controller(target).then_some(Duration::MAX)
     }
 
+    /// Stops this voter's confirmations for one timeout, because it may vote for a successor.
     pub(super) fn suspect_controller(&mut self, now: Duration) {
         self.confirms_from = now + self.interval * TIMEOUT;
     }
@@ -200,6 +222,7 @@ impl Grants {
         self.fencing.insert(broker, false);
     }
 
+    /// The fencing has been decided or has failed. The next tick lets the broker get leases again.
     pub(super) fn end_fencing(&mut self, broker: NodeId) {
         self.fencing.entry(broker).and_modify(|is_decided| *is_decided = true);
     }

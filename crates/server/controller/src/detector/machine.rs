@@ -4,6 +4,10 @@
 //! A *member* is a node that this one hears from at every interval: on the active controller each node that takes part,
 //! and elsewhere the active controller. A *check* probes a broker's advertised address until that broker responds.
 //! Silence is measured on a clock that stands still while this node is paused or its serving threads are blocked.
+//!
+//! A *witness* is a broker that checks a late member for the controller. The *lease* here is the one under which a
+//! leader takes writes: it ends when the node has been without the active controller for so long that it may have been
+//! replaced. A node *takes part* if it responds to probes, which Apache Kafka does not.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -149,6 +153,7 @@ impl Machine for Detector {
             Input::Unsupported(target) => {
                 self.unsupported.insert(target);
                 self.end_check(target);
+                // Such a controller replaces no node for its silence, so the lease has no end.
                 if Some(target) == self.controller_target() {
                     self.members.clear();
                     self.offered_lease = None;
@@ -156,6 +161,8 @@ impl Machine for Detector {
                 }
             }
             Input::Check(broker) => self.begin_check(broker, self.awake_at(now)),
+            // A late response shows only that an open connection works. A newly unfenced broker must respond to a
+            // probe.
             Input::Reached(broker) if self.unprobed.contains(&broker) => {}
             Input::Reached(broker) => drop(self.checks.remove(&broker)),
         }
@@ -176,6 +183,7 @@ impl Detector {
         self.is_blocked || now.saturating_sub(self.last_tick) > self.interval * PAUSE
     }
 
+    /// The time for which this node has been running, without its pauses.
     fn awake_at(&self, now: Duration) -> Duration {
         if self.was_paused(now) { self.awake } else { self.awake + now.saturating_sub(self.last_tick) }
     }
@@ -185,10 +193,12 @@ impl Detector {
         self.was_paused(now) || now < self.suspects_nobody_until
     }
 
+    /// Whether the member has not been heard for this number of its own intervals.
     fn is_silent(&self, member: &Member, intervals: u32) -> bool {
         self.awake.saturating_sub(member.heard) >= member.interval * intervals
     }
 
+    /// Advances the clock, applies the new view, and suspects the members that have been silent for the timeout.
     fn tick(&mut self, now: Duration, view: View, is_blocked: bool, out: &mut Vec<Output>) {
         self.is_blocked = is_blocked;
         if self.was_paused(now) {
@@ -202,6 +212,7 @@ impl Detector {
 
         self.members.retain(|_, member| self.awake.saturating_sub(member.heard) < member.interval * FORGOTTEN);
         self.damped_until.retain(|_, until| now < *until);
+        // Without another voter, or without any node that takes part, nothing replaces this controller for its silence.
         if self.view.is_active && (self.view.voters <= 1 || self.members.is_empty()) {
             self.lease_end = None;
         }
@@ -210,9 +221,11 @@ impl Detector {
         self.suspect(now, out);
     }
 
+    /// Takes over a new view. A newly unfenced broker gets a check, and a change of the controller resets the members.
     fn apply(&mut self, now: Duration, view: View) {
         let before = std::mem::replace(&mut self.view, view);
         if before.brokers != self.view.brokers {
+            // What is known about a broker ends with its epoch.
             self.checks.retain(|id, _| before.brokers.get(id) == self.view.brokers.get(id));
             self.unsupported.retain(|target| {
                 target.role != Role::Broker || self.view.brokers.get(&target.node) == Some(&target.epoch)
@@ -235,15 +248,18 @@ impl Detector {
         self.members.clear();
         // The previous controller may be a broker too. Its silence so far counts for its successor and the witnesses.
         let Some((id, member)) = previous.filter(|(_, member)| self.is_silent(member, REPORTED)) else { return };
+        // If it becomes the controller again soon, it gets a longer timeout.
         self.damped_until.insert(id, now + DAMPING_PERIOD);
         if self.view.is_active {
             self.members.insert(id, Member { is_suspected: false, ..member });
         } else {
+            // The check is backdated, so that it is reported at once.
             self.checks.remove(&id);
             self.begin_check(id, self.awake.saturating_sub(self.interval * REPORTED));
         }
     }
 
+    /// Reports each member that has been silent for the timeout, once until it is heard again.
     fn suspect(&mut self, now: Duration, out: &mut Vec<Output>) {
         if self.is_recovering(now) {
             return;
@@ -256,6 +272,8 @@ impl Detector {
         }
     }
 
+    /// What to do about a silent member. The active controller fences it if a witness that is not late itself fails to
+    /// reach it too. Any other node reports the loss of the controller. `None` means to wait.
     fn suspicion(&self, id: NodeId, member: &Member) -> Option<Output> {
         if self.view.is_active {
             let confirms = |witness: &Member| {
@@ -265,23 +283,27 @@ impl Detector {
             let fence = FenceBroker { broker_id: id, broker_epoch: member.broker_epoch };
             return self.members.values().any(confirms).then_some(Output::Fence(fence));
         }
-        // The pre-vote finds the other witnesses.
+        // This node needs no witness, because the pre-vote succeeds only if other voters have lost the controller too.
         let (_, epoch) = self.view.controller.filter(|(controller, _)| *controller == id)?;
         let is_damped = self.damped_until.contains_key(&id) && !self.is_silent(member, 2 * TIMEOUT);
         (!is_damped).then_some(Output::ControllerLost(id, epoch))
     }
 
+    /// Handles a probe that arrived on a listener of this role.
     fn probed(&mut self, now: Duration, role: Role, request: &ProbeRequest, out: &mut Vec<Output>) {
         let from = request.node_id;
         let heard = self.awake_at(now);
 
+        // A broker must be reached on its broker listener, and any other node on its controller listener.
         if (role == Role::Broker) == self.is_broker && self.reached_by.len() < MAX_BROKERS {
             self.reached_by.insert(from);
         }
+        // A probe on a broker listener is only a check, and does not make its sender a member.
         if role == Role::Broker {
             return;
         }
 
+        // A node that is not the active controller is probed by that controller, which is its only member.
         if !self.view.is_active {
             self.members.entry(from).and_modify(|member| (member.heard, member.is_suspected) = (heard, false));
         } else if self.members.len() < MAX_BROKERS || self.members.contains_key(&from) {
@@ -297,16 +319,21 @@ impl Detector {
                 wants_probe: request.wants_probe,
                 is_suspected: false,
             };
+            // A probe shows that the active controller is not cut off, which renews its own lease. After a pause, the
+            // probe may be old.
             if self.view.voters > 1 && !self.is_recovering(now) {
                 self.lease_end = Some(now + member.interval * LEASE);
             }
             self.members.insert(from, member);
+            // This report may be the confirmation for which a fencing has waited.
             if !request.silent_brokers.is_empty() {
                 self.suspect(now, out);
             }
         }
     }
 
+    /// Handles the response to a probe that was sent at `sent`. One from the active controller can name brokers to
+    /// check, and offers a lease.
     fn responded(&mut self, now: Duration, from: Target, sent: Duration, response: &ProbeResponse) {
         self.end_check(from);
         if Some(from) != self.controller_target() {
@@ -319,11 +346,14 @@ impl Detector {
             self.begin_check(id, heard);
         }
         if response.metadata_offset != NO_OFFSET {
+            // The lease counts from the sending, so a delayed response does not extend it. An earlier offer stays, so
+            // that a node which is always a little behind still gets a lease.
             self.offered_lease.get_or_insert((response.metadata_offset, sent + self.interval * LEASE));
             self.take_lease();
         }
     }
 
+    /// Starts the offered lease once this node has published the controller's metadata offset.
     fn take_lease(&mut self) {
         let reached = self.offered_lease.take_if(|(offset, _)| *offset <= self.view.published_offset);
         if let Some((_, end)) = reached {
@@ -331,8 +361,9 @@ impl Detector {
         }
     }
 
-    /// A node that wakes from a pause may still lead, so it gets the time to renew its lease. Otherwise it would reject
-    /// the writes that wait in its sockets. The lease of `grants.rs` delays their acknowledgement until that is known.
+    /// Reports when the lease has ended or begun again. A node that wakes from a pause may still lead, so it gets the
+    /// time to renew its lease. Otherwise it would reject the writes that wait in its sockets. The lease of `grants.rs`
+    /// delays their acknowledgement until that is known.
     fn judge_lease(&mut self, now: Duration, out: &mut Vec<Output>) {
         let holds = self.lease_end.is_none_or(|end| now < end);
         let is_waking = self.was_paused(now) || now < self.lease_kept_until;
@@ -348,7 +379,8 @@ impl Detector {
         self.view.brokers.get(&broker) == Some(&epoch)
     }
 
-    /// Only a broker has the settings for the inter-broker listener.
+    /// Starts to check a broker, unless a check runs already. Only a broker checks others, because only it has the
+    /// settings for the inter-broker listener.
     fn begin_check(&mut self, broker: NodeId, since: Duration) {
         if self.is_broker && broker != self.id && self.broker_target(broker).is_some() {
             self.checks.entry(broker).or_insert(since);
@@ -362,11 +394,13 @@ impl Detector {
         }
     }
 
+    /// The listener of an unfenced broker; `None` if it is fenced or takes no part.
     fn broker_target(&self, node: NodeId) -> Option<Target> {
         let target = Target { role: Role::Broker, node, epoch: *self.view.brokers.get(&node)? };
         (!self.unsupported.contains(&target)).then_some(target)
     }
 
+    /// The listener of the active controller; `None` if that is unknown, or is this node.
     fn controller_target(&self) -> Option<Target> {
         let (node, epoch) = self.view.controller.filter(|(controller, _)| *controller != self.id)?;
         Some(Target { role: Role::Controller, node, epoch: epoch.into() })
@@ -376,6 +410,7 @@ impl Detector {
     pub(super) fn targets(&self) -> BTreeSet<Target> {
         let members =
             self.members.iter().filter(|(_, member)| self.view.is_active && (self.is_blocked || member.wants_probe));
+        // A member is not the quorum's leader, so its target has no epoch.
         let members = members.map(|(&node, _)| Target { role: Role::Controller, node, epoch: -1 });
         let checks = self.checks.keys().filter_map(|&id| self.broker_target(id));
         checks
@@ -389,6 +424,7 @@ impl Detector {
         self.view.is_active && self.members.values().any(|member| self.is_silent(member, LATE))
     }
 
+    /// The checks that have failed for long enough to be reported, each with the broker's epoch and its silence.
     fn reports(&self) -> impl Iterator<Item = (NodeId, (i64, Duration))> {
         self.checks.iter().filter_map(|(&id, &since)| {
             let epoch = *self.view.brokers.get(&id)?;
@@ -416,9 +452,10 @@ impl Detector {
         }
     }
 
-    /// The response to a probe from this node.
+    /// The response to a probe from the node `to`. It names the late brokers for which that node is a witness.
     pub(super) fn response(&self, to: NodeId) -> ProbeResponse {
         let is_broker = |(id, member): &(&NodeId, &Member)| self.is_unfenced(**id, member.broker_epoch);
+        // The witnesses of a late broker are the next brokers after it, in a ring by id, that are not late themselves.
         let is_witness = |late: &NodeId| {
             let ring = self.members.range(*late..).chain(self.members.range(..*late)).filter(is_broker);
             ring.filter(|(_, member)| !self.is_silent(member, LATE)).take(WITNESSES).any(|(&id, _)| id == to)
@@ -433,10 +470,11 @@ impl Detector {
     }
 
     /// On the active controller, the failing checks between the brokers that take part.
+    /// Each says whether it has lasted long enough to replace a leader.
     pub(super) fn broken_links(&self) -> BrokenLinks {
         let heard = self.members.iter().filter(|(_, member)| !self.is_silent(member, TIMEOUT));
-        let reported = heard
-            .flat_map(|(&from, detection)| detection.reports.iter().map(move |(&to, &report)| (from, (to, report))));
+        let reported =
+            heard.flat_map(|(&from, member)| member.reports.iter().map(move |(&to, &report)| (from, (to, report))));
         let all = reported.chain(self.reports().map(|report| (self.id, report))).filter(|_| self.view.is_active);
         let links = all.filter_map(|(from, (to, (epoch, silence)))| {
             let interval = if to == self.id { self.interval } else { self.members.get(&to)?.interval };
@@ -453,6 +491,8 @@ impl Detector {
         lasting.map(|(id, _)| id).collect()
     }
 
+    /// Whether this is a dedicated voter that no node has reached yet. No broker checks it, so the active controller
+    /// must probe it.
     fn wants_probe(&self) -> bool {
         !self.is_broker && self.view.is_voter && self.reached_by.is_empty()
     }

@@ -7,6 +7,9 @@
 //! ```
 //!
 //! Probes are sent from a thread of their own, which starts when the cluster has a second node.
+//!
+//! The probes also carry two leases of a leader: one for taking writes (`machine.rs`), and a shorter one for
+//! acknowledging them on its own (`grants.rs`).
 
 mod grants;
 mod machine;
@@ -115,6 +118,7 @@ impl FailureDetector {
             challenged: Watched::default(),
             broken_links: Watched::default(),
             contacted: Notify::new(),
+            // With detection disabled, there is nothing to wait for.
             is_introduced: Watched::new(timeout.is_zero()),
         }
     }
@@ -127,6 +131,8 @@ impl FailureDetector {
         self.step(Input::Probed(role, request.clone()));
         self.contacted.notify_one();
         let mut response = self.machine.lock().response(request.node_id);
+        // The active controller adds a lease to its response. A voter's probe may also confirm it, which renews its own
+        // lease.
         if role == Role::Controller {
             self.renew_ack_lease(|grants| {
                 let now = self.clock.monotonic();
@@ -176,12 +182,15 @@ impl FailureDetector {
         if !self.is_enabled {
             return;
         }
+
         let has_others =
             |image: &ClusterImage| image.brokers().keys().chain(image.controllers().keys()).any(|&id| id != self.id);
         self.cluster.wait_for(has_others).await;
+        // A node without others has had an endless lease. From now on it needs a grant.
         self.lease.acks.renew(Duration::ZERO);
         let ticks = async {
             if let Err(error) = tasks::run_isolated("detector", Box::pin(self.clone().tick_forever())).await {
+                // Without the detector nothing would renew the leases, so both are turned off.
                 self.lease.set_by_probe(true);
                 self.lease.acks.renew(Duration::MAX);
                 tracing::error!(%error, "fast failure detection has stopped; restart this node");
@@ -190,6 +199,8 @@ impl FailureDetector {
         tokio::join!(biased; ticks, self.introduce(), self.answer_challenges(), self.report_broken_links());
     }
 
+    /// Marks this broker as introduced when the other brokers have reached it, or have had the time to report that they
+    /// cannot. Its replicas join no ISR before that.
     async fn introduce(&self) {
         let is_unfenced =
             |image: &ClusterImage| unfenced(image).any(|broker| broker == (self.id, self.cluster.broker_epoch()));
@@ -203,10 +214,13 @@ impl FailureDetector {
         self.is_introduced.set(true);
     }
 
+    /// Shows that the threads which receive probes still run. `tick` sets a *challenge* when a member is late, and
+    /// takes those threads for blocked if this does not clear it in time.
     async fn answer_challenges(&self) {
         loop {
             self.challenged.wait_for(Option::is_some).await;
-            // Probes arrive on all runtimes, and this task runs on the first.
+            // Probes arrive on all runtimes, and this task already runs on the first.
+            // An empty task completes only if its runtime has a worker that runs.
             for other in runtime::all_runtimes().iter().skip(1) {
                 drop(other.spawn(async {}).await);
             }
@@ -214,7 +228,9 @@ impl FailureDetector {
         }
     }
 
-    /// Broken links are reported again from time to time, because a new partition can start on an unreachable leader.
+    /// Reports the broken links to this node's controller while that is active. A link is broken if one broker cannot
+    /// reach another. They are reported again from time to time, because a new partition can start on an unreachable
+    /// leader.
     async fn report_broken_links(&self) {
         let mut reported = (None, BrokenLinks::default());
         loop {
@@ -224,6 +240,8 @@ impl FailureDetector {
                 _ = self.broken_links.wait_for(|now| *now != reported) => {}
                 () = tasks::sleep(self.interval * UNREACHABLE), if !is_clear => {}
             }
+
+            // The epoch is `None` unless this node is the active controller. A link that `lasts` is logged once.
             let (epoch, links) = self.broken_links.get();
             for ((from, to), _) in
                 links.0.iter().filter(|(link, lasts)| **lasts && reported.1.0.get(link) != Some(&true))
@@ -232,8 +250,13 @@ impl FailureDetector {
                     "broker {from} cannot reach broker {to}: unless broker {to} is down or paused, check the network and its advertised.listeners"
                 );
             }
+
             let is_due = epoch.is_some() && !(is_clear && links.0.is_empty());
-            if is_due && self.kraft.ask_controller(Command::SetBrokenLinks(links.clone()), None).await.is_err() {
+            let no_memory_permit = None;
+            // After a failure, `reported` stays as it is, so the next iteration tries again.
+            if is_due
+                && self.kraft.ask_controller(Command::SetBrokenLinks(links.clone()), no_memory_permit).await.is_err()
+            {
                 tasks::sleep(self.interval).await;
             } else {
                 reported = (epoch, links);
@@ -241,6 +264,8 @@ impl FailureDetector {
         }
     }
 
+    /// Ticks at each interval, and at once when the controller or the unfenced brokers change. It keeps one task
+    /// running for each listener to probe.
     async fn tick_forever(self: Arc<Self>) {
         let mut probers = BTreeMap::<Target, DropGuard>::new();
         let mut controller = None;
@@ -251,6 +276,7 @@ impl FailureDetector {
             controller = match active {
                 ActiveController::Here(epoch) => Some((self.id, epoch)),
                 ActiveController::At { id, epoch, .. } => Some((id, epoch)),
+                // During an election, the last known controller stays the target.
                 ActiveController::Unknown | ActiveController::Stopped => controller,
             };
 
@@ -274,6 +300,7 @@ impl FailureDetector {
         }
     }
 
+    /// Probes the target until the guard is dropped.
     fn spawn_prober(self: Arc<Self>, target: Target) -> DropGuard {
         let stop = CancellationToken::new();
         let guard = stop.clone().drop_guard();
@@ -287,6 +314,7 @@ impl FailureDetector {
         guard
     }
 
+    /// Gives the present view of the cluster to the grants and to the machine.
     fn tick(&self, controller: Option<(NodeId, LeaderEpoch)>, is_active: bool, brokers: &[(NodeId, i64)]) {
         let now = self.clock.monotonic();
         let report = self.kraft.status().report();
@@ -300,15 +328,20 @@ impl FailureDetector {
             broker_epoch: self.cluster.broker_epoch(),
             published_offset: self.cluster.published_offset(),
         };
+
         self.renew_ack_lease(|grants| grants.tick(now, &view, self.decided_offset()));
+        // The threads that receive probes count as blocked if they have not cleared a challenge within half an
+        // interval.
         self.step(Input::Tick { view, is_blocked: challenged.is_some_and(|since| now >= since + self.interval / 2) });
         let machine = self.machine.lock();
+        // A member may only seem late because this node does not receive its probes.
         if challenged.is_none() && machine.has_late_member() {
             self.challenged.set(Some(now));
         }
         self.broken_links.set((controller.filter(|_| is_active).map(|(_, epoch)| epoch), machine.broken_links()));
     }
 
+    /// Passes an input to the machine, and carries out its outputs.
     fn step(&self, input: Input) {
         let mut machine = self.machine.lock();
         let mut out = Vec::new();
@@ -317,16 +350,19 @@ impl FailureDetector {
             match output {
                 Output::ControllerLost(id, epoch) => {
                     self.grants.lock().suspect_controller(self.clock.monotonic());
+                    // A voter starts the pre-vote, and an observer looks for a successor.
                     self.kraft.leader_lost(id, epoch);
                 }
                 Output::Lease { holds } => self.lease.set_by_probe(holds),
                 Output::Fence(hint) => {
                     let kraft = self.kraft.clone();
                     let grants = self.grants.clone();
+                    // The broker gets no acknowledgement lease while its fencing is being decided.
                     grants.lock().begin_fencing(hint.broker_id);
                     tasks::spawn(async move {
                         // If this fails, the broker's session timeout applies.
-                        drop(kraft.ask_controller(Command::FenceBroker(hint), None).await);
+                        let no_memory_permit = None;
+                        drop(kraft.ask_controller(Command::FenceBroker(hint), no_memory_permit).await);
                         grants.lock().end_fencing(hint.broker_id);
                     });
                 }

@@ -54,7 +54,8 @@ struct Scan {
 }
 
 impl ConnectorTopics {
-    /// Reads what is new in these compacted partitions, and visits each topic with a connector. Waits for the disk.
+    /// Reads what is new in the compacted partitions `led`, and calls `visit` with each topic and a connector that uses
+    /// it. Waits for the disk.
     pub fn for_each(
         &self,
         led: &[Arc<Partition>],
@@ -63,6 +64,7 @@ impl ConnectorTopics {
         visit: &mut dyn FnMut(&str, &str),
     ) -> Scanned {
         let mut scans = self.0.lock();
+        // Only the scans of `led` are put back, so those of other partitions are dropped.
         let mut earlier = std::mem::take(&mut *scans);
         let mut read_bytes = 0;
         let mut bytes_left = MAX_STATE_BYTES;
@@ -70,8 +72,11 @@ impl ConnectorTopics {
 
         for partition in led {
             let id = (partition.topic_id(), partition.number());
+            // A new leader's high watermark may be too low at first (KIP-207), so reaching it does not complete a scan.
             let knows_end = partition.knows_high_watermark();
             let end = partition.high_watermark();
+
+            // A scan starts again after a long pause, or if the log now ends before the scan's position.
             let is_current =
                 |scan: &Scan| scan.is_foreign() || (now_ms - scan.read_ms < MAX_PAUSE_MS && scan.next_offset <= end);
             let mut scan = earlier.remove(&id).filter(is_current).unwrap_or_default();
@@ -80,6 +85,7 @@ impl ConnectorTopics {
 
             while !scan.is_foreign() && scan.next_offset < end && read_bytes < MAX_READ_BYTES {
                 let Some(bytes) = scan.read(partition, end, bytes_left) else { break };
+                // A read counts at least as a probe, so that the limit also bounds the number of reads.
                 read_bytes += bytes.max(PROBE_BYTES as usize);
             }
             scanned.is_complete &= scan.is_foreign() || (knows_end && scan.next_offset >= end);
@@ -99,6 +105,7 @@ impl ConnectorTopics {
 
     /// Reads the start of a compacted partition, and returns which of Connect's state it holds. `None` while it has no
     /// value that decides this. Waits for the disk.
+    /// `Some(None)` means that the partition holds neither Connect's configs nor its offsets.
     pub fn recognize(partition: &Partition) -> Option<Option<StateTopic>> {
         let mut scan = Scan { next_offset: partition.local_start(), ..Scan::default() };
         let end = partition.high_watermark();
@@ -118,17 +125,20 @@ impl ConnectorTopics {
     /// The connectors in a config topic that are neither paused nor stopped, as of the last [`Self::for_each`].
     pub fn started_connectors(&self, topic: Uuid) -> Vec<String> {
         let scans = self.0.lock();
+        // Connect's config topic has a single partition.
         let state = scans.get(&(topic, 0)).and_then(|scan| scan.state.as_ref());
         state.map(ConnectState::started_connectors).unwrap_or_default()
     }
 }
 
 impl Scan {
+    /// Whether the partition has turned out not to be Connect's.
     fn is_foreign(&self) -> bool {
         self.foreign_values >= MAX_FOREIGN_VALUES
     }
 
-    /// Returns the bytes that it has read. `None` if the log cannot be read, or the state exceeds its limit.
+    /// Reads once from `next_offset` and applies the records. Returns the number of bytes read, or `None` if the log
+    /// cannot be read, the read makes no progress, or the state exceeds `max_state_bytes`.
     fn read(&mut self, partition: &Partition, end: Offset, max_state_bytes: usize) -> Option<usize> {
         let max_bytes = if self.state.is_some() { READ_BYTES } else { PROBE_BYTES };
         let Some(slice) = partition.read_own(self.next_offset, max_bytes).ok()? else {
@@ -160,6 +170,7 @@ impl Scan {
         (self.next_offset > start).then_some(bytes.len())
     }
 
+    /// Applies one record, whose value is `None` for a tombstone. The first record of a worker creates the state.
     fn apply(&mut self, key: &str, value: Option<&[u8]>) {
         if self.holds.is_none() && self.state.is_none() {
             self.holds = value.and_then(|value| state_of(key, value));
@@ -169,6 +180,7 @@ impl Scan {
             (None, Some(json)) if is_of_connect(key, json) => {
                 self.state.insert(ConnectState::default()).apply(key, value)
             }
+            // A tombstone does not show who has written it, so it does not count.
             (None, _) => self.foreign_values += usize::from(value.is_some()),
         }
     }

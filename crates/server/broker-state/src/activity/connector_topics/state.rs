@@ -52,7 +52,8 @@ pub(super) fn is_of_connect(key: &str, value: &[u8]) -> bool {
     key == "session-key" || is_target_state() || STATUS_KEYS.iter().any(|prefix| key.starts_with(prefix)) || is_config()
 }
 
-/// The state that a topic with this record holds, whatever its name is. A worker can write its status topic again.
+/// The kind of state that a topic with this record holds, whatever its name is. A status record gives `None`: a worker
+/// can write its status topic again, so that topic holds no state that could be lost.
 pub(super) fn state_of(key: &str, value: &[u8]) -> Option<StateTopic> {
     if is_of_connect(key, value) {
         return (!STATUS_KEYS.iter().any(|prefix| key.starts_with(prefix))).then_some(StateTopic::ConnectConfigs);
@@ -64,6 +65,7 @@ pub(super) fn state_of(key: &str, value: &[u8]) -> Option<StateTopic> {
     is_offset.then_some(StateTopic::ConnectOffsets)
 }
 
+/// The object `properties` in the value of a connector's or a task's configuration.
 fn properties(value: &[u8]) -> Option<serde_json::Map<String, Value>> {
     match serde_json::from_slice::<Value>(value).ok()?.get_mut("properties")?.take() {
         Value::Object(properties) => Some(properties),
@@ -76,8 +78,10 @@ fn target_state(value: &[u8]) -> Option<String> {
 }
 
 impl ConnectState {
+    /// Applies one record, whose value is `None` for a tombstone, and updates the estimate of the memory.
     pub(super) fn apply(&mut self, key: &str, value: Option<&[u8]>) {
         let tracked = key.strip_prefix("status-topic-").and_then(|names| names.split_once(":connector-"));
+        // The memory of the new entry, and that of the entry which it replaces if one has existed.
         let mut added = if value.is_some() { NAME_BYTES + key.len() } else { 0 };
         let mut removed = NAME_BYTES + key.len();
 
@@ -87,6 +91,7 @@ impl ConnectState {
             set_presence(&mut self.started, connector.to_owned(), value.is_some())
         } else if let Some(connector) = key.strip_prefix("target-state-") {
             let is_halted = value.and_then(target_state).is_some_and(|state| state != "STARTED");
+            // A started connector has no entry in `halted`.
             added = if is_halted { added } else { 0 };
             set_presence(&mut self.halted, connector.to_owned(), is_halted)
         } else if let Some(connector) = key.strip_prefix("connector-") {
@@ -117,6 +122,7 @@ impl ConnectState {
             }
         }
 
+        // The cluster's topics are visited only if a connector selects its topics by a prefix or a pattern.
         for topic in existing.take_while(|_| !selecting.is_empty()) {
             for (connector, _) in selecting.iter().filter(|(_, named)| named.selects(topic)) {
                 visit(topic, connector);
@@ -145,18 +151,20 @@ impl ConnectState {
     }
 }
 
-/// Returns whether the set had the item.
+/// Inserts the item if `is_present`, and removes it otherwise. Returns whether the set had it before.
 fn set_presence<T: Ord>(set: &mut BTreeSet<T>, item: T, is_present: bool) -> bool {
     if is_present { !set.insert(item) } else { set.remove(&item) }
 }
 
 impl Named {
-    /// Each connector has its own keys, so any key with the word "topic" counts. Other keys can have secrets.
+    /// Finds the topics that a connector's configuration names. Each connector has its own keys, so any key with the
+    /// word "topic" counts. The values of other keys are not kept, because they can be secrets.
     fn of(value: &[u8]) -> Named {
         let properties = properties(value).unwrap_or_default();
         let text = |key: &str| properties.get(key)?.as_str().map(str::trim).filter(|value| !value.is_empty());
 
         let mut topics = Vec::new();
+        // The keys `topic.creation.*` hold the settings of new topics.
         for key in properties.keys().filter(|key| key.contains("topic") && !key.starts_with("topic.creation.")) {
             let names = text(key).unwrap_or_default().split(',').map(str::trim);
             topics.extend(names.filter(|name| types::validate_topic_name(name).is_ok()).map(str::to_owned));
@@ -174,6 +182,7 @@ impl Named {
         Named { topics, prefix, pattern, needs_tracking: may_reroute || names_none }
     }
 
+    /// Whether the prefix or the pattern covers this topic. A pattern that could not be compiled covers all.
     fn selects(&self, topic: &str) -> bool {
         let matches =
             |pattern: &Option<Regex>| pattern.as_ref().is_none_or(|pattern| pattern.is_match(topic.as_bytes()));

@@ -4,6 +4,9 @@
 //! a disk that works, so it is a symptom only while the device is known not to be saturated. A late fsync or other
 //! lengthy call also starts a probe, which writes and fsyncs one byte. In a cluster the probe also runs without an
 //! fsync, to find the hang of an idle node.
+//!
+//! A call is *late* if it is still in flight from before the previous check. *Brief* calls are reads, writes and opens.
+//! *Lengthy* ones, such as the removal of a large file, have no bound.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -37,6 +40,7 @@ pub(super) struct DiskCheck {
     probe: Option<(oneshot::Receiver<()>, bool)>,
     since_probe: Duration,
     since_fsync: Duration,
+    /// Whether a probe with an fsync has completed since another node's disk began to hang.
     has_passed: bool,
     waits: Waits,
     has_late_lengthy_call: bool,
@@ -61,24 +65,31 @@ impl Waits {
         for (wait, is_late) in [&mut self.brief, &mut self.probe, &mut self.fsync].into_iter().zip(late) {
             *wait = if is_late { *wait + elapsed } else { Duration::ZERO };
         }
+
         let before = std::mem::replace(&mut self.device, work);
+        // Brief calls and the probe should be quick on any disk that works.
         let bounded = self.brief.max(self.probe);
+        // The hang lasts no longer than the wait that counts. That is none on a saturated device, and it includes an
+        // fsync only if the device's statistics are known.
         let limit = match before.zip(work) {
             Some((before, now)) if is_saturated(before, now, elapsed) => Duration::ZERO,
             Some(_) => bounded.max(self.fsync),
             None => bounded,
         };
         self.unsaturated_for = (self.unsaturated_for + elapsed).min(limit);
+        // After `MAX_SATURATED_WAIT`, saturation is no excuse any more.
         if bounded >= MAX_SATURATED_WAIT { bounded } else { self.unsaturated_for }
     }
 }
 
 impl DiskCheck {
+    /// One check for each log directory, and one for a separate metadata directory, which comes last.
     pub(super) fn all(node: &Node) -> Vec<DiskCheck> {
         let of_replicas = if node.broker.is_some() { node.directories.iter().count() } else { 0 };
         let checks = node.directories.with_metadata().enumerate().map(|(index, directory)| DiskCheck {
             path: directory.path().display().to_string().into(),
-            // Old metadata versions do not assign replicas to directories.
+            // Zero means that the directory has all replicas. A sole directory uses it, because old metadata versions
+            // do not assign replicas to directories.
             id: if of_replicas == 1 && index == 0 { Uuid::ZERO } else { directory.id() },
             has_replicas: index < of_replicas,
             has_metadata: directory.id() == node.directory_id,
@@ -86,6 +97,7 @@ impl DiskCheck {
             directory: directory.clone(),
             probe: None,
             since_probe: Duration::ZERO,
+            // The first probe with an fsync may start at once.
             since_fsync: TEST_INTERVAL,
             has_passed: false,
             waits: Waits::default(),
@@ -95,12 +107,14 @@ impl DiskCheck {
         checks.collect()
     }
 
+    /// Returns the disk's symptoms, each with its age. `is_alone` means that the cluster has no other node.
     /// `is_in_question` means that another node's disk hangs, so this one must show that it works.
     pub(super) fn check(&mut self, elapsed: Duration, is_alone: bool, is_in_question: bool) -> Vec<Symptom> {
         let has_late = |call| self.calls.as_ref().is_some_and(|calls| calls.has_late(call));
         let [has_late_call, has_late_other, has_late_fsync] = [Call::Brief, Call::Lengthy, Call::Fsync].map(has_late);
         self.has_late_lengthy_call = has_late_other || has_late_fsync;
         if has_late_call {
+            // The next writes then stay off the worker threads.
             self.directory.expect_slow_writes();
         }
 
@@ -108,9 +122,11 @@ impl DiskCheck {
         let work = self.calls.as_ref().filter(|_| late.contains(&true)).and_then(|calls| calls.device_work());
         let hangs_for = self.waits.advance(elapsed, late, work);
 
+        // A passed test counts only for the hang that has caused it.
         self.has_passed &= is_in_question;
         self.start_probe(elapsed, is_alone, is_in_question || self.has_late_lengthy_call);
 
+        // From `Scarce` on, the directory rejects producers.
         let is_full = self.has_replicas && self.is_online() && self.directory.space_level() >= SpaceLevel::Scarce;
         self.full_for = if is_full { self.full_for + elapsed } else { Duration::ZERO };
 
@@ -134,6 +150,7 @@ impl DiskCheck {
         false
     }
 
+    /// Starts a probe if one is due and none is in flight. A node without others probes only if it `wants_fsync`.
     fn start_probe(&mut self, elapsed: Duration, is_alone: bool, wants_fsync: bool) {
         self.since_probe += elapsed;
         self.since_fsync += elapsed;
@@ -157,11 +174,13 @@ impl DiskCheck {
         !self.waits.brief.max(self.waits.probe).is_zero() || self.has_late_lengthy_call
     }
 
+    /// Whether this disk has the metadata log, and hangs.
     pub(super) fn holds_up_metadata(&self) -> bool {
         self.has_metadata && !self.waits.unsaturated_for.is_zero()
     }
 
     /// Has an fsync completed since another node's disk began to hang?
+    /// An offline directory passes, because it is no longer probed.
     pub(super) fn has_passed(&self) -> bool {
         self.has_passed || !self.is_online()
     }
@@ -170,7 +189,8 @@ impl DiskCheck {
         self.has_replicas && self.is_online() && self.directory.space_level() == SpaceLevel::Enough
     }
 
-    /// Replicas fill their disks together, so one that is nearly full does not take over from a full one.
+    /// A suspicion of a full disk, if this one is low on space. Replicas fill their disks together, so one that is
+    /// nearly full does not take over from a full one.
     pub(super) fn low_space(&self) -> Option<Problem> {
         let cause = Cause::FullDisk;
         let stage = Stage::Suspected;
@@ -189,7 +209,8 @@ fn probe(disk: &Disk, path: &Path, fsyncs: bool) -> io::Result<()> {
     if fsyncs { file.sync_data() } else { Ok(()) }
 }
 
-/// A device that hangs is busy too, but completes nothing.
+/// Whether the device has been busy with work that it completes. A device that hangs is busy too, but completes
+/// nothing.
 fn is_saturated(before: DeviceWork, now: DeviceWork, elapsed: Duration) -> bool {
     let bytes = now.bytes.saturating_sub(before.bytes);
     let busy = now.busy.saturating_sub(before.busy);

@@ -6,6 +6,10 @@
 //!
 //! `runtime/disk/calls.rs` counts the calls in flight in each directory, and `disks.rs` decides which of them are
 //! symptoms.
+//!
+//! A *symptom* is what one check observes. A *problem* is a judged symptom, and is suspected, confirmed or recovering.
+//! A cause is *in question* while another node has or suspects it. This node must then *pass* a test for it, which
+//! shows that the fault is not shared.
 
 mod disks;
 mod moved_leaders;
@@ -62,6 +66,7 @@ pub(super) async fn run(node: Arc<Node>, stop: CancellationToken) {
             () = fitness.run() => {}
         }
     };
+    // The checks get their own thread, because the workers may all be blocked on the disk.
     let isolated = async {
         if let Err(error) = tasks::run_isolated("fitness", Box::pin(work)).await {
             tracing::error!(%error, "the checks for a hung or full disk have stopped; restart this node");
@@ -70,12 +75,14 @@ pub(super) async fn run(node: Arc<Node>, stop: CancellationToken) {
     tokio::join!(biased; isolated, stop.run_until_cancelled(on_workers(&node, &symptom)));
 }
 
-/// The part that takes the partitions' locks.
+/// The part that takes the partitions' locks, and so runs on the worker threads.
 async fn on_workers(node: &Node, symptom: &Notify) {
     loop {
         symptom.notified().await;
         let Some(partitions) = node.broker.as_ref().map(|broker| &broker.partitions) else { continue };
         if partitions.store().uploads.are_failing.load(Ordering::Relaxed) {
+            // Followers normally get a diskless partition's records only after their upload. While uploads fail they
+            // get them at once, so that a successor has them.
             partitions.for_each(|partition| Diskless::of(partition).offer_withheld());
         }
     }
@@ -137,7 +144,8 @@ impl SelfCheck {
         }
     }
 
-    /// Returns the time until the next check.
+    /// Runs all checks once, reports the problems, and acts on them. `elapsed` is the time since the last check.
+    /// Returns the time until the next one.
     fn check(&mut self, elapsed: Duration) -> Duration {
         let node = self.node.clone();
         let image = self.node.cluster.image();
@@ -162,12 +170,14 @@ impl SelfCheck {
         let stale_for = self.check_metadata(elapsed, symptoms.iter().any(|symptom| symptom.cause == Cause::HungDisk));
         let failing_for = self.store.check(&node, elapsed, self.in_question.contains_key(&Cause::DeniedStore));
         for (cause, age) in [(Cause::StaleMetadata, stale_for), (Cause::DeniedStore, failing_for)] {
+            // These causes concern no directory.
             symptoms.extend(age.map(|age| Symptom { cause, directory: Uuid::ZERO, path: Str::default(), age }));
         }
 
         let mut problems = self.judge.judge(node.clock.monotonic(), &symptoms);
         let passed =
             self.in_question.keys().copied().filter(|&cause| self.has_passed(cause, &symptoms, &problems)).collect();
+        // A disk that is nearly full is reported too, so that it does not take over from the full one.
         if self.in_question.contains_key(&Cause::FullDisk) {
             problems.extend(self.disks.iter().filter_map(DiskCheck::low_space));
         }
@@ -200,15 +210,17 @@ impl SelfCheck {
         tasks::until_multiple(self.node.clock.now_ms(), interval).max(interval / 2)
     }
 
-    /// How long the broker has made no progress with metadata that is committed.
+    /// How long the broker has made no progress with metadata that is committed; `None` if that is no symptom.
     fn check_metadata(&mut self, elapsed: Duration, disk_hangs: bool) -> Option<Duration> {
         let node = &self.node;
         let published = self.node.cluster.published_offset();
-        // One large change can take seconds, on all brokers at once.
+        // One large change can take seconds, on all brokers at once. So it counts as progress that the metadata was
+        // applied to any replica since the last check.
         let is_working = node.broker.as_ref()?.partitions.activity().roles.take();
         let has_advanced = std::mem::replace(&mut self.published, published) != published;
         let is_stuck = self.has_served && published < node.fitness.committed_offset() && !is_working && !has_advanced;
         self.stuck_for = if is_stuck { self.stuck_for + elapsed } else { Duration::ZERO };
+
         // A disk that hangs is reported as the cause. A saturated one gets more time, and so does a change that is
         // being applied: it may create or delete thousands of logs.
         let is_busy = node.cluster.applying_offset() > published || self.disks.iter().any(DiskCheck::is_late);
@@ -225,6 +237,7 @@ impl SelfCheck {
         match cause {
             Cause::HungDisk => is_free && self.disks.iter().all(DiskCheck::has_passed),
             Cause::FullDisk => {
+                // One directory with space is enough to take over work.
                 let has_recovered = |disk: &DiskCheck| !problems.iter().any(|problem| problem.path == disk.path);
                 has_waited && self.disks.iter().any(|disk| disk.has_space() && has_recovered(disk))
             }
@@ -233,9 +246,11 @@ impl SelfCheck {
         }
     }
 
+    /// Raises a condition, a report for the operator, for each of this node's problems, and clears the others.
     fn raise_conditions(&self) {
         self.raiser.set(self.node.fitness.problems().into_iter().filter_map(|problem| {
             let kind = table::kind(problem.cause.name())?;
+            // For a full disk, the condition also says what takes the space.
             let condition = match self.node.surveyed.disk(&problem.path).filter(|_| problem.cause == Cause::FullDisk) {
                 Some(disk) => kind.because(disk.explain(&problem.describe())).remedy(disk.remedy()),
                 None => kind.because(problem.describe()),
@@ -244,7 +259,8 @@ impl SelfCheck {
         }));
     }
 
-    /// The node's tick would write the lines too, but it needs a worker thread, and all of them may wait for the disk.
+    /// Writes the log lines of new conditions on a blocking thread. The node's tick would write them too, but it needs
+    /// a worker thread, and all of them may wait for the disk.
     fn log_conditions(&mut self) {
         let is_logging = self.logging.as_mut().is_some_and(|done| done.try_recv() == Err(TryRecvError::Empty));
         if !is_logging && self.node.conditions.has_deferred() {
@@ -253,11 +269,12 @@ impl SelfCheck {
         }
     }
 
-    /// From the first suspicion on, `acks=1` waits for the followers, so that a successor has every acknowledged
-    /// record.
+    /// Suspends the lease under which this broker acknowledges writes on its own. From the first suspicion on, `acks=1`
+    /// waits for the followers, so that a successor has every acknowledged record.
     fn suspend_lease(&self, problems: &[Problem]) {
         let may_be_replaced = |problem: &Problem| match problem.stage {
             Stage::Suspected => true,
+            // Without a broker that is free of the problem, this one stays the leader.
             Stage::Confirmed => self.node.fitness.has_fit_peer(),
             Stage::Recovering => false,
         };
@@ -265,11 +282,13 @@ impl SelfCheck {
         self.node.detector.lease.acks.set_suspended(is_suspended);
     }
 
-    /// A leader that cannot apply its replacement keeps its clients waiting. After a disconnect they refresh their
-    /// metadata. The first one comes a check later than the change, when the other brokers have applied it.
-    /// `image` dates from before this check's report, so the first one of a hang still has all leaders.
+    /// Disconnects the clients of a broker that has been replaced as a leader. A leader that cannot apply its
+    /// replacement keeps its clients waiting. After a disconnect they refresh their metadata. The first disconnect
+    /// comes a check later than the change, when the other brokers have applied it. `image` dates from before this
+    /// check's report, so the first image of a hang still has all leaders.
     fn disconnect_clients(&mut self, image: &ClusterImage) {
         let now = self.node.clock.monotonic();
+        // Other brokers have taken over, while this one's metadata still sends clients here.
         let misleads = self.node.fitness.misleads_clients();
         if let Some(broker) = &self.node.broker {
             let was_replaced = broker.partitions.activity().is_replaced.swap(misleads, Ordering::Relaxed);
@@ -282,13 +301,16 @@ impl SelfCheck {
         // A fetch that is blocked on the disk does not hold up the metadata, but its client waits too.
         let is_hung = |problem: &Problem| problem.cause == Cause::HungDisk && problem.stage == Stage::Confirmed;
         let led = self.node.fitness.problems().iter().any(is_hung).then(|| count_led(image, self.node.id));
+        // `update` returns true if this broker leads fewer partitions than at the last check.
         if self.moved_leaders.update(led) {
             // The pauses start again, but a first disconnect that is due is not put off.
             self.disconnect = self.disconnect.filter(|&(_, count)| count == 0);
         }
+
         let holds_clients = self.node.fitness.has_fit_peer() && self.moved_leaders.needs_disconnect();
         self.disconnect = match self.disconnect {
             _ if !misleads && !holds_clients => None,
+            // The first disconnect is due at the next check.
             None => Some((now, 0)),
             Some((due, count)) if due <= now => {
                 self.node.memory.connections.close_clients();

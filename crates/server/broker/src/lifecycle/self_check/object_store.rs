@@ -3,6 +3,9 @@
 //! A failed request or a late upload starts tests, which write one small object. The symptom lasts until a test or an
 //! upload succeeds. A WAL upload that keeps failing takes the place of the tests, because it may fail where they pass.
 //! A broker whose requests succeed sends no test, unless another broker's fail.
+//!
+//! The *WAL* is the log of the diskless topics in the object store. The store is *unproven* from the start of a test
+//! until a test or an upload succeeds.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -35,7 +38,8 @@ pub(super) struct StoreCheck {
 }
 
 impl StoreCheck {
-    /// Returns how long the store has been failing. `is_in_question` means that it fails on another broker.
+    /// Returns how long the store has been failing; `None` if it works, or if there is none. `is_in_question` means
+    /// that it fails on another broker.
     pub(super) fn check(&mut self, node: &Node, elapsed: Duration, is_in_question: bool) -> Option<Duration> {
         let broker = node.broker.as_ref()?;
         let wal = broker.wal.as_ref()?;
@@ -49,6 +53,7 @@ impl StoreCheck {
         self.until_test = self.until_test.saturating_sub(elapsed);
 
         let upload_fails = wal.has_failing_upload() && !has_uploaded;
+        // `Some(true)` is a test that has just succeeded, and `Some(false)` one that has failed.
         let mut result = self.poll_test();
         if upload_fails {
             result = Some(false);
@@ -68,15 +73,18 @@ impl StoreCheck {
             self.start_test(node, wal);
         }
 
+        // A test that is only outstanding is no symptom until it is late.
         let age = self.unproven_for.filter(|&age| self.has_failed || age >= LATE_AFTER);
         // The followers get the records that wait for their upload well before one of them may be elected.
         let are_failing = age.is_some_and(|age| age >= node.fitness.timeout / 2);
         let uploads = &broker.partitions.store().uploads;
         uploads.are_failing.store(are_failing, Ordering::Relaxed);
+        // A fit peer is another broker that can write to the store, and so is about to take over.
         uploads.await_successor.store(are_failing && node.fitness.has_fit_peer(), Ordering::Relaxed);
         age
     }
 
+    /// Whether the test in flight has succeeded; `None` if there is none, or if it has not ended.
     fn poll_test(&mut self) -> Option<bool> {
         let result = match self.test.as_mut()?.try_recv() {
             Err(TryRecvError::Empty) => return None,
@@ -86,6 +94,7 @@ impl StoreCheck {
         Some(result)
     }
 
+    /// Starts to write a test object, unless no replica on this broker uses the store.
     fn start_test(&mut self, node: &Node, wal: &Arc<Wal>) {
         self.until_test = TEST_INTERVAL;
         let is_diskless = has_replica_with(node, "diskless.enable");
@@ -94,18 +103,20 @@ impl StoreCheck {
             self.has_failed = false;
             return;
         }
+
         let (sender, result) = oneshot::channel();
         let wal = wal.clone();
         tasks::spawn(async move {
-            // The node may be stopping.
+            // The node may be stopping, so the receiver may be gone.
             let _ = sender.send(tasks::timeout(TEST_TIMEOUT, wal.can_write(is_diskless)).await == Some(true));
         });
         self.test = Some(result);
         self.mark_unproven();
     }
 
+    /// Starts the time for which the store is unproven, unless that runs already.
     fn mark_unproven(&mut self) {
-        // The late uploads are part of the evidence, unless they are only large.
+        // The wait of the late uploads counts too, but only up to half of `LATE_AFTER`, because they may only be large.
         self.unproven_for.get_or_insert(self.uploads_wait.min(LATE_AFTER / 2));
     }
 
