@@ -18,7 +18,8 @@ use metadata::image::ScramKey;
 use security::sasl::{DEFAULT_ITERATIONS, MAX_ITERATIONS, MIN_ITERATIONS, Mechanism, ScramCredential};
 use types::Str;
 
-/// Parses an argument of `--add-scram`, and resolves its references. The error is a sentence without its beginning.
+/// Parses an argument of `--add-scram`, and resolves its references. `lookup` reads the environment variables and the
+/// files. The error is a clause that the caller puts into its own message.
 pub fn scram_user(argument: &str, lookup: &Lookup<'_>) -> Result<MetadataRecord, String> {
     let (name, rest) = argument.trim().split_once('=').ok_or("expected MECHANISM=[name=…,password=…]")?;
     let Some(Mechanism::Scram(hash)) = Mechanism::parse(name) else {
@@ -38,6 +39,7 @@ pub fn scram_user(argument: &str, lookup: &Lookup<'_>) -> Result<MetadataRecord,
         parts.insert(key, value);
     }
 
+    // Each known key is removed as it is read, so any key that remains at the end is unknown.
     let user = parts.remove("name").filter(|name| !name.is_empty()).ok_or("name is required")?;
     let decode = |key: &str, text: &str| STANDARD.decode(text).map_err(|_| format!("{key} is not valid base64"));
     let salt = parts.remove("salt").map(|salt| decode("salt", &salt)).transpose()?;
@@ -77,6 +79,7 @@ pub fn scram_user(argument: &str, lookup: &Lookup<'_>) -> Result<MetadataRecord,
 
 /// The password in a file, as `--password-file` of other commands reads it.
 fn first_line(path: &Path, lookup: &Lookup<'_>) -> Result<String, String> {
+    // `Elsewhere::File` makes `lookup` return the content of the file.
     let line = config::text::first_line(&lookup(Elsewhere::File(path))?);
     let line = line.map_err(|error| format!("{}: {error}", path.display()))?;
     Some(line)

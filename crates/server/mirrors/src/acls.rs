@@ -4,6 +4,9 @@
 //!
 //! On the way back, this cluster already has the ACLs that the source once copied from it. The mirror adopts them, so
 //! that their revocation follows too.
+//!
+//! The way back is a failback: the source is the standby that took over from this cluster. A topic is switched once its
+//! copying has ended and it accepts writes here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -68,21 +71,25 @@ impl Fields {
     fn fingerprint(&self) -> i64 {
         let codes = [self.resource_type, self.pattern_type, self.operation, self.permission_type];
         let names = [&self.resource_name, &self.principal, &self.host];
+        // The zero byte separates the names, so that their boundaries affect the hash.
         let name_bytes = names.into_iter().flat_map(|name| name.as_str().bytes().chain([0]));
         super::deleted_groups::hash(codes.into_iter().map(|code| code as u8).chain(name_bytes))
     }
 }
 
 /// The update that makes the copied ACLs equal to the source's, if they differ.
+/// `cluster_id` is the id of this cluster.
 pub(super) async fn plan(source: &mut Source, view: &View, cluster_id: &Str) -> Result<Option<MirrorUpdate>> {
     if !source.settings.copies_acls {
         return Ok(None);
     }
     let response = read(source).await?;
+    // The second argument is the permission that the error names if the source denies the request.
     source::check(response.error_code, "Describe on the cluster").map_err(|error| {
         super::invalid(format!("cannot read the ACLs ({}); acls.sync=false skips them", error.message))
     })?;
 
+    // `wanted` has the source's ACLs in the form in which this cluster should have them.
     let topics = Topics::of(view);
     let mut wanted = BTreeSet::<Fields>::new();
     for resource in &response.resources {
@@ -111,20 +118,26 @@ pub(super) async fn plan(source: &mut Source, view: &View, cluster_id: &Str) -> 
         own.get(id.to_string().as_str()).is_some_and(|origin| *origin == ADOPTED_ACL)
             && (at_source.contains(acl) || source.settings.local_principals.matches(&acl.principal))
     };
+    // The mirror gives up an ACL of its own if an operator has deleted it here, or if nothing above keeps it.
     let is_gone =
         |id: &Uuid| present.get(id).is_none_or(|acl| !wanted.contains(acl) && !is_frozen(acl) && !is_kept(id, acl));
     let removed_acl_ids: Vec<Uuid> = own.keys().filter_map(|id| id.parse().ok()).filter(is_gone).collect();
 
+    // The candidates for adoption are wanted ACLs that exist here, although the mirror has not created them.
     let foreign = present.iter().filter(|(id, acl)| wanted.contains(*acl) && !is_own(id));
     let mut adopted: BTreeSet<Fields> = foreign.map(|(_, acl)| acl.clone()).collect();
-    // An earlier controller adds a second ACL instead of adopting the first, and must not do so in every round.
+    // A controller of an earlier version adds a second ACL instead of adopting the first. It must not do so in every
+    // round, so an ACL of which the mirror already owns a duplicate is not adopted again.
     for (_, acl) in present.iter().filter(|(id, _)| is_own(id)) {
         adopted.remove(acl);
     }
+    // Outside a failback, an operator has added the identical ACL, so it must outlast its deletion at the source.
     if !adopted.is_empty() && !super::failback::is_failback(source, view, cluster_id).await? {
         adopted.clear();
     }
 
+    // `MirroredTopic` serves only to decode the list of numbers, which is spread over several keys of the mirror's
+    // state. If the list has changed, its keys are rewritten, and `None` removes those that it does not need.
     let stored = MirroredTopic::from_iter(view.stored.iter().map(|(key, value)| (key.as_str(), value.as_str())));
     let applied = BTreeSet::from_iter(stored.offsets(APPLIED));
     let current: BTreeSet<i64> = wanted.iter().map(Fields::fingerprint).collect();
@@ -142,6 +155,7 @@ pub(super) async fn plan(source: &mut Source, view: &View, cluster_id: &Str) -> 
     for acl in present.values() {
         wanted.remove(acl);
     }
+    // The controller creates an ACL of the update that is missing, and adopts one that exists.
     let acls: Vec<Acl> = wanted.into_iter().chain(adopted).map(Fields::into_update).collect();
 
     if acls.is_empty() && removed_acl_ids.is_empty() && settings.is_empty() {
@@ -150,6 +164,7 @@ pub(super) async fn plan(source: &mut Source, view: &View, cluster_id: &Str) -> 
     Ok(Some(MirrorUpdate { acls, removed_acl_ids, settings, ..MirrorUpdate::default() }))
 }
 
+/// Requests all ACLs of the source.
 /// The caller checks the response's error code.
 pub(super) async fn read(source: &mut Source) -> Result<DescribeAclsResponse> {
     let request = DescribeAclsRequest {
@@ -162,6 +177,7 @@ pub(super) async fn read(source: &mut Source) -> Result<DescribeAclsResponse> {
         permission_type: ANY,
         ..Default::default()
     };
+    // `source.any` is the broker that sent the last metadata.
     source.ask(&source.any.clone(), &request).await
 }
 
@@ -192,6 +208,7 @@ pub(super) fn present(view: &View) -> BTreeMap<Uuid, Fields> {
     acls.collect()
 }
 
+/// Tells the operator which ACLs the mirror has not copied.
 /// The note for a switch to a cluster with an authorizer.
 pub(super) fn not_carried(view: &View) -> Str {
     let is_copied = view.stored.get("acls.sync").is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
@@ -212,6 +229,7 @@ struct Topics {
 }
 
 impl Topics {
+    /// Sorts this cluster's topics into the lists. A topic without a state in `view` is not in this mirror.
     fn of(view: &View) -> Topics {
         let mut topics = Topics::default();
         for name in view.image.topic_names().filter(|name| !name.starts_with("__")) {
@@ -224,15 +242,16 @@ impl Topics {
             list.push(name.clone());
         }
 
-        // One that was deleted here may be created again.
-        let left = view.stored.keys().filter_map(|key| key.strip_prefix(super::switched::PREFIX));
-        topics.switched.extend(left.map(Str::from));
+        // A switched topic that was deleted here may be created again, so its ACLs stay protected. The mirror's state
+        // remembers such names under `switched::PREFIX`.
+        let remembered = view.stored.keys().filter_map(|key| key.strip_prefix(super::switched::PREFIX));
+        topics.switched.extend(remembered.map(Str::from));
         topics.switched.sort();
         topics
     }
 }
 
-/// The names to which a pattern applies.
+/// The names to which a pattern applies. `names` must be sorted, so that the matches are adjacent.
 pub(super) fn covered<'a>(names: &'a [Str], pattern_type: i8, pattern: &str) -> &'a [Str] {
     let is_prefix = pattern_type == PatternType::Prefixed.code();
     let rest = &names[names.partition_point(|name| name.as_str() < pattern)..];
@@ -244,6 +263,7 @@ pub(super) fn covered<'a>(names: &'a [Str], pattern_type: i8, pattern: &str) -> 
 
 /// The patterns under which an ACL is copied. One that would apply to this cluster's own topics is narrowed to the
 /// mirrored names. Denials of other names are copied too, because they limit the copied wildcards.
+/// Each result is a pattern type with a resource name. There is none if the ACL is not copied.
 fn patterns(resource: &Resource, is_denial: bool, settings: &MirrorSettings, topics: &Topics) -> Vec<(i8, Str)> {
     let name = &resource.resource_name;
     let pattern_type = resource.pattern_type;
@@ -254,6 +274,7 @@ fn patterns(resource: &Resource, is_denial: bool, settings: &MirrorSettings, top
             return mirrored.iter().map(|name| (literal, name.clone())).collect();
         }
         Some(ResourceType::Topic) => is_denial || !mirrored.is_empty(),
+        // A prefix or a wildcard may match a selected group, so only a literal name is checked against the selection.
         Some(ResourceType::Group) => {
             is_denial || pattern_type != literal || *name == "*" || settings.selects_group(name)
         }

@@ -1,4 +1,8 @@
 //! The requests of `vltava mirrors`. Any broker handles them.
+//!
+//! A mirror copies the topics of another cluster, its source. A switch (`promote` or `failover`) ends the copying and
+//! makes the topics writable. A `View` is a snapshot of one mirror's stored state. The controller rejects an update
+//! with INVALID_UPDATE_VERSION if the mirror has changed since that snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -36,6 +40,7 @@ const READ_BIT: i32 = 1 << 3;
 
 impl Mirrors {
     /// Carries out an authorized request.
+    /// After a conflict with another change of the mirror, it starts again with fresh metadata.
     pub async fn handle(&self, request: &MirrorRequest) -> Result<MirrorResponse> {
         let mut backoff = Backoff::new(FIRST_BACKOFF, MAX_BACKOFF);
         let mut first_conflict = None;
@@ -54,6 +59,9 @@ impl Mirrors {
         }
     }
 
+    /// Carries out a request on this broker's current metadata. The order of the match arms matters: the two guards
+    /// reject all actions below them if the mirror does not exist, or is stopped. The large futures are boxed to keep
+    /// this one small.
     async fn attempt(&self, request: &MirrorRequest) -> Result<MirrorResponse> {
         let mut view = self.view(&request.name);
         let name = &request.name;
@@ -84,9 +92,12 @@ impl Mirrors {
                 return Box::pin(self.switch(view, request, action == Some(Action::Promote))).await;
             }
             Some(Action::Delete) => {
+                // A failover suspends retention and compaction, which blocks the deletion. The source may be able to
+                // end that suspension by confirming the topics' configs.
                 self.try_confirm_cleanup(name).await;
                 view = self.view(name);
                 let update = deletion(&view)?;
+                // Unlike `update`, `submit` leaves the new version at 0, which makes the controller remove the mirror.
                 self.submit(&mut view, MirrorUpdate { validate_only: request.dry_run, ..update }).await?;
                 tracing::info!(mirror = %name, dry_run = request.dry_run, "mirror deleted");
             }
@@ -102,6 +113,7 @@ impl Mirrors {
             Some(Action::Alter) => return Box::pin(self.configure(view, request)).await,
             Some(Action::Resume) => return Box::pin(self.resume(view, request)).await,
             Some(Action::Pause) => {
+                // A repeated pause keeps the time of the first one.
                 let since = (view.state() != PAUSED).then(|| setting(PAUSED_MS, Some(&self.now_ms().to_string())));
                 let settings = since.into_iter().chain([setting(key::STATE, Some(PAUSED))]).collect();
                 let validate_only = request.dry_run;
@@ -124,9 +136,12 @@ impl Mirrors {
         let status = self.status(view).await;
         let mut updates = Vec::new();
         for topic in view.topics.values().filter(|topic| selection.includes(&topic.image.name)) {
+            // The source has deleted these offsets before they were copied.
             if topic.stored.number(holes::UNDISMISSED) > 0 {
                 updates.push(topic.update(holes::dismissal()));
             }
+            // A switched topic's lag counts the records that stayed behind at the source. Only a lag above the stored
+            // one raises the condition again. The empty mirror state has no effect on the lag.
             if topic.stored.state() == TopicState::Stopped {
                 let lag = describe_topic(topic, "", &status).lag_records.max(topic.stored.number(DISMISSED_LAG));
                 updates.push(topic.update(vec![entry(DISMISSED_LAG, lag)]));
@@ -135,12 +150,15 @@ impl Mirrors {
         self.update(view, MirrorUpdate { validate_only: request.dry_run, ..of_topics(updates) }).await
     }
 
+    /// Resumes a paused mirror and its failed topics.
     /// Works without the source, so that the copy continues as soon as that returns.
     async fn resume(&self, mut view: View, request: &MirrorRequest) -> Result<MirrorResponse> {
+        // The request names no topic, because it only tests whether the source responds.
         let probe = async { self.source(&view.name, &view.stored)?.metadata(Some(&[])).await };
         let error = match tasks::timeout(PROBE_TIMEOUT, probe).await {
             Some(Ok(_)) => return self.configure(view, request).await,
-            // Every topic would fail again.
+            // The address leads to another cluster, so the request is rejected.
+            // Otherwise every topic would fail again.
             Some(Err(error)) if error.code == ErrorCode::InconsistentClusterId => return Err(error),
             Some(Err(error)) => error.message,
             None => "the source does not respond".into(),
@@ -154,18 +172,22 @@ impl Mirrors {
         Ok(MirrorResponse { notes, mirrors: vec![self.describe(&view.name).await], ..MirrorResponse::default() })
     }
 
+    /// The updates that make the failed topics try again, and the rewinding ones repeat their truncation.
     /// Includes the topics whose failure only their leaders know so far.
     async fn retry_failed(&self, view: &View) -> Vec<wire::mirror_update::Topic> {
         let status = self.status(view).await;
         let failed =
             view.topics.values().filter(|topic| describe_topic(topic, "", &status).state == TopicState::Failed.name());
         let updates = failed.map(|topic| {
+            // `REMOVES` is set until a topic has finished the truncation with which it joins the mirror.
             let state =
                 if topic.stored.text(key::REMOVES).is_empty() { TopicState::Mirroring } else { TopicState::Rewinding };
+            // The recorded divergence is cleared. A new value of `RESUMED` makes the leaders forget their failures.
             let mut entries = topic.replace_offsets(key::DIVERGED_AT, &[]);
             entries.extend([removal(key::ERROR), entry(key::RESUMED, view.version)]);
             topic.enter(state, entries)
         });
+        // A replica attempts its truncation once in each leader epoch, so a retry needs a new epoch.
         let rewinding =
             view.topics_in(TopicState::Rewinding).into_iter().map(|topic| topic.update(vec![topic.next_epoch()]));
         updates.chain(rewinding).collect()
@@ -173,15 +195,19 @@ impl Mirrors {
 
     /// Creates, alters or resumes a mirror, after checking its settings and permissions at the source. The response
     /// lists the topics that are added. Only a new mirror is rejected for the problems of single topics.
+    /// Such reasons are the response's `blockers`, and nothing is stored if there are any. `notes` are only warnings.
     async fn configure(&self, mut view: View, request: &MirrorRequest) -> Result<MirrorResponse> {
         let action = Action::of(request);
         let before = view.stored.clone();
+        // A rejoin returns switched topics to the mirror. `release` hides them from the view, so the plan adds them
+        // again.
         let rejoining =
             if action == Some(Action::Rejoin) { rejoin::release(&mut view, request)? } else { BTreeSet::new() };
         let mut stored = merged(&view, request)?;
         let mut response = MirrorResponse::default();
 
         let mut source = self.source(&view.name, &stored)?;
+        // New connection settings must not send a token from a file of this broker to a host that is not allowed.
         if stored.iter().any(|(key, value)| is_client_key(key) && before.get(key) != Some(value)) {
             let allowed = self.parts.logs.settings.get_list(settings::ALLOWED_LOCATIONS);
             super::token_login::check_new(&source.settings.client, &stored, allowed)?;
@@ -195,14 +221,19 @@ impl Mirrors {
         if source.cluster_id == self.parts.cluster_id {
             return Err(invalid("the source has this cluster's id: name another cluster in its `bootstrap.servers`"));
         }
-        let mut plan = topics::plan(&mut source, &view, &topics, false, || self.now_ms()).await?;
+        let all_configs = false;
+        let mut plan = topics::plan(&mut source, &view, &topics, all_configs, || self.now_ms()).await?;
         let ends = source.end_offsets(&topics).await;
+        // Topics that already exist here join the mirror too. `truncated` has the number of offsets that each loses.
         let truncated = self.adopt(&mut source, &view, &mut plan, &topics, &ends, request).await?;
         response.notes.append(&mut plan.notes);
         check_read_rights(&mut source, &topics, &mut plan).await;
 
-        let groups = source_groups::read(&mut source, &ends, false).await;
+        // The groups are read to count them and to check the permissions. Their offsets are copied later.
+        let is_final = false;
+        let groups = source_groups::read(&mut source, &ends, is_final).await;
         let group_count = groups.count();
+        // A new mirror, which has version 0, flags each share group as lacking its start offsets until they are copied.
         let flags = if view.version == 0 { super::group_state::initial_flags(&groups) } else { Vec::new() };
         response.notes.extend(groups.notes);
         if topics.is_empty() {
@@ -211,14 +242,18 @@ impl Mirrors {
         response.notes.extend(settings::comment_warnings(&stored));
 
         let mut unmatched = source.unmatched.clone();
+        // After a problem the list of groups may be incomplete, so a correct pattern could seem to match nothing.
         if groups.problems.is_empty() {
             unmatched.extend(source.settings.unmatched_groups(&groups.listed));
         }
         response.notes.extend(unmatched.iter().map(|(key, pattern)| uncopied::pattern_warning(key, pattern)));
 
+        // The ACL update is discarded. Planning it only tests whether the source's ACLs can be read.
         let acl_error = acls::plan(&mut source, &view, &self.parts.cluster_id).await.err().map(|error| error.message);
         let mut leftover_topics = Vec::new();
         let mut revoked = Vec::new();
+        // In a failback, the source once took over from this cluster. Topics and permissions that exist only here have
+        // then usually been removed at the source since.
         if !truncated.is_empty() && Box::pin(failback::is_failback(&mut source, &view, &self.parts.cluster_id)).await? {
             // A leftover topic does no harm before the switch, but a revoked principal could already read the copy.
             leftover_topics = leftovers::topics(&source, &view, &topics);
@@ -226,6 +261,7 @@ impl Mirrors {
             revoked = Box::pin(self.extra_permissions(&mut source, &view, names)).await?;
         }
 
+        // The problem of a topic that should rejoin blocks the request, although the mirror exists.
         let is_rejoining =
             |problem: &mut Problem| matches!(&problem.about, About::Topic(name) if rejoining.contains(name));
         response.blockers.extend(plan.problems.extract_if(.., is_rejoining).map(|problem| problem.text));
@@ -243,6 +279,7 @@ impl Mirrors {
                 .chain(acl_error)
                 .chain(revoked),
         );
+        // The notes suggest `alter` if the mirror exists after this request, and a flag of `create` otherwise.
         let mirror_exists = view.version != 0 || (response.blockers.is_empty() && !request.dry_run);
         response.notes.extend(leftovers::describe_topics(&view, &leftover_topics, mirror_exists));
 
@@ -269,6 +306,7 @@ impl Mirrors {
         }
 
         let mut update = MirrorUpdate { validate_only: request.dry_run, groups: flags, ..of_topics(plan.updates) };
+        // A key that only `before` has gets no value, which removes it. The controller sets the version itself.
         let names = before.keys().chain(stored.keys()).filter(|name| **name != key::VERSION);
         update.settings = names.map(|name| setting(name, stored.get(name).map(Str::as_str))).collect();
         if action == Some(Action::Resume) {
@@ -277,12 +315,13 @@ impl Mirrors {
         self.update(&mut view, update).await?;
         tracing::info!(mirror = %view.name, action = %request.action, dry_run = request.dry_run, "mirror configured");
 
-        // Returns when every broker has the change.
+        // Each broker reports only once its metadata has the change, so this waits for all of them.
         self.status(&view).await;
         Ok(response)
     }
 }
 
+/// Checks that a mirror can be created under the view's name.
 fn check_new(view: &View) -> Result<()> {
     if view.version != 0 {
         let message = format!("mirror {} already exists: change it with `vltava mirrors alter`", view.name);
@@ -296,6 +335,7 @@ fn check_new(view: &View) -> Result<()> {
     }
 }
 
+/// Whether an unknown key resembles a key of the mirror, and is therefore an error instead of a warning.
 /// A client's file may have keys of other programs. One that looks like a filter must not be ignored.
 fn is_misspelled(warning: &KeyWarning) -> bool {
     let starts = [
@@ -313,10 +353,12 @@ fn is_misspelled(warning: &KeyWarning) -> bool {
     matches!(warning, KeyWarning::Unknown { key, .. } if starts.iter().any(|start| key.starts_with(start)))
 }
 
+/// The mirror's stored settings with those of the request applied.
 /// The client's keys are replaced together, so that stored credentials are never sent to a new address.
 fn merged(view: &View, request: &MirrorRequest) -> Result<Configs> {
     let mut stored = Configs::clone(&view.stored);
     if let Some(first) = request.settings.iter().find(|setting| is_client_key(&setting.name)) {
+        // Without an address of the source, the key is probably a mistake, and would erase the stored connection.
         if view.version != 0
             && request
                 .settings
@@ -332,6 +374,7 @@ fn merged(view: &View, request: &MirrorRequest) -> Result<Configs> {
     }
 
     for setting in &request.settings {
+        // The source's cluster id is fixed once it is stored. State keys are written only by the mirror itself.
         let is_pinned = setting.name == key::SOURCE_CLUSTER
             && view.stored.get(&setting.name).is_some_and(|id| *id != setting.value);
         if is_pinned || is_state_key(&setting.name) {
@@ -342,17 +385,20 @@ fn merged(view: &View, request: &MirrorRequest) -> Result<Configs> {
     Ok(stored)
 }
 
+/// Adds a problem to the plan for each topic that the mirror's principal may not read.
 /// A source that does not report authorized operations shows a missing permission at the first fetch.
 async fn check_read_rights(source: &mut Source, topics: &SourceTopics, plan: &mut Plan) {
     let names: Vec<Str> = topics.keys().cloned().collect();
     let request = MetadataRequest { include_topic_authorized_operations: true, ..metadata_request(Some(&names)) };
     for topic in source.ask(&source.any.clone(), &request).await.unwrap_or_default().topics {
+        // The value is negative if the source does not report the operations.
         if topic.topic_authorized_operations > 0 && topic.topic_authorized_operations & READ_BIT == 0 {
             plan.add_problem(&topic.name.unwrap_or_default(), "grant the mirror's principal Read on it at the source");
         }
     }
 }
 
+/// Describes a topic that the request adds. `ends` are the source's end offsets, and -1 stands for an unknown one.
 fn added(
     topic: &wire::mirror_update::Topic,
     ends: &BTreeMap<super::Key, i64>,
@@ -362,6 +408,7 @@ fn added(
         let source_end_offset = ends.get(&(topic.name.clone(), partition_index)).copied().unwrap_or(-1);
         Partition { partition_index, source_end_offset, ..Partition::default() }
     });
+    // Only a topic that already exists here has an id. It is first rewound: truncated to the records of the source.
     let state = if topic.topic_id.is_zero() { TopicState::Mirroring } else { TopicState::Rewinding };
     Topic {
         name: topic.name.clone(),
@@ -372,6 +419,7 @@ fn added(
     }
 }
 
+/// The update that detaches the topics from a mirror before its deletion. It fails until all are switched for good.
 /// The topics keep their offsets of the switch, which a failback needs.
 fn deletion(view: &View) -> Result<MirrorUpdate> {
     if let Some(topic) = view.topics.values().find(|topic| topic.stored.state() != TopicState::Stopped) {
@@ -387,6 +435,7 @@ fn deletion(view: &View) -> Result<MirrorUpdate> {
             "a rehearsal is in progress: run `vltava mirrors rejoin {mirror}` or `failover` first"
         )));
     }
+    // The deletion would end the suspension of retention and compaction, although the configs are unconfirmed.
     if let Some(warning) = cleanup::suspension_warning(view) {
         return Err(invalid(warning));
     }

@@ -22,12 +22,15 @@ const METADATA_MAX_AGE: Duration = Duration::from_secs(10);
 const FIRST_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
+/// A running fetcher.
 struct Started {
     partitions: Vec<Assigned>,
+    /// Cancelled when the fetcher has failed. Dropping `_stop` cancels it too, which stops the fetcher.
     ended: CancellationToken,
     _stop: DropGuard,
 }
 
+/// Keeps one mirror's fetchers in line with the metadata of this cluster and of the source.
 pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source: Source) {
     // A fetcher signals `trouble` when the source's metadata may have changed.
     let mut fetchers = BTreeMap::<Address, Started>::new();
@@ -36,6 +39,7 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
     let mut backoff = Backoff::new(FIRST_BACKOFF, MAX_BACKOFF);
     let mut refresh_at = tasks::now();
     loop {
+        // `changed` completes at the next change of this cluster's metadata. It is created first, so none is missed.
         let changed = mirrors.next_image();
         let led = led_partitions(&mirrors, &running, &mirrors.view(&running.name));
         if led.is_empty() {
@@ -51,11 +55,14 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
             match source.metadata(Some(&names)).await {
                 Ok(topics) => {
                     let routes = route(&led, &source, topics, &trouble);
+                    // A fetcher's partitions are fixed, so one whose partitions have changed is replaced, as is a
+                    // failed one.
                     fetchers.retain(|address, fetcher| {
                         !fetcher.ended.is_cancelled() && routes.get(address) == Some(&fetcher.partitions)
                     });
                     for (address, partitions) in routes {
                         fetchers.entry(address.clone()).or_insert_with(|| {
+                            // `fork` gives the fetcher its own connections to the source.
                             let fetcher =
                                 Fetcher::new(&mirrors, &running, source.fork(), address, &partitions, &trouble);
                             let ended = CancellationToken::new();
@@ -65,13 +72,16 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
                     }
                 }
                 Err(error) => {
+                    // If the source's address leads to another cluster, the topics fail. Other errors are retried.
                     let stop = match error.code {
                         ErrorCode::InconsistentClusterId => Stop::Fail(error.message),
                         _ => Stop::from(error),
                     };
+                    let is_source_down = true;
                     for assigned in led.iter() {
-                        assigned.note_error(&stop, true);
+                        assigned.note_error(&stop, is_source_down);
                     }
+                    // The notification makes the wait below retry after a backoff.
                     trouble.notify_one();
                 }
             }
@@ -86,6 +96,7 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
                 refresh_at = tasks::now();
             }
             () = changed => {}
+            // A whole period without trouble ends the series of failures.
             () = tasks::sleep_until(refresh_at) => backoff.reset(),
         }
     }
@@ -105,12 +116,16 @@ fn led_partitions(mirrors: &Mirrors, running: &Running, view: &View) -> Vec<Assi
             let Some(partition) = local.partition(*number) else { continue };
             let key = (topic.image.name.clone(), *number);
             let epoch = registration.leader_epoch;
+            // The progress of a deleted topic with the same name is dropped. If an operator has resumed the topic, the
+            // progress is outdated, and is replaced with one that has no failure.
             let progress = match before.remove(&key).filter(|(topic_id, _)| *topic_id == local.id()) {
                 Some((_, known)) if !known.lock().is_outdated(&topic.stored) => known,
                 Some((_, known)) => Arc::new(Mutex::new(known.lock().resume(&topic.stored, *number))),
                 None => Arc::new(Mutex::new(Progress::new(&topic.stored, *number))),
             };
             all.insert(key.clone(), (local.id(), progress.clone()));
+            // Copied batches keep the source's leader epochs, so the copy waits until the controller has raised the
+            // local epoch above those. A partition that is not fetched still keeps its progress, for the reports.
             if view.state() == ACTIVE && epoch >= topic.stored.first_local_epoch() && !progress.lock().has_failed {
                 led.push(Assigned::new(key, partition, local.clone(), epoch, &topic.stored, progress));
             }
@@ -119,12 +134,15 @@ fn led_partitions(mirrors: &Mirrors, running: &Running, view: &View) -> Vec<Assi
     led
 }
 
+/// Groups the partitions by their leaders at the source. One that cannot be fetched is left out: its error is stored in
+/// its progress, and `trouble` requests fresh metadata.
 fn route(
     led: &[Assigned],
     source: &Source,
     mut topics: SourceTopics,
     trouble: &Notify,
 ) -> BTreeMap<Address, Vec<Assigned>> {
+    // `leader_of` finds a partition by its index.
     for topic in topics.values_mut() {
         topic.partitions.shared_sort_by_key(|partition| partition.partition_index);
     }
@@ -143,7 +161,9 @@ fn route(
     routes
 }
 
+/// The address and the leader epoch of a partition's leader at the source. The partitions in `topics` must be sorted.
 pub(super) fn leader_of(assigned: &Assigned, source: &Source, topics: &SourceTopics) -> Result<(Address, i32), Stop> {
+    // This fails if the source lacks the topic, or has created it again.
     let topic = check_identity(topics.get(&assigned.key.0), assigned.source_topic_id)?;
     let partition =
         topic.partitions.get(assigned.key.1 as usize).filter(|partition| partition.partition_index == assigned.key.1);

@@ -1,4 +1,8 @@
 //! Configs arrive later than records. Retention and compaction must not apply outdated ones to newer records.
+//!
+//! So a mirror applies the source's retention limits only to records that the source has deleted, and releases records
+//! for compaction only after it has read the source's configs again. A failover, which makes the copy writable without
+//! the source, suspends both until the configs are confirmed.
 
 use std::sync::Arc;
 
@@ -22,16 +26,19 @@ const LIMIT_KEYS: [&str; 4] = ["retention.ms", "retention.bytes", "delete.retent
 
 /// Removes the copied retention limits from a log's options, and leaves those that were set here. Returns the options
 /// for the records that the source has deleted.
+/// `None` means that `options` is unchanged and applies to all records.
 pub fn defer_retention(image: &ClusterImage, topic: &str, options: &mut LogOptions) -> Option<Arc<LogOptions>> {
     let stored = image
         .mirrored_topic(topic)
         .filter(|stored| stored.state() != TopicState::Stopped || stored.is_cleanup_suspended())?;
+    // A config counts as copied while it has the value that was last seen at the source.
     let is_copied = |name: &str| {
         image
             .config(&ConfigResource::topic(topic), name)
             .is_some_and(|value| value.as_str() == stored.copied_config(name))
     };
-    // Only this cluster deletes, so the source's log start offset does not move.
+    // If the source's policy does not delete, only this cluster does. The source's log start offset then never moves,
+    // so a deferred limit would never apply.
     if !stored.copied_config("cleanup.policy").contains("delete") {
         return None;
     }
@@ -64,6 +71,7 @@ pub(super) fn suspension_cause(topics: &[LocalTopic]) -> String {
     )
 }
 
+/// The cause and the remedy of a suspension; `None` if no topic is suspended.
 pub(super) fn suspension_warning(view: &View) -> Option<Str> {
     let topics = Some(suspended(view)).filter(|topics| !topics.is_empty())?;
     // Without the flag, the command would switch the other topics too.
@@ -82,6 +90,7 @@ impl Mirrors {
         }
 
         let described = source.metadata(Some(&names_of(&topics))).await?;
+        // `same_topics` leaves out a topic that the source has deleted or created again, whose configs prove nothing.
         let found = configs::read(source, &Vec::from_iter(same_topics(view, &described).into_keys())).await?;
         for topic in &topics {
             let Some(Ok(configs)) = found.get(&topic.image.name) else { continue };
@@ -91,6 +100,7 @@ impl Mirrors {
     }
 }
 
+/// The update that ends a topic's suspension, given the source's `configs`; `None` if it stays suspended.
 /// Takes only raised limits, because a source that is being retired may be emptied on purpose. Another cleanup policy
 /// needs an operator.
 fn confirmation(source: &Source, view: &View, topic: &LocalTopic, configs: &Configs) -> Option<TopicUpdate> {
@@ -100,6 +110,7 @@ fn confirmation(source: &Source, view: &View, topic: &LocalTopic, configs: &Conf
 
     let mut update = topic.update(Vec::new());
     let own = view.image.configs_of(&ConfigResource::topic(&topic.image.name));
+    // `merge` adds the configs that have changed at the source, except those that an operator has changed here.
     configs::merge(&mut update, &source.settings, configs, Some((&topic.stored, &own.cloned().unwrap_or_default())));
 
     // How much a limit keeps. A negative one keeps everything.
@@ -112,11 +123,13 @@ fn confirmation(source: &Source, view: &View, topic: &LocalTopic, configs: &Conf
     Some(TopicUpdate { entries: vec![removal(key::CLEANUP_SUSPENDED)], ..update })
 }
 
+/// Applies retention and releases records for compaction on this broker, once in each `sync.interval.ms`.
 pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source: Source) {
     let mut rounds = Rounds::new(source.settings.sync_interval);
     let mut has_problem = false;
     loop {
         rounds.wait(&mirrors, has_problem).await;
+        // If the copy follows the source's log start offset, the fetcher has already deleted all that could expire.
         let expired = if source.settings.follows_log_start { Ok(()) } else { expire(&mirrors, &running.name) };
         let released = release(&mirrors, &running.name, &mut source).await;
         has_problem = expired.is_err() || released.is_err();
@@ -125,6 +138,7 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
     }
 }
 
+/// Applies the copied retention limits to the partitions that this broker leads, and returns the last error.
 /// One partition's error does not stop the others.
 fn expire(mirrors: &Mirrors, name: &str) -> Result<()> {
     let topics = mirrors.view(name).topics.into_values();
@@ -140,6 +154,7 @@ fn expire(mirrors: &Mirrors, name: &str) -> Result<()> {
 
 /// Releases this broker's copied records for compaction, when the source has shown the same configs after them.
 async fn release(mirrors: &Mirrors, name: &str, source: &mut Source) -> Result<()> {
+    // The offsets to release are chosen first, so that the configs are read after those records were copied.
     let mut waiting = Vec::new();
     for topic in mirrors.view(name).topics_in(TopicState::Mirroring) {
         let replicas =
@@ -147,7 +162,8 @@ async fn release(mirrors: &Mirrors, name: &str, source: &mut Source) -> Result<(
         let due = replicas
             .filter(|replica| replica.log().options().compact && replica.compactable_end() < replica.high_watermark());
         for partition in due {
-            // A local run ends at a segment boundary. A tiered log has no local runs.
+            // The cleaner's run on a local log ends at a segment boundary, so releasing more would gain nothing. A
+            // tiered log has no local runs, which `None` shows. After an error, nothing further is released.
             let released = partition.compactable_end();
             let committed = partition.high_watermark();
             let end = match tasks::block_in_place(|| partition.log().cleanable(Some(released), mirrors.now_ms())) {
@@ -167,6 +183,7 @@ async fn release(mirrors: &Mirrors, name: &str, source: &mut Source) -> Result<(
         return Ok(());
     }
 
+    // This request names no topic. It selects a responding broker of the source, from which the configs are read.
     source.metadata(Some(&[])).await?;
     let found = configs::read(source, &names).await?;
     for (topic, end, partition) in waiting {

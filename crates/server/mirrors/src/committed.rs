@@ -1,6 +1,9 @@
 //! Reads the committed keys of one partition from the copy and from the source, for `compare`.
 //!
 //! A comparison can take hours. So a failed read is repeated at the same offset, also at a new source leader.
+//!
+//! A step that cannot continue returns a `Stop`. `Retry` may be transient, `Blocked` lasts until an operator acts, and
+//! `Fail` fails the mirrored topic.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::hash::{DefaultHasher, Hasher};
@@ -61,7 +64,7 @@ impl Reader {
         Reader { side, records: VecDeque::new(), next }
     }
 
-    /// Removes the first record if it has this offset.
+    /// Removes the first record if it has this offset, and returns whether it did.
     pub(super) fn take(&mut self, offset: Offset) -> bool {
         self.records.front().is_some_and(|record| record.offset == offset) && self.records.pop_front().is_some()
     }
@@ -72,6 +75,7 @@ impl Reader {
     }
 
     /// Adds the result of a `read_committed` read at `next`.
+    /// `aborted` has the producer id and the first offset of each aborted transaction.
     fn add(&mut self, bytes: &[u8], aborted: Vec<(i64, Offset)>) -> Result<(), Stop> {
         match tasks::block_in_place(|| decode(bytes, aborted, self.next)) {
             Ok((records, next)) if next > self.next => (self.records, self.next) = (records, next),
@@ -100,6 +104,7 @@ fn decode(
         batch.check_crc()?;
         next = batch.next_offset().max(next);
         let limit = DecompressionLimit::for_stored(batch.bytes().len());
+        // A message of format 0 or 1 is converted to a batch of format 2.
         let upgraded = batch.upgraded(limit)?;
         let batch = upgraded.as_deref().map_or(Ok(batch), BatchView::parse)?;
 
@@ -113,10 +118,12 @@ fn decode(
         if batch.is_control() {
             aborting.remove(&batch.producer_id());
         } else if batch.count() > 0 && !(is_transactional && aborting.contains(&batch.producer_id())) {
+            // Compaction can leave a batch without records.
             walk_keys(batch.header(), buffer.of(&batch, limit)?, |record, _| {
                 let offset = record.offset;
                 let has_value = record.has_value;
                 let mut hasher = DefaultHasher::new();
+                // The first batch may start before `from`.
                 if let Some(key) = record.key.filter(|_| offset >= from) {
                     hasher.write(key);
                     records.push_back(Keyed { offset, key_hash: hasher.finish(), has_value, is_transactional });
@@ -142,12 +149,14 @@ pub(super) struct Logs<'a> {
 }
 
 impl<'a> Logs<'a> {
+    /// Finds the partition's leader at the source. Fails if this broker has stopped copying the partition.
     pub(super) async fn open(
         mirrors: &'a Mirrors,
         running: &'a Running,
         source: &'a mut Source,
         copy: &'a Assigned,
     ) -> Result<Logs<'a>, Stop> {
+        // This is a placeholder until `find_source` has found the leader.
         let leader = (source.any.clone(), NO_EPOCH);
         let mut logs = Logs { mirrors, running, source, copy, leader, source_start: 0 };
         logs.check_active()?;
@@ -163,6 +172,7 @@ impl<'a> Logs<'a> {
             if reader.next >= end {
                 break;
             }
+            // A repeated read keeps the time of its first attempt, from which the timeouts count.
             let started = failing_since.take().unwrap_or_else(tasks::now);
             let side = reader.side;
             let read = if side == Side::Copy { self.read_copy(reader).await } else { self.read_source(reader).await };
@@ -188,9 +198,12 @@ impl<'a> Logs<'a> {
         }
     }
 
+    /// One attempt of `catch_up`.
     async fn try_catch_up(&mut self, deadline: Instant) -> Result<Offset, Stop> {
         let partition = &self.copy.partition;
+        // A gap is a range that the source compacted before it was copied. The fetcher counts the responses with one.
         let gap_count = self.copy.progress.lock().gaps.count;
+        // A fetch of zero bytes returns only the source's offsets.
         let source = self.fetch(partition.log_end(), 0).await?;
         // The high watermark of that response may be older than its last stable offset.
         let end = self.source_offset(LATEST).await?.max(source.last_stable_offset);
@@ -208,15 +221,19 @@ impl<'a> Logs<'a> {
         }
 
         // Unlike `last_stable_offset`, a read cannot see the new high watermark with an older last stable offset.
-        let read = partition.log().read(partition.log_end(), 0, false, storage::Isolation::LastStable);
+        let max_bytes = 0;
+        let min_one_batch = false;
+        let read = partition.log().read(partition.log_end(), max_bytes, min_one_batch, storage::Isolation::LastStable);
         let stable = read.map_err(retry)?.last_stable_offset;
         self.check_active()?;
+        // The copy has caught up, so a transaction that is open only here has lost its marker at the source.
         if (source.log_start_offset..source.last_stable_offset).contains(&stable) {
             return Err(missed_tombstones(&format!("only the source has ended the transaction at offset {stable}")));
         }
         Ok(stable)
     }
 
+    /// The first offset that retention has deleted on neither side.
     fn start(&self) -> Offset {
         self.source_start.max(self.copy.partition.log_start())
     }
@@ -225,6 +242,7 @@ impl<'a> Logs<'a> {
     async fn recover<T>(&mut self, result: Result<T, Stop>, started: Instant) -> Result<Option<T>, Stop> {
         self.check_active()?;
         let elapsed = tasks::now() - started;
+        // `gaps.error` is reported to the operator, so a transient error is stored only once it has lasted.
         self.copy.progress.lock().gaps.error = match &result {
             Err(Stop::Retry(error)) if elapsed > REQUEST_TIMEOUT => Some(error.clone()),
             Err(Stop::Blocked(error)) => Some(error.clone()),
@@ -233,13 +251,16 @@ impl<'a> Logs<'a> {
         if !matches!(result, Err(Stop::Retry(_) | Stop::Blocked(_))) || elapsed > STEP_TIMEOUT {
             return result.map(Some);
         }
+        // The backoff grows with the time for which the step has failed.
         tasks::sleep(elapsed.clamp(POLL_INTERVAL, MAX_BACKOFF)).await;
+        // The source's leader may have changed. A transient error of this lookup is left to the next attempt.
         match self.find_source().await {
             Err(stop @ Stop::Fail(_)) => Err(stop),
             _ => Ok(None),
         }
     }
 
+    /// Fails unless the mirror runs, the topic is being copied, and this broker leads in the same leader epoch.
     fn check_active(&self) -> Result<(), Stop> {
         let image = self.mirrors.image();
         let resource = settings_resource(&self.running.name);
@@ -249,8 +270,10 @@ impl<'a> Logs<'a> {
         if is_active { Ok(()) } else { Err(retry("a pause or a change of leader has interrupted the check")) }
     }
 
+    /// Refreshes the partition's leader and log start offset at the source.
     async fn find_source(&mut self) -> Result<(), Stop> {
         let mut topics = self.source.metadata(Some(std::slice::from_ref(&self.copy.key.0))).await?;
+        // `leader_of` finds a partition by its index.
         for topic in topics.values_mut() {
             topic.partitions.shared_sort_by_key(|partition| partition.partition_index);
         }
@@ -273,7 +296,9 @@ impl<'a> Logs<'a> {
         }
     }
 
+    /// Fills the reader with the next records of the source.
     async fn read_source(&mut self, reader: &mut Reader) -> Result<(), Stop> {
+        // Charging zero bytes only queries how long the rate limiter, which the fetchers share, is still in debt.
         // The fetchers come first, because their lag causes further gaps.
         let deadline = tasks::now() + MAX_YIELD;
         while tasks::now() < deadline
@@ -293,6 +318,7 @@ impl<'a> Logs<'a> {
         reader.add(records_of(&fetched), aborted.collect())
     }
 
+    /// Sends one `read_committed` fetch to the source's leader.
     /// With a limit of zero, the source responds at once.
     async fn fetch(&mut self, offset: Offset, max_bytes: i32) -> Result<fetch_response::Partition, Stop> {
         let (address, epoch) = self.leader.clone();
@@ -305,6 +331,7 @@ impl<'a> Logs<'a> {
             ..Default::default()
         }];
         let request = FetchRequest {
+            // The source waits for half of the timeout, so that its response arrives in time.
             max_wait_ms: if max_bytes == 0 { 0 } else { REQUEST_TIMEOUT.as_millis() as i32 / 2 },
             min_bytes: 1,
             isolation_level: READ_COMMITTED,
@@ -315,7 +342,9 @@ impl<'a> Logs<'a> {
         let mut connection = self.source.connect(&address).await?;
         let failure = |error| source::failure(&address, &error);
         let version = connection.version(Api::Fetch).map_err(failure)?.min(FETCH_VERSION);
+        // The `Alarm` is the timer that detects a silent source.
         let response = exchange(&mut connection, version, &request, &Alarm::default()).await.map_err(failure)?;
+        // The connection is kept for the next request.
         self.source.release(&address, connection);
 
         source::check(response.error_code, "Read on the topic")?;
@@ -323,10 +352,12 @@ impl<'a> Logs<'a> {
         let fetched = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
         let fetched = fetched.ok_or_else(|| retry("the source has throttled the fetch"))?;
         source::check(fetched.error_code, "Read on the topic")?;
+        // The delay is ignored here, because `read_source` waits before its next fetch.
         self.charge(records_of(&fetched).len());
         Ok(fetched)
     }
 
+    /// Fills the reader with the next records of the local log, or moves it past offsets that have none.
     async fn read_copy(&mut self, reader: &mut Reader) -> Result<(), Stop> {
         let partition = &self.copy.partition;
         let from = reader.next;
@@ -349,6 +380,8 @@ impl<'a> Logs<'a> {
             let read = partition.read(&request).map_err(|error| retry(format!("cannot read the copy: {error:?}")))?;
             match read.data {
                 Some(data) => break (data, read.aborted.unwrap_or_default()),
+                // A local read without data shows that no record is left below the last stable offset. A read from the
+                // object store may only be waiting for its download, so it is repeated.
                 None if !was_remote && !partition.is_remote(from) && from < read.last_stable_offset => {
                     reader.next = read.last_stable_offset;
                     return Ok(());

@@ -6,6 +6,9 @@
 //! - A value that only the copy has was deleted or aborted at the source.
 //! - A tombstone that only one side has is harmless, unless the other side still has the value before it. The copy has
 //!   then missed the tombstone, or the marker that aborted it.
+//!
+//! The copy is the mirrored partition in this cluster. A gap is a range of offsets that the source compacted before it
+//! was copied.
 
 use std::collections::BTreeMap;
 
@@ -21,6 +24,7 @@ const SUSPECT_BYTES: usize = 64;
 
 /// A key that may have a value on only one side. An offset that is not known is -1.
 struct Suspect {
+    /// The side that may have the value, which is at the offset `value`.
     side: Side,
     value: Offset,
     /// On the other side.
@@ -33,13 +37,16 @@ struct Comparison<'a> {
     suspects: BTreeMap<u64, Suspect>,
 }
 
+/// The suspects that fit into half of the mirrors' memory, which the running mirrors share equally.
 /// More suspects take further passes over the copy.
 fn max_suspects(mirrors: &Mirrors) -> usize {
     let bytes = mirrors.parts.logs.settings.get_long("vltava.mirror.memory.bytes") as usize / 2;
+    // A simulation uses a tiny limit, so that short runs reach it.
     if tasks::is_simulated() { 2 } else { bytes / mirrors.running.lock().len().max(1) / SUSPECT_BYTES }
 }
 
 /// Returns the offset before which the copy's gaps are harmless.
+/// Fails with `Stop::Fail` if the copy has missed a tombstone or a marker.
 pub(super) async fn run(
     mirrors: &Mirrors,
     running: &Running,
@@ -49,7 +56,8 @@ pub(super) async fn run(
     let end = copy.partition.log_end();
     let limit = max_suspects(mirrors);
     let mut logs = Logs::open(mirrors, running, source, copy).await?;
-    // The source does not compact past the start of an open transaction.
+    // `catch_up` waits until the copy has the source's current records, and returns the copy's last stable offset. The
+    // comparison ends there, because the source does not compact past the start of an open transaction.
     let until = end.min(logs.catch_up().await?);
 
     let mut comparison = Comparison { logs, suspects: BTreeMap::new() };
@@ -65,12 +73,17 @@ pub(super) async fn run(
         let deleted = |side| Suspect { side, value: NO_OFFSET, tombstone: offset };
         // Which sides have a record at this offset: the copy, and the source.
         match (own.take(offset), other.take(offset)) {
+            // The source may have deleted or aborted this value.
             (true, false) if record.has_value => {
                 suspects.insert(key, Suspect { side: Side::Copy, value: offset, tombstone: NO_OFFSET })
             }
+            // The source may have aborted this tombstone, and kept the value before it.
             (true, false) if record.is_transactional => suspects.insert(key, deleted(Side::Source)),
+            // Both sides have the record, or the copy has deleted the key for good. Earlier records do not matter.
             (true, _) => suspects.remove(&key),
+            // The copy has compacted this value away, so it has a later record with the key.
             (false, _) if record.has_value => None,
+            // The copy may have missed this tombstone, and kept the value before it.
             (false, _) => suspects.insert(key, deleted(Side::Copy)),
         };
 
@@ -78,6 +91,7 @@ pub(super) async fn run(
             comparison.reduce_to(limit / 2, offset + 1).await?;
         }
     }
+    // All remaining suspects must be cleared.
     comparison.reduce_to(0, until).await.map(|()| end)
 }
 
@@ -87,6 +101,8 @@ impl Comparison<'_> {
         if self.suspects.is_empty() {
             return Ok(());
         }
+
+        // A later record of the key in the copy clears a suspect.
         let end = self.logs.catch_up().await?;
         let mut reader = Reader::new(Side::Copy, next);
         while !self.suspects.is_empty()
@@ -95,6 +111,7 @@ impl Comparison<'_> {
             self.suspects.remove(&record.key_hash);
         }
 
+        // The suspects that remain need a pass over their own side, which either clears them or fails.
         for side in [Side::Copy, Side::Source] {
             if self.suspects.len() > count {
                 self.find_values(side).await?;
@@ -105,6 +122,7 @@ impl Comparison<'_> {
     }
 
     /// Finds this side's values that the other side's tombstones have deleted.
+    /// Stores the offset of the key's last record up to the tombstone, or -1 if that record has no value.
     async fn find_values(&mut self, side: Side) -> Result<(), Stop> {
         let end = self
             .suspects
@@ -124,6 +142,7 @@ impl Comparison<'_> {
         Ok(())
     }
 
+    /// Fails if a suspect's value still exists on this side, and otherwise clears this side's suspects.
     /// Reads the values again, because compaction may have removed one and its tombstone between the reads of the two.
     async fn check_values(&mut self, side: Side) -> Result<(), Stop> {
         let mut offsets =
@@ -131,6 +150,7 @@ impl Comparison<'_> {
         offsets.sort_unstable();
         let mut reader = Reader::new(side, 0);
         for offset in offsets {
+            // For a suspect without a value, the offset is -1, and nothing is found before offset 0.
             reader.skip_to(offset);
             if self.logs.peek(&mut reader, offset + 1).await?.is_some() {
                 let other = if side == Side::Copy { "source" } else { "copy" };

@@ -54,18 +54,22 @@ const NEVER: &[&str] = &[
 const TABLE_KEYS: &str = "vltava.table.";
 
 /// The configs to copy, by topic.
+/// The outer error is that of a request, and the inner one that of a topic. Warnings are collected in `source`.
 pub(super) async fn read(source: &mut Source, names: &[Str]) -> Result<BTreeMap<Str, Result<Configs>>> {
     let mut found = BTreeMap::new();
     for names in names.chunks(TOPICS_AT_ONCE) {
         let resources = names.iter().map(|name| describe_configs_request::Resource {
             resource_type: ConfigResourceType::TOPIC.0,
             resource_name: name.clone(),
+            // `None` requests all keys.
             configuration_keys: None,
             ..Default::default()
         });
         let request = DescribeConfigsRequest { resources: resources.collect(), ..Default::default() };
+        // `source.any` is the broker that sent the last metadata.
         for result in source.ask(&source.any.clone(), &request).await?.results {
             let checked = source::check(result.error_code, "DescribeConfigs on the topic");
+            // `detached` copies the text, so that it does not keep the whole response in memory.
             let name = result.resource_name.detached();
             let mut warn = |warning: String| {
                 if source.config_warnings.len() < MAX_WARNINGS {
@@ -91,6 +95,7 @@ fn is_valid(name: &str, value: &str) -> bool {
         .is_ok()
 }
 
+/// Converts a topic's configs at the source into those to set here, and calls `warn` for each deviation.
 /// Other versions and vendors have keys and values that mean nothing here. The result is always valid.
 fn translate(described: &[describe_configs_response::Config], warn: &mut impl FnMut(String)) -> Configs {
     let mut configs = Configs::default();
@@ -103,9 +108,10 @@ fn translate(described: &[describe_configs_response::Config], warn: &mut impl Fn
         }
     }
 
+    // These keys always get a value. Of an unsupported cleanup policy, the parts that Kafka knows are kept.
     for (name, keep_all) in ALWAYS {
         let value = described.iter().find(|config| config.name == *name).and_then(|config| config.value.as_deref());
-        let own = match value {
+        let translated = match value {
             Some(value) if is_valid(name, value) => value.to_owned(),
             Some(value) if *name == "cleanup.policy" => {
                 let policies = ["compact", "delete"].into_iter();
@@ -114,13 +120,14 @@ fn translate(described: &[describe_configs_response::Config], warn: &mut impl Fn
             _ => (*keep_all).to_owned(),
         };
         match value {
-            Some(value) if value == own => {}
-            Some(value) => warn(format!("the source's {name}={value} becomes {name}={own} here")),
-            None => warn(format!("the source reports no {name}, so {name}={own} keeps all records here")),
+            Some(value) if value == translated => {}
+            Some(value) => warn(format!("the source's {name}={value} becomes {name}={translated} here")),
+            None => warn(format!("the source reports no {name}, so {name}={translated} keeps all records here")),
         }
-        configs.insert((*name).into(), own.into());
+        configs.insert((*name).into(), translated.into());
     }
 
+    // This cluster would reject that combination, although each value is valid.
     let lag = |name: &str| configs.get(name).and_then(|value| value.trim().parse::<i64>().ok());
     if lag("max.compaction.lag.ms").is_some_and(|max| lag("min.compaction.lag.ms") > Some(max)) {
         warn("the source's max.compaction.lag.ms is not copied, because it is below min.compaction.lag.ms".to_owned());
@@ -132,6 +139,7 @@ fn translate(described: &[describe_configs_response::Config], warn: &mut impl Fn
 /// Whether a config is copied, apart from [`ALWAYS`].
 fn is_wanted(config: &describe_configs_response::Config) -> bool {
     let name = config.name.as_str();
+    // Another vendor may report its own value as the default, so the value is compared too.
     let is_kafkas_default = || {
         let default = config::find(Scope::Topic, name).and_then(|key| key.default_text());
         config.config_source == DEFAULT && config.value.as_deref() == default
@@ -142,6 +150,7 @@ fn is_wanted(config: &describe_configs_response::Config) -> bool {
         && (name.starts_with(TABLE_KEYS) || !NEVER.iter().any(|start| name.starts_with(start)))
 }
 
+/// A change of one config. `None` removes it.
 pub(super) fn config(name: &str, value: Option<&Str>) -> Config {
     Config { name: name.into(), value: value.cloned(), ..Config::default() }
 }
@@ -153,6 +162,7 @@ pub(super) fn merge(
     source: &Configs,
     before: Option<(&MirroredTopic, &Configs)>,
 ) {
+    // `seen` has the source's values of the last copy, which the topic's state stores under `COPIED_PREFIX`.
     let entries = before.iter().flat_map(|(stored, _)| stored.entries());
     let seen: BTreeMap<&str, &Str> =
         entries.filter_map(|(name, value)| Some((name.strip_prefix(key::COPIED_PREFIX)?, value))).collect();
@@ -164,6 +174,8 @@ pub(super) fn merge(
         if new == old {
             continue;
         }
+        // The source's new value is always recorded. The topic's config follows only if it still has the last copied
+        // value, because any other value is an operator's.
         let key = format!("{}{name}", key::COPIED_PREFIX);
         update.entries.push(new.map_or_else(|| removal(&key), |value| entry(&key, value)));
         if before.is_none_or(|(_, local)| local.get(name) == old) && !settings.excluded_configs.matches(name) {

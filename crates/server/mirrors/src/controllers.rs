@@ -12,6 +12,7 @@ use super::{Mirrors, Result, invalid};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Mirrors {
+    /// Fails if another registered controller runs Apache Kafka.
     /// A controller that does not respond passes, because the registration of a removed one stays.
     pub(super) async fn check_controllers(&self, view: &View) -> Result<()> {
         let logs = &self.parts.logs;

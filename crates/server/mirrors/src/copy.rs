@@ -2,6 +2,11 @@
 //!
 //! After every interruption the last copied batch is fetched again and compared. That finds a divergence also at a
 //! source that reports neither topic ids nor diverging epochs.
+//!
+//! The copy is the mirrored partition in this cluster, and the source is the cluster from which it is fetched. A gap is
+//! a range of offsets that the source compacted before it was copied, and may have held a tombstone. A mark in the
+//! metadata log records that a partition has gaps which are not compared with the source yet (`gaps.rs`). A hole is a
+//! range that the source deleted from the start of its log before it was copied (`holes.rs`).
 
 use std::sync::Arc;
 
@@ -46,6 +51,7 @@ fn fail(cause: String) -> Stop {
     Stop::Fail(format!("{cause}: {REMEDY}").into())
 }
 
+/// The failure of a topic whose copy may keep values that the source has deleted or aborted.
 pub(super) fn missed_tombstones(cause: &str) -> Stop {
     let message = format!(
         "{cause}, so compaction may have removed tombstones or transaction markers: delete the topic here to copy it \
@@ -65,6 +71,7 @@ pub(super) fn check_identity(
         return Err(Stop::Retry(message.into()));
     };
     source::check(topic.error_code, "Read on the topic")?;
+    // The id is zero if the source has no topic ids.
     if !id.is_zero() && !topic.topic_id.is_zero() && topic.topic_id != id {
         return Err(fail(format!("the source topic was recreated (its id changed from {id} to {})", topic.topic_id)));
     }
@@ -77,7 +84,7 @@ pub(super) struct Progress {
     /// The source's high watermark, and when it last moved.
     pub(super) source_end: Offset,
     pub(super) moved_at: Instant,
-    /// See [`key::COMPLETE_MS`].
+    /// Up to this time, the copy has missed no tombstone or marker. See [`key::COMPLETE_MS`].
     pub(super) complete_ms: TimestampMs,
     /// The copy has all that the source had at this time.
     caught_up_ms: Option<TimestampMs>,
@@ -88,7 +95,7 @@ pub(super) struct Progress {
     /// Set until a new or marked copy has caught up: the batches from this offset on were requested at this time or
     /// later.
     first_copy: Option<(Offset, TimestampMs)>,
-    /// See [`key::STARTED`].
+    /// The copy has caught up once, so skipped offsets are a hole. See [`key::STARTED`].
     has_started: bool,
     pub(super) error: Str,
     /// The error is [`Stop::Blocked`].
@@ -96,14 +103,15 @@ pub(super) struct Progress {
     /// The error is that no broker of the source responds.
     pub(super) is_source_down: bool,
     pub(super) has_failed: bool,
-    /// See [`key::DIVERGED_AT`].
+    /// From where the source may have other records; -1 if it has not diverged. See [`key::DIVERGED_AT`].
     pub(super) diverged_at: Offset,
-    /// See [`key::RESUMED`].
+    /// The stored value that changes whenever an operator resumes the topic. See [`key::RESUMED`].
     resumed: i64,
     pub(super) gaps: Gaps,
 }
 
 impl Progress {
+    /// The progress of a new leader, from the topic's state in the metadata log.
     pub(super) fn new(stored: &MirroredTopic, partition: i32) -> Progress {
         Progress {
             source_end: NO_OFFSET,
@@ -112,7 +120,9 @@ impl Progress {
             caught_up_ms: None,
             newest_ms: -1,
             pending: None,
+            // A marked partition is compared with the source anyway, so it is treated like a first copy.
             first_copy: gaps::is_marked(stored, partition).then(|| (0, stored.number(key::COMPLETE_MS))),
+            // `STARTED` is the number of partitions whose copy has started.
             has_started: i64::from(partition) < stored.number(key::STARTED),
             error: Str::EMPTY,
             is_lasting: false,
@@ -129,6 +139,7 @@ impl Progress {
         self.resumed != stored.number(key::RESUMED)
     }
 
+    /// The progress after an operator has resumed the topic: without the error, but with what the copy has achieved.
     pub(super) fn resume(&self, stored: &MirroredTopic, partition: i32) -> Progress {
         Progress { complete_ms: self.complete_ms, has_started: self.has_started, ..Progress::new(stored, partition) }
     }
@@ -143,6 +154,7 @@ impl Progress {
     /// `oldest_open` is the first offset of the oldest open transaction.
     fn advance_first_copy(&mut self, oldest_open: Option<Offset>, end: Offset, sent_ms: TimestampMs) {
         let Some((offset, since_ms)) = self.first_copy else { return };
+        // The time stays while a transaction from before the last step is still open.
         if oldest_open.is_none_or(|start| start >= offset) {
             self.complete_ms = self.complete_ms.max(if oldest_open.is_some() { since_ms } else { sent_ms });
             self.first_copy = Some((end, sent_ms));
@@ -155,10 +167,13 @@ impl Progress {
             self.moved_at = tasks::now();
         }
 
+        // A busy source may always be ahead. The copy then counts as caught up to the time of an earlier high watermark
+        // that it has reached.
         let reached = self.pending.take_if(|(end, _)| *end <= log_end).map(|(_, at_ms)| at_ms);
         if let Some(at_ms) = (log_end >= source_end).then_some(at_ms).or(reached) {
             self.caught_up_ms = Some(at_ms);
             self.has_started = true;
+            // A first copy ends only when it reaches the source's current end.
             if log_end >= source_end || self.first_copy.is_none() {
                 self.complete_ms = at_ms;
                 self.first_copy = None;
@@ -174,6 +189,7 @@ impl Progress {
     /// The age of the oldest record that the copy may lack; -1 if it is not known.
     pub(super) fn lag_ms(&self, log_end: Offset, now_ms: TimestampMs) -> i64 {
         match self.caught_up_ms.unwrap_or(self.newest_ms) {
+            // The copy has neither caught up nor a batch with a timestamp.
             ..0 => -1,
             since if now_ms - since < FRESH_MS && log_end == self.source_end && self.error.is_empty() => 0,
             since => (now_ms - since).max(0),
@@ -187,8 +203,10 @@ pub(super) struct Assigned {
     pub(super) key: Key,
     pub(super) partition: Arc<Partition>,
     pub(super) topic: Arc<Topic>,
+    /// The leader epoch in this cluster.
     pub(super) epoch: LeaderEpoch,
     pub(super) source_epoch: LeaderEpoch,
+    /// Copied batches must have lower leader epochs than this one.
     pub(super) first_local_epoch: LeaderEpoch,
     pub(super) source_topic_id: Uuid,
     /// The source's `delete.retention.ms`, if it compacts the topic.
@@ -197,6 +215,7 @@ pub(super) struct Assigned {
 }
 
 impl PartialEq for Assigned {
+    /// Equal assignments let a fetcher continue. The shared progress identifies the partition.
     fn eq(&self, other: &Assigned) -> bool {
         let numbers = |assigned: &Assigned| {
             (assigned.epoch, assigned.source_epoch, assigned.first_local_epoch, assigned.tombstone_ms)
@@ -231,10 +250,12 @@ impl Assigned {
         }
     }
 
+    /// Stores an error that concerns this partition, and not the whole source.
     pub(super) fn note(&self, stop: &Stop) {
         self.note_error(stop, false);
     }
 
+    /// Stores an error in the partition's progress, for the reports. A failure is never overwritten.
     pub(super) fn note_error(&self, stop: &Stop, is_source_down: bool) {
         let (Stop::Retry(error) | Stop::Blocked(error) | Stop::Fail(error)) = stop;
         let mut progress = self.progress.lock();
@@ -295,11 +316,14 @@ impl Cursor {
         self.assigned.progress.lock().newest_ms = self.unverified.map_or(-1, |last| last.max_timestamp());
     }
 
+    /// The partition's entry in the next fetch request.
     pub(super) fn position(&self) -> Position {
+        // The source checks for a divergence with this epoch, which is meaningful only if the fetch continues the log.
         let last_epoch =
             self.assigned.partition.log().latest_epoch().filter(|_| self.starts_at.is_none() && self.end > 0);
         Position {
             leader_epoch: self.assigned.source_epoch,
+            // One offset before the end fetches the last batch again, for the comparison.
             fetch_offset: self.starts_at.unwrap_or(self.end - Offset::from(self.unverified.is_some())),
             last_fetched_epoch: last_epoch.unwrap_or(NO_EPOCH),
             log_start: NO_OFFSET,
@@ -312,6 +336,7 @@ impl Cursor {
         self.end == 0 || (log.latest_epoch().is_none() && log.size() == 0)
     }
 
+    /// The failure for a divergence at an unknown offset, which is recorded at the log start.
     /// Without a diverging epoch, any record may differ.
     fn diverged(&self, detail: String) -> Stop {
         self.diverged_at(self.assigned.partition.log_start(), detail)
@@ -328,6 +353,7 @@ impl Cursor {
         if self.end > end {
             Err(self.diverged(format!("the source ends at {end}")))
         } else if self.end <= start && self.starts_at != Some(start) {
+            // The source has deleted the offsets at which the copy would continue, so it continues at the source's start.
             self.starts_at = Some(start);
             self.unverified = None;
             Ok(())
@@ -343,6 +369,8 @@ impl Cursor {
     pub(super) fn apply(&mut self, round: &Round<'_>, fetched: &fetch_response::Partition) -> Result<usize, Stop> {
         source::check(fetched.error_code, "Read on the topic")?;
         let diverging = &fetched.diverging_epoch;
+        // The source reports a divergence (KIP-595). If the copy has that epoch too, the logs are equal up to the lower
+        // of the epoch's two ends.
         if diverging.end_offset >= 0 {
             let detail = format!("its leader epoch {} ends at {}", diverging.epoch, diverging.end_offset);
             return Err(match self.assigned.partition.log().epoch_end_offset(diverging.epoch) {
@@ -358,6 +386,7 @@ impl Cursor {
             _ => Bytes::new(),
         };
         let (mut batches, count) = self.select(round, records)?;
+        // The high watermark of a new source leader can be behind for a while, so this is not a divergence yet.
         if fetched.high_watermark < self.end {
             let own = self.end;
             let source = fetched.high_watermark;
@@ -367,6 +396,7 @@ impl Cursor {
         }
 
         let size = batches.records.len();
+        // `restart_at` is set if the source's batches do not start at the copy's end.
         if let Some(start) = batches.restart_at {
             // Only its first batch shows where the source's records begin.
             if size == 0 && fetched.high_watermark > start && !self.is_new() {
@@ -384,6 +414,7 @@ impl Cursor {
             self.assigned.partition.count_written(size);
         }
 
+        // The source's offsets count as progress only after the last copied batch has been compared.
         self.confirmed = self.unverified.is_none().then_some((fetched.log_start_offset, fetched.high_watermark));
         self.confirm(round);
         Ok(size)
@@ -393,12 +424,15 @@ impl Cursor {
     fn skip_to(&mut self, round: &Round<'_>, batches: &mut SourceBatches, start: Offset) -> Result<(), Stop> {
         let is_new = self.is_new();
         let count = start - self.end;
+        // Without a batch, the next fetch must still start at the source's log start offset.
         let starts_at = self.starts_at.filter(|_| batches.records.is_empty());
+        // `bridge` inserts the markers that lead the existing log across the hole, or fails if that is not safe.
         if !is_new {
             holes::bridge(&self.assigned, round.settings, batches, start)?;
         }
         self.append(round, batches)?;
         self.starts_at = starts_at;
+        // Offsets that the source deleted before the copy began are not a loss.
         let has_started = self.assigned.progress.lock().has_started;
         if count > 0 && (has_started || !is_new) {
             self.skipped = Some(holes::Count::of(count, &self.assigned.key.0, has_started, round.settings));
@@ -430,6 +464,7 @@ impl Cursor {
 
             // Some sources start their response before the batch that has the fetch offset.
             if bytes.is_empty() && header.next_offset() <= next {
+                // The batch that ends at the copy's end is the one to compare.
                 let own = self.unverified.take_if(|_| header.next_offset() == next);
                 if own.is_some_and(|own| !self.is_same(&own, &header)) {
                     return Err(self.diverged("the last batches differ".to_owned()));
@@ -439,6 +474,7 @@ impl Cursor {
             }
 
             if header.base_offset() < next {
+                // Only the first batch may start early, and it must not overlap copied records.
                 // DeleteRecords can leave the source's log start offset inside a batch.
                 let lowest_start = if is_new { 0 } else { self.end };
                 if !bytes.is_empty() || header.base_offset() < lowest_start {
@@ -447,6 +483,8 @@ impl Cursor {
                 start = header.base_offset();
             }
 
+            // Followers reject a batch from a higher leader epoch than the local one. The mirror's coordinator raises
+            // the local epoch when it sees the source's.
             if header.leader_epoch() >= self.assigned.first_local_epoch {
                 if bytes.is_empty() {
                     return Err(Stop::Retry("waiting for a leader epoch above the source's".into()));
@@ -467,11 +505,13 @@ impl Cursor {
         // No missed tombstone matters if all earlier records are deleted.
         self.note_first_copy(round, is_new || (start > self.end && round.settings.follows_log_start));
         let mut progress = self.assigned.progress.lock();
+        // The copy is late if the source may already have removed tombstones that were written since it was complete.
         let is_late = self.assigned.tombstone_ms.is_some_and(|kept| round.sent_ms - progress.complete_ms > kept);
         if has_gap && !is_new && !round.settings.allows_compaction_gaps {
             if is_late {
                 return Err(missed_tombstones("the copy was behind for longer than the source's delete.retention.ms"));
             }
+            // `admit` records the gap, and returns whether this leader has already stored its mark.
             if !progress.gaps.admit(self.assigned.epoch, next, round.sent_ms) {
                 // Nothing is appended until the gap has its mark.
                 self.needs_mark = true;
@@ -487,6 +527,8 @@ impl Cursor {
         Ok((SourceBatches { records: records.slice(bytes), from: self.end, to: next, restart_at, log_start: 0 }, count))
     }
 
+    /// Starts, ends or advances the first copy, during which `delete.retention.ms` does not limit the lag. `is_new`
+    /// means that the copy keeps no record from before this response.
     fn note_first_copy(&self, round: &Round<'_>, is_new: bool) {
         let Assigned { partition, progress, tombstone_ms, .. } = &self.assigned;
         if is_new {
@@ -503,15 +545,18 @@ impl Cursor {
         }
     }
 
+    /// Whether the source's batch is the one that was copied.
     /// Compaction changes a batch's records, but not its offsets, leader epoch and producer.
     fn is_same(&self, own: &Header, source: &Header) -> bool {
         let identity = |header: &Header| {
             (header.base_offset(), header.leader_epoch(), header.producer_id(), header.base_sequence())
         };
         let is_compacted = self.assigned.tombstone_ms.is_some() || self.assigned.partition.log().options().compact;
+        // A message of format 0 or 1 lacks the fields to compare.
         own.is_legacy() || (identity(own) == identity(source) && (is_compacted || own.crc() == source.crc()))
     }
 
+    /// Writes the batches to the local log, and moves the cursor past them.
     fn append(&mut self, round: &Round<'_>, batches: &SourceBatches) -> Result<(), Stop> {
         let Assigned { partition, epoch, .. } = &self.assigned;
         let directory =
@@ -525,16 +570,19 @@ impl Cursor {
         Ok(())
     }
 
+    /// Applies the source's last offsets to the progress and to the log start offset, also without a new response.
     /// The source's last offsets still hold: a fetch session leaves out the partitions that have not changed.
     pub(super) fn confirm(&mut self, round: &Round<'_>) {
         let Some((log_start, source_end)) = self.confirmed else { return };
         self.assigned.progress.lock().observe(source_end, self.end, round.sent_ms);
         let partition = &self.assigned.partition;
+        // The copied retention limits may delete only the records before the source's log start offset.
         Mirrored::of(partition).with(|state| state.set_source_start(log_start));
         if round.settings.follows_log_start && log_start.min(partition.high_watermark()) > partition.log_start() {
+            // An append without records only moves the log start offset.
             let from = self.end;
             let to = self.end;
-            // The next round tries again.
+            // After an error, the next round tries again.
             let _ = self.append(round, &SourceBatches { records: Bytes::new(), from, to, restart_at: None, log_start });
         }
     }

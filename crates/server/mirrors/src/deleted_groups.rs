@@ -2,6 +2,8 @@
 //!
 //! Each topic stores a fingerprint for each group that had offsets in it at the source. Only a group whose fingerprint
 //! has disappeared is checked, so groups that exist only in this cluster are not affected.
+//!
+//! A switch ends the copying and makes a mirrored topic writable in this cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,9 +35,11 @@ fn group_bits(id: &str) -> i64 {
     hash(id.bytes()) & !PARTITION_BITS
 }
 
+/// The fingerprints of the source's consumer groups and share groups, by topic.
 fn fingerprints(found: &SourceGroups) -> BTreeMap<Str, BTreeSet<i64>> {
     let mut by_topic: BTreeMap<Str, BTreeSet<i64>> = BTreeMap::new();
     for group in found.groups.iter().chain(&found.shares) {
+        // The commits are sorted by topic, so each chunk has all of one topic.
         for commits in group.commits.chunk_by(|a, b| a.topic == b.topic) {
             let partitions = hash(commits.iter().flat_map(|commit| commit.partition.to_be_bytes())) & PARTITION_BITS;
             by_topic.entry(commits[0].topic.clone()).or_default().insert(group_bits(&group.group_id) | partitions);
@@ -55,7 +59,7 @@ pub fn mirror_of_group(image: &ClusterImage, id: &str, topic: Option<&str>) -> O
         topic.offsets(key::GROUPS).iter().any(|fingerprint| fingerprint & !PARTITION_BITS == bits)
     };
     let mirrors: BTreeSet<&str> = topics.iter().filter(|topic| has_group(topic)).map(MirroredTopic::mirror).collect();
-    // The fingerprints follow an exclusion only with the next round.
+    // The fingerprints follow an exclusion only with the mirror's next round, so the setting is checked directly.
     let is_excluded = |mirror: &str| {
         let list = image.config(&settings_resource(mirror), "groups.exclude");
         list.and_then(|list| Patterns::parse("groups.exclude", list).ok()).is_some_and(|patterns| patterns.matches(id))
@@ -64,6 +68,7 @@ pub fn mirror_of_group(image: &ClusterImage, id: &str, topic: Option<&str>) -> O
 }
 
 impl Mirrors {
+    /// Deletes the offsets whose fingerprints have disappeared, and stores the current fingerprints.
     /// Runs before the offsets in `found` are committed, and adds its problems there. `copied` has their partitions.
     pub(super) async fn follow_deleted_groups(
         &self,
@@ -74,6 +79,7 @@ impl Mirrors {
     ) -> Result<()> {
         let mut by_topic = fingerprints(found);
         let mut changed = Vec::new();
+        // `missing` has the topics in which a fingerprint has disappeared, by the hash of the group id.
         let mut missing: BTreeMap<i64, BTreeSet<Str>> = BTreeMap::new();
         for topic in view.topics_in(TopicState::Mirroring) {
             let stored = BTreeSet::from_iter(topic.stored.offsets(key::GROUPS));
@@ -90,6 +96,7 @@ impl Mirrors {
             }
         }
 
+        // After a problem, a group may be missing only because it could not be read.
         if found.problems.is_empty()
             && !missing.is_empty()
             && let Err(error) = self.delete_missing(source, view, copied, &missing).await
@@ -118,6 +125,7 @@ impl Mirrors {
         if updates.is_empty() { Ok(()) } else { self.update(view, of_topics(updates)).await }
     }
 
+    /// Reads each suspected group again at the source, and deletes the copied offsets that the source lacks.
     /// `missing` has the topics to check, by the hash of the group id.
     async fn delete_missing(
         &self,
@@ -126,6 +134,8 @@ impl Mirrors {
         copied: &BTreeMap<Key, Offset>,
         missing: &BTreeMap<i64, BTreeSet<Str>>,
     ) -> Result<()> {
+        // A hash does not reveal the group id, so the local groups are listed, each with the task that deletes its
+        // offsets.
         let names = view.topics.keys().cloned().collect();
         let consumers = self.gather_from_coordinators(view, &task(view, GROUPS, names)).await?.group_ids;
         let mut groups: Vec<_> = consumers.into_iter().map(|id| (id, DELETE)).collect();
@@ -139,6 +149,7 @@ impl Mirrors {
                 continue;
             };
             let topics: Vec<Str> = topics.iter().cloned().collect();
+            // Either branch returns the group's offsets, and the topics' metadata from after that read.
             let read = async {
                 if kind == DELETE {
                     return source_groups::read_one(source, &id, &topics, copied).await;
@@ -146,6 +157,7 @@ impl Mirrors {
                 let group = share_groups::read_one(source, &id, copied).await?;
                 Ok((group, source.metadata(Some(&topics)).await?))
             };
+            // The future is boxed to keep this function's own small.
             let read = Box::pin(read).await;
             let (group, described) = read.map_err(|error| unavailable(format!("group {id}: {}", error.message)))?;
 
@@ -153,6 +165,7 @@ impl Mirrors {
             if same_topics(view, &described).len() < topics.len() {
                 return Err(unavailable(format!("group {id}: the source no longer shows one of its topics")));
             }
+            // With these tasks, the group's coordinator commits nothing. It deletes the offsets that `group` lacks.
             if let Some(problem) = self.copy_offsets(view, kind, &topics, vec![group]).await?.problems.pop() {
                 return Err(unavailable(problem));
             }

@@ -8,10 +8,13 @@ use super::gather::Gathered;
 use super::view::{LocalTopic, PAUSED, View};
 use super::{Key, cleanup, holes, settings};
 
+/// Describes a mirror for `vltava mirrors describe`. `status` has the merged reports of the brokers.
 pub(super) fn describe(view: &View, status: &Gathered) -> Mirror {
     let shown = settings::without_state(&view.stored).into_iter();
+    // The time since the group offsets were copied is -1 if that has not happened yet.
     let (sync_age_ms, group_count) = status.synced.unwrap_or((-1, 0));
     let problems = status.errors.iter().map(|error| &error.message).chain(&status.problems);
+    // `settings::shown` masks the secrets.
     let mut mirror = Mirror {
         name: view.name.clone(),
         state: view.state().into(),
@@ -25,24 +28,32 @@ pub(super) fn describe(view: &View, status: &Gathered) -> Mirror {
         topics: view.topics.values().map(|topic| describe_topic(topic, view.state(), status)).collect(),
         ..Mirror::default()
     };
+    // The client learns whether every broker is recent enough to report the mirror's problems as conditions.
     mirror.set_raises_conditions(!status.lacks_conditions);
     mirror
 }
 
-/// See [`key::DIVERGED_AT`]. It is empty if no partition has diverged.
+/// By partition, the offset from which the source may have other records than the copy, or -1. See
+/// [`key::DIVERGED_AT`]. It is empty if no partition has diverged.
 pub(super) fn divergence(topic: &LocalTopic, status: &Gathered) -> Vec<Offset> {
+    // A failed leader reports the offset of its divergence in `committed_end`.
     let found = |key: Key| {
         status.leaders.get(&key).filter(|leader| leader.has_failed).map_or(NO_OFFSET, |leader| leader.committed_end)
     };
     let found: Vec<Offset> = topic.keys().into_iter().map(found).collect();
+    // The leaders' reports count until the failure has been stored in the topic's state.
     let is_new = topic.stored.state() == TopicState::Mirroring && found.iter().any(|offset| *offset >= 0);
     if is_new { found } else { topic.stored.offsets(key::DIVERGED_AT) }
 }
 
+/// Describes one topic. `mirror_state` matters only if it is `paused`, so an empty one shows the topic's own state. An
+/// offset or a lag that is not known is -1.
 pub(super) fn describe_topic(topic: &LocalTopic, mirror_state: &str, status: &Gathered) -> Topic {
     let stored = &topic.stored;
     let keys = topic.keys();
     let leaders: Vec<_> = keys.iter().map(|key| status.leaders.get(key)).collect();
+    // A stopped topic has been switched: it is writable, and is not copied any more. The switch has stored, by
+    // partition, where the copied records end, the source's end offset, and the number of transactions it aborted.
     let is_stopped = stored.state() == TopicState::Stopped;
     let [common_ends, source_ends, aborted] =
         [key::COMMON_ENDS, key::SOURCE_ENDS, key::ABORTED].map(|key| stored.offsets(key));
@@ -71,6 +82,7 @@ pub(super) fn describe_topic(topic: &LocalTopic, mirror_state: &str, status: &Ga
     let partitions: Vec<_> = partitions.collect();
 
     let diverged = divergence(topic, status);
+    // A partition's lag in records, or `None` if either offset is unknown.
     let lag = |partition: &Partition| {
         // After a divergence, the copy's records from that offset on do not count.
         let common = Some(at(&diverged, partition.partition_index as usize))
@@ -84,6 +96,7 @@ pub(super) fn describe_topic(topic: &LocalTopic, mirror_state: &str, status: &Ga
         (lag_ms >= 0).then(|| lag_ms.max(largest))
     });
 
+    // The error of a failed partition takes precedence over a transient one.
     let troubled =
         leaders.iter().flatten().filter(|leader| !leader.error.is_empty()).min_by_key(|leader| !leader.has_failed);
     let error = troubled.map(|leader| Str::from(format!("partition {}: {}", leader.partition, leader.error)));
@@ -106,11 +119,13 @@ pub(super) fn describe_topic(topic: &LocalTopic, mirror_state: &str, status: &Ga
             .iter()
             .try_fold(0, |sum: i64, partition| Some(sum.saturating_add(lag(partition)?)))
             .unwrap_or(-1),
+        // Any other topic shows the lag that was stored at its switch.
         lag_ms: lag_ms.filter(|_| stored.state() == TopicState::Mirroring).unwrap_or(stored.number(key::LAG_MS)),
         stopped_at_ms: if is_stopped { stored.number(key::COMPLETE_MS) } else { -1 },
         partitions,
         ..Topic::default()
     };
+    // These are the offsets that the source has deleted before they were copied.
     if let count @ 1.. = stored.number(holes::SKIPPED) {
         described.set_skipped_offsets(count.to_string());
     }

@@ -1,5 +1,8 @@
 //! Discards the progress that groups have made in a rehearsal. Otherwise they would skip those records after a real
 //! switch. The mirror then copies the source's offsets again.
+//!
+//! A switch ends the copying and makes a mirrored topic writable. A rehearsal is a trial switch, after which the topic
+//! returns to its mirror.
 
 use std::collections::BTreeSet;
 
@@ -18,8 +21,11 @@ pub(super) const DISCARD: &str = "discard-rehearsal";
 pub(super) const REHEARSAL_MS: &str = "rehearsal.ms";
 
 impl Mirrors {
+    /// Makes all group coordinators discard the progress in those of `topics` that were rehearsed.
     /// Runs before the offsets are clamped, because a clamped offset looks like a commit of the rehearsal.
+    /// The clamp moves the groups' offsets back into the truncated logs.
     pub(super) async fn discard_rehearsal(&self, view: &mut View, mut topics: Vec<LocalTopic>) -> Result<()> {
+        // `number` is -1 for a key that is not set.
         topics.retain(|topic| topic.stored.number(REHEARSAL_MS) >= 0);
         if topics.is_empty() {
             return Ok(());
@@ -31,6 +37,7 @@ impl Mirrors {
 
     /// Does the task for the groups whose coordinator is on this broker.
     pub(super) async fn discard_local(&self, task: &MirrorTask) -> Result<()> {
+        // The task is rejected if the mirror has changed since it was sent.
         self.check_current(task)?;
         let loading = || unavailable("waiting for the group coordinators");
         if self.parts.groups.is_loading() {
@@ -40,6 +47,8 @@ impl Mirrors {
         let mut topics = self.view(&task.mirror).topics;
         topics.retain(|name, _| task.topics.contains(name));
         for id in self.group_ids() {
+            // The callback gets the coordinator's replicated state (`ledger`) and its in-memory state (`soft`). It is
+            // not called if the coordinator has moved or is loading, and `found` then stays `None`.
             let mut found = None;
             self.parts.groups.read(&id, self.offsets_partitions(), &mut |ledger, soft| {
                 let rehearsed = ledger.committed_offsets(soft, &id).filter(|(topic, _, own)| {
@@ -52,6 +61,7 @@ impl Mirrors {
             });
             let (keys, has_members, commands) = found.ok_or_else(loading)?;
 
+            // A member would commit its position again.
             if has_members && !keys.is_empty() {
                 return Err(unavailable(still_running(&id)));
             }
@@ -71,6 +81,7 @@ impl Mirrors {
         Ok(())
     }
 
+    /// Submits a command to a share group's coordinator, and waits for it. Returns the first error of any topic.
     pub(super) async fn change_share_group(
         &self,
         id: &Str,
@@ -88,13 +99,17 @@ fn still_running(id: &str) -> String {
     format!("group {id} has run in the rehearsal: stop its members in this cluster")
 }
 
+/// The commands that undo a share group's progress in these topics.
 /// A copied share group returns to its last copy. Any other loses its state if it got an assignment in the rehearsal.
 fn share_commands<'a>(group: &ShareGroup, topics: impl Iterator<Item = &'a LocalTopic>) -> Vec<ShareCommand> {
     let mut restored = CarriedOffsets::new();
     let mut deleted = BTreeSet::new();
     for topic in topics {
         let id = topic.image.id;
+        // `numbers` are the partitions in which the group has state.
         let Some(numbers) = group.initialized().get(&id) else { continue };
+        // A carried offset is the start offset that was last copied from the source. It is valid for one generation,
+        // which changes when the topic joins a mirror again. A partition without one starts at 0.
         let generation = topic.stored.number(REWOUND_MS);
         let copied = |number: i32| group.carried_offset(id, number, generation);
         if numbers.iter().any(|number| copied(*number).is_some()) {

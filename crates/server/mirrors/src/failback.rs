@@ -1,6 +1,10 @@
 //! Adds existing topics to a mirror: empty ones, and those from which the source's topics were mirrored earlier. The
 //! source has recorded where its copy ended. The records after that offset are truncated here, if the request allows
 //! it.
+//!
+//! The second case is a failback: the source is a former standby, which has taken over the topics with a switch. Its
+//! description of such a topic is the topic's origin. In a rejoin, this cluster has switched the topic, and copies it
+//! again from the same source.
 
 use std::collections::BTreeMap;
 
@@ -30,6 +34,7 @@ pub(super) async fn is_failback(source: &mut Source, view: &View, cluster_id: &S
 /// The mirror's topics that the source has taken over from this cluster, in order.
 pub(super) async fn returning_topics(source: &mut Source, view: &View, cluster_id: &Str) -> Result<Vec<Str>> {
     let mut origins = read_origins(source, cluster_id).await?;
+    // The topic here must be the very one from which the source copied, and not a later one with its name.
     origins.retain(|origin| {
         view.image.topic_id(&origin.name) == Some(origin.source_topic_id)
             && (view.topics.contains_key(&origin.name) || source.settings.selects_topic(&origin.name))
@@ -39,8 +44,10 @@ pub(super) async fn returning_topics(source: &mut Source, view: &View, cluster_i
     Ok(names)
 }
 
+/// Requests the topics that the source has taken over from the cluster `cluster_id`.
 async fn read_origins(source: &mut Source, cluster_id: &Str) -> Result<Vec<Described>> {
     let origins = MirrorRequest { action: "origins".into(), name: cluster_id.clone(), ..Default::default() };
+    // Vltava's own API DescribeActivity carries the request. A source without it is not Vltava, and has no origins.
     let mut request = DescribeActivityRequest::default();
     request.set_mirror_request(&origins);
     match source.ask(&source.any.clone(), &request).await {
@@ -60,6 +67,7 @@ impl Mirrors {
         let stopped = image.mirrored_topics().filter(|(_, stored)| {
             stored.state() == TopicState::Stopped && stored.text(key::SOURCE_CLUSTER) == cluster_id
         });
+        // A stopped topic is described from its stored state alone, so the mirror's state and the reports are empty.
         let topics = stopped.map(|(topic, stored)| {
             describe_topic(&LocalTopic { image: topic.clone(), stored }, "", &Gathered::default())
         });
@@ -67,6 +75,7 @@ impl Mirrors {
     }
 
     /// Turns the plan's conflicts into updates or problems. Returns the number of offsets to truncate, by topic.
+    /// A conflict is a selected topic that already exists here outside any mirror.
     pub(super) async fn adopt(
         &self,
         source: &mut Source,
@@ -93,11 +102,13 @@ impl Mirrors {
             // failback), or this cluster has (a rejoin).
             let origin =
                 origins.iter().find(|origin| origin.name == update.name && origin.source_topic_id == update.topic_id);
+            // `former` is set for a rejoin. If both clusters have recorded a switch, the later one counts.
             let former = FormerCopy::find(view, &update.name, (source, topics), &status, &starts)
                 .filter(|former| may_rejoin && origin.is_none_or(|origin| former.is_later_than(origin)));
             let own_origin = former.as_ref().map(|former| describe_topic(&former.topic, "", &Gathered::default()));
             let origin = own_origin.as_ref().or(origin);
 
+            // The source must have all records up to the common end. An end offset that is unknown compares as lower.
             let mut copied = origin.iter().flat_map(|origin| &origin.partitions);
             if copied.any(|partition| {
                 source_ends.get(&(update.name.clone(), partition.partition_index)) < Some(&partition.end_offset)
@@ -111,14 +122,17 @@ impl Mirrors {
 
             let name = update.name.clone();
             let follows = source.settings.follows_log_start;
+            // In a rejoin, the result counts the records written since the switch, without the switch's own markers.
             if let Some(former) = &former {
                 match self.rewind(view, &mut update, origin, Some(former), &status, truncates) {
                     Ok(_) => {
+                        // The value may have the prefix `AFTER_DOWNLOAD`.
                         let removes = update.entries.iter().find(|entry| entry.name == key::REMOVES);
                         if removes.and_then(|entry| entry.value.as_ref()).is_some_and(|value| value.ends_with("all")) {
                             let cause = "compaction or a deletion here has removed copied records";
                             plan.notes.push(format!("{name} is copied again from its start, because {cause}").into());
                         }
+                        // The topic keeps what its earlier copy has recorded, and the configs that were changed here.
                         former.carry_over(view, &mut update, |name| source.settings.excluded_configs.matches(name));
                         truncated.insert(name, former.written);
                         plan.updates.push(update);
@@ -137,6 +151,7 @@ impl Mirrors {
             });
             let only_here: i64 = only_here.sum();
 
+            // What remains is a failback, or a topic without an origin, which may join only if it is empty.
             let checked =
                 origin.map_or(Ok(()), |_| check_history(&self.options_of(view, &name), &update, follows, only_here));
             match checked.and_then(|()| self.rewind(view, &mut update, origin, None, &status, truncates)) {
@@ -162,6 +177,7 @@ impl Mirrors {
         Ok(truncated)
     }
 
+    /// A topic's effective configs in this cluster, including the brokers' defaults.
     fn options_of(&self, view: &View, topic: &str) -> config::TopicOptions {
         let logs = &self.parts.logs;
         let set = controller_client::live_config::set_for(&view.image, &ConfigResource::topic(topic));
@@ -170,6 +186,7 @@ impl Mirrors {
     }
 
     /// Adds to `update` where each partition is truncated. Returns the number of offsets that the source lacks.
+    /// `truncates` is the operator's `--truncate`. The error is a problem for the operator.
     fn rewind(
         &self,
         view: &View,
@@ -184,6 +201,7 @@ impl Mirrors {
             return Err(conflict(view, &update.name, "it exists here with more partitions than at the source"));
         }
 
+        // The common end is where the records end that both clusters have. Without an origin, they share none.
         let common_end = |number| {
             origin
                 .and_then(|origin| origin.partitions.get(number))
@@ -196,7 +214,7 @@ impl Mirrors {
             let leader = leader.ok_or_else(|| {
                 format!("partition {number} has no leader here: run the command again when it has one")
             })?;
-            // Its commit would succeed without its records.
+            // The commit of an open transaction would succeed, although its records were truncated.
             if origin.is_some() && leader.last_stable_offset < leader.high_watermark {
                 return Err(format!(
                     "partition {number} has an open transaction here: stop its producer, and wait for transaction.timeout.ms"
@@ -206,7 +224,8 @@ impl Mirrors {
         }
 
         let options = self.options_of(view, &update.name);
-        // An earlier version would upload the mirrored batches to WAL objects.
+        // `lacks_conditions` shows that a broker runs an earlier version.
+        // It would upload the mirrored batches to the write-ahead log in the object store.
         if status.lacks_conditions
             && controller_client::live_config::is_enabled(&view.image, &update.name, "diskless.enable")
         {
@@ -217,29 +236,35 @@ impl Mirrors {
         let removes = match excess {
             0 => "nothing",
             _ if origin.is_none() => return Err(conflict(view, &update.name, "it exists here with other records")),
+            // Removing only the markers of a switch needs no consent.
             _ if !truncates && former.is_none_or(|former| former.written > 0) => {
                 let count = former.map_or(excess, |former| former.written);
                 let is_rehearsal = former.is_some_and(|former| rejoin::is_rehearsal(&former.topic.stored));
                 let effect = if is_rehearsal { "discards" } else { "saves and removes" };
                 return Err(format!("it has {count} records that the source lacks: --truncate {effect} them"));
             }
+            // A former copy that has lost none of its copied records needs only the source's newer ones.
             _ if former.is_some_and(|former| former.is_intact(options.cleanup_policy.compact)) => "tail",
             // Compaction may have removed older values in favour of the truncated ones.
             _ if options.cleanup_policy.compact || former.is_some() => "all",
             _ => "tail",
         };
 
+        // The replicas of a tiered topic must first download the records, in order to save them.
         let first_step = if options.remote_storage_enable && excess > 0 { key::AFTER_DOWNLOAD } else { "" };
         let removes = format!("{first_step}{removes}");
+        // These entries go first, because the topic's new state must not become visible without them.
         update
             .entries
             .splice(0..0, offset_entries(key::COMMON_ENDS, &ends).into_iter().chain([entry(key::REMOVES, removes)]));
+        // The two topics were equal up to the switch, so no tombstone from before it can be missing.
         update.entries.extend(origin.map(|origin| entry(key::COMPLETE_MS, origin.stopped_at_ms)));
         Ok(excess)
     }
 }
 
 /// Rejects a source that keeps less than this cluster. `only_here` counts the records before its log start offsets.
+/// `own` are the topic's configs here, and the entries of `update` have those of the source.
 fn check_history(
     own: &config::TopicOptions,
     update: &TopicUpdate,
@@ -251,6 +276,7 @@ fn check_history(
         let Some((name, value)) = entry.name.strip_prefix(key::COPIED_PREFIX).zip(entry.value.as_ref()) else {
             continue;
         };
+        // A negative limit keeps everything.
         let is_below =
             |own: i64| policy.delete && value.parse().is_ok_and(|limit: i64| limit >= 0 && (own < 0 || limit < own));
         let keeps_less = match name {
@@ -261,6 +287,7 @@ fn check_history(
             }
             _ => false,
         };
+        // The source's value deletes records here if the copy follows its log start offset, or takes that config.
         if keeps_less && (follows_log_start || update.configs.iter().any(|config| config.name == name)) {
             return Err(format!(
                 "the source's {name}={value} would delete records here: keep them with log.start.follow=false and \
@@ -269,6 +296,7 @@ fn check_history(
         }
     }
 
+    // This cluster keeps the topic's records for ever, so their deletion needs the operator's decision.
     if only_here > 0 && policy.delete && own.retention_ms < 0 && own.retention_bytes < 0 {
         return Err(format!(
             "it has {only_here} old records that the source has deleted: keep them with log.start.follow=false, or \

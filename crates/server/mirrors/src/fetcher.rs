@@ -1,4 +1,7 @@
 //! Fetches partitions from one source broker, as a `read_uncommitted` consumer in a fetch session.
+//!
+//! Each partition has a `Cursor`, which checks and appends its batches. A gap is a range of offsets that the source
+//! compacted before it was copied. The batches after one wait until a mark in the metadata log records it.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -29,6 +32,7 @@ const MAX_BYTES: i64 = 16 << 20;
 const MAX_PARTITION_BYTES: i32 = 4 << 20;
 /// After a longer pause, a topic that is fetched by name may be another one.
 const MAX_UNVERIFIED_PAUSE: Duration = Duration::from_secs(30);
+/// The first versions of Fetch with `last_fetched_epoch`, and with topic ids in place of names.
 const LAST_EPOCH_SINCE: i16 = 12;
 const TOPIC_IDS_SINCE: i16 = 13;
 
@@ -39,14 +43,18 @@ pub(super) struct Fetcher {
     address: Address,
     /// In the order of their keys. The session names them by index.
     cursors: Vec<Cursor>,
+    /// The topics' names by their ids at the source. The id is zero if the source has none.
     names: HashMap<Uuid, Str>,
     session: FetchSession<usize>,
     /// Makes `assign` read the source's metadata again.
     trouble: Arc<Notify>,
+    /// The memory for responses, which all fetchers of this broker divide equally.
     memory_bytes: i64,
+    /// The number of full fetches so far, by which their partitions are rotated.
     fetches: usize,
     /// The partitions of the last response that wait for [`gaps::mark`].
     unmarked: Vec<Assigned>,
+    /// When the partitions that responses leave out are next confirmed as unchanged.
     confirm_at: Duration,
 }
 
@@ -97,10 +105,12 @@ impl Fetcher {
         self.mirrors.parts.logs.clock.monotonic()
     }
 
+    /// Lowers each partition's tombstone retention to the source's current `delete.retention.ms`.
     /// The source may have begun to remove tombstones earlier while nothing was copied.
     async fn read_tombstone_retention(&mut self) -> Result<()> {
         let mut names: Vec<Str> = self.cursors.iter().map(|cursor| cursor.assigned.key.0.clone()).collect();
         names.dedup();
+        // `configs::read` sends its requests to `source.any`.
         self.source.any = self.address.clone();
         let found = configs::read(&mut self.source, &names).await?;
         for Cursor { assigned, .. } in &mut self.cursors {
@@ -111,9 +121,11 @@ impl Fetcher {
         Ok(())
     }
 
+    /// Connects, and then fetches and appends until an error that concerns all partitions.
     async fn keep_fetching(&mut self) -> Result<Infallible> {
         self.read_tombstone_retention().await?;
         let mut connection = self.source.connect(&self.address).await?;
+        // The alarm is the timer that detects a silent source. All fetches reuse it.
         let alarm = Alarm::default();
         let newest = connection.version(Api::Fetch).map_err(|error| source::failure(&self.address, &error))?;
         // Without topic ids at the source, only the versions that name topics work.
@@ -123,14 +135,17 @@ impl Fetcher {
 
         loop {
             let now = self.now();
+            // Comparing the last batches again detects a topic that was created anew under its name.
             if version < TOPIC_IDS_SINCE && now - responded_at > MAX_UNVERIFIED_PAUSE {
                 self.reset_all();
             }
+            // There is no fetch while every partition has failed or backs off after an error.
             let Some(fetch) = self.session.next_fetch(now) else {
                 tasks::sleep(self.session.deadline().map_or(MAX_BACKOFF, |due| due.saturating_sub(now))).await;
                 continue;
             };
 
+            // A connection whose SASL session is about to end is replaced.
             if connection.is_expiring() {
                 connection = self.source.connect(&self.address).await?;
             }
@@ -139,13 +154,15 @@ impl Fetcher {
             let response = exchange(&mut connection, version, &request, &alarm).await;
             let response = response.map_err(|error| source::failure(&self.address, &error))?;
             responded_at = self.now();
-            // The source has lost the fetch session.
+            // The source has lost the fetch session, so a full fetch follows. The error of a full fetch, which has
+            // epoch 0, is handled below.
             if response.error_code != 0 && request.session_epoch != 0 {
                 self.session.reset();
                 continue;
             }
 
-            // `assign` stops this fetcher only later, because it may be waiting for the source.
+            // A paused mirror must append nothing. `assign` stops this fetcher only later, because it may be waiting
+            // for the source.
             if is_paused(&self.mirrors.image(), &self.running.name) {
                 drop(response);
                 self.mirrors.parts.logs.cluster.wait_for(|image| !is_paused(image, &self.running.name)).await;
@@ -158,6 +175,7 @@ impl Fetcher {
             let (bytes, out_of_range) = self.apply(&response, sent_ms);
             self.running.bytes.fetch_add(bytes, Ordering::Relaxed);
             let pause = tasks::millis(response.throttle_time_ms).max(self.charge(&response));
+            // The response's memory is released before the waits below, and an idle fetcher also frees its buffer.
             drop(response);
             if bytes == 0 {
                 connection.release_buffer();
@@ -175,9 +193,10 @@ impl Fetcher {
         }
     }
 
-    /// The next fetch returns the same batches again.
+    /// Stores the marks that the partitions with a gap wait for. The next fetch returns the same batches again.
     async fn mark_gaps(&mut self) -> Result<()> {
         match gaps::mark(&self.mirrors, &self.running.name, &std::mem::take(&mut self.unmarked)).await {
+            // Another change of the mirror came first. The repeated fetch finds the gap again, and retries the mark.
             Err(error) if error.code == ErrorCode::InvalidUpdateVersion => tasks::sleep(CONFLICT_BACKOFF).await,
             result => result?,
         }
@@ -185,6 +204,7 @@ impl Fetcher {
         Ok(())
     }
 
+    /// Starts a new session, in which each partition that has not failed first compares its last batch again.
     fn reset_all(&mut self) {
         self.session.reset();
         for (index, cursor) in self.cursors.iter_mut().enumerate() {
@@ -206,8 +226,9 @@ impl Fetcher {
         self.running.pace.reserve(bytes, rate, self.now())
     }
 
+    /// Builds the request for the session's next fetch, whose partitions are indexes into `cursors`.
     fn request(&mut self, mut fetch: SessionFetch<usize>, version: i16, now: Duration) -> FetchRequest {
-        // Without a session, the first partitions would fill every response.
+        // Without a session, the first partitions would fill every response, so their order rotates.
         if fetch.session_epoch == 0 {
             let first = self.fetches % fetch.partitions.len().max(1);
             fetch.partitions.rotate_left(first);
@@ -247,6 +268,7 @@ impl Fetcher {
 
         let by_memory = self.memory_bytes / self.mirrors.fetchers.load(Ordering::Relaxed).max(1) as i64;
         let by_rate = max_bytes_by_rate(&self.source.settings);
+        // The response must arrive by the time at which a partition's backoff ends.
         let max_wait = self.session.deadline().map_or(MAX_WAIT, |due| due.saturating_sub(now).min(MAX_WAIT));
         FetchRequest {
             max_wait_ms: max_wait.as_millis().max(1) as i32,
@@ -260,6 +282,7 @@ impl Fetcher {
         }
     }
 
+    /// Appends the batches of a response to a request that was sent at `sent_ms`.
     /// Returns the appended bytes, and the partitions whose offsets are out of range.
     fn apply(&mut self, response: &FetchResponse, sent_ms: i64) -> (u64, Vec<usize>) {
         let settings = self.source.settings.clone();
@@ -268,6 +291,7 @@ impl Fetcher {
         let mut bytes = 0;
         let mut out_of_range = Vec::new();
         for topic in &response.responses {
+            // A response in a version with topic ids has no names.
             let name =
                 self.names.get(&topic.topic_id).filter(|_| topic.topic.is_empty()).unwrap_or(&topic.topic).clone();
             for fetched in &topic.partitions {
@@ -285,6 +309,7 @@ impl Fetcher {
                 if std::mem::take(&mut self.cursors[index].needs_mark) {
                     self.unmarked.push(self.cursors[index].assigned.clone());
                 }
+                // The source has deleted these offsets before they were copied. Another task stores their count.
                 if let Some(count) = self.cursors[index].skipped.take() {
                     self.running.skipped.add((name.clone(), self.cursors[index].assigned.topic.id()), count);
                 }
@@ -292,7 +317,8 @@ impl Fetcher {
             }
         }
 
-        // A throttled response is empty, whatever the source has.
+        // A session leaves out the unchanged partitions, so their absence confirms the source's last offsets. A
+        // throttled response proves nothing, because it is empty whatever the source has.
         if self.now() >= self.confirm_at && response.throttle_time_ms == 0 && out_of_range.is_empty() {
             for cursor in self.cursors.iter_mut() {
                 cursor.confirm(&round);
@@ -302,7 +328,9 @@ impl Fetcher {
         (bytes, out_of_range)
     }
 
+    /// Handles OFFSET_OUT_OF_RANGE for these cursors, with the source's start and end offsets.
     async fn move_into_range(&mut self, mut indexes: Vec<usize>) -> Result<()> {
+        // ListOffsets needs the partitions of a topic next to each other.
         indexes.sort_unstable();
         let partitions: Vec<_> = indexes
             .iter()
@@ -323,6 +351,8 @@ impl Fetcher {
         Ok(())
     }
 
+    /// Updates the session after one partition's result. After an error, the partition backs off or leaves the session,
+    /// and the source's metadata is read again.
     fn note_result(&mut self, index: usize, result: std::result::Result<(), Stop>) {
         let Err(stop) = result else { return self.session.set(index, self.cursors[index].position()) };
 
@@ -350,6 +380,8 @@ pub(super) fn records_of(fetched: &fetch_response::Partition) -> &[u8] {
     }
 }
 
+/// Sends a fetch, and receives its response. A large response may take longer than the timeout while bytes keep
+/// arriving. `alarm` is the timer for that.
 pub(super) async fn exchange(
     connection: &mut Connection,
     version: i16,

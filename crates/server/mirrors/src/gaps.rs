@@ -3,6 +3,9 @@
 //! Such a gap may have held a tombstone, and Kafka keeps no history of the configs that would rule that out. So the
 //! leader marks the partition in the metadata log before it appends past a gap. The mark blocks a promotion until a
 //! leader has compared the copy with the source.
+//!
+//! A promotion is the planned switch that makes the mirrored topics writable without loss. A failover is the unplanned
+//! one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,6 +43,7 @@ pub(super) struct Gaps {
 
 impl Gaps {
     /// Records a response with a gap. Returns whether it may be appended.
+    /// That requires a mark that this broker has stored in the current leader epoch.
     pub(super) fn admit(&mut self, epoch: LeaderEpoch, end: Offset, now_ms: TimestampMs) -> bool {
         self.end = end;
         self.seen_ms = now_ms;
@@ -47,6 +51,7 @@ impl Gaps {
         self.marked_in == Some(epoch)
     }
 
+    /// Whether a comparison in this leader epoch has covered the last gap.
     fn are_checked(&self, epoch: LeaderEpoch) -> bool {
         self.compared.is_some_and(|(compared_in, compared_end)| compared_in == epoch && compared_end >= self.end)
     }
@@ -56,6 +61,7 @@ fn mark_of(partition: &Assigned) -> String {
     format!("{MARK_PREFIX}{}", partition.key.1)
 }
 
+/// The numbers of the topic's marked partitions.
 fn marked(topic: &LocalTopic) -> impl Iterator<Item = i32> {
     topic.stored.entries().keys().filter_map(|name| name.strip_prefix(MARK_PREFIX)?.parse().ok())
 }
@@ -86,6 +92,7 @@ pub(super) fn warning(topic: &LocalTopic) -> Option<Str> {
     Some(format!("{cause}, and the check for missed tombstones has not finished").into())
 }
 
+/// Stores the marks of these partitions, after which their fetcher may append past a gap.
 /// Also for an existing mark, this raises the mirror's version. The controller then rejects a removal in flight.
 pub(super) async fn mark(mirrors: &Mirrors, name: &str, partitions: &[Assigned]) -> Result<()> {
     let mut view = mirrors.view(name);
@@ -104,6 +111,7 @@ pub(super) async fn mark(mirrors: &Mirrors, name: &str, partitions: &[Assigned])
 /// The marked partitions that this broker copies.
 fn led(mirrors: &Mirrors, running: &Running, view: &View, topics: &[LocalTopic]) -> Vec<Assigned> {
     let logs = &mirrors.parts.logs;
+    // This is `None` unless this broker leads the partition, and tracks the progress of this very topic.
     let assigned = |topic: &LocalTopic, number: i32| {
         let epoch = topic.image.partitions.get(&number).filter(|partition| partition.leader == logs.node)?.leader_epoch;
         let key = (topic.image.name.clone(), number);
@@ -111,10 +119,13 @@ fn led(mirrors: &Mirrors, running: &Running, view: &View, topics: &[LocalTopic])
         let (_, progress) = running.progress.lock().get(&key).filter(|(id, _)| *id == topic.image.id)?.clone();
         Some(Assigned::new(key, local.partition(number)?, local, epoch, &topic.stored, progress))
     };
+    // Nothing is compared while the mirror is paused.
     let topics = topics.iter().filter(|_| view.state() == ACTIVE);
     topics.flat_map(|topic| marked(topic).filter_map(move |number| assigned(topic, number))).collect()
 }
 
+/// Compares each marked partition that this broker leads with the source, and removes the marks of those that pass.
+/// With `compaction.gaps.allowed`, it removes the marks without a comparison.
 pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source: Source) {
     let are_allowed = source.settings.allows_compaction_gaps;
     let mut backoff = Backoff::constant(ERROR_BACKOFF);
@@ -123,6 +134,7 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
         let changed = mirrors.next_image();
         let view = mirrors.view(&running.name);
         let topics = view.topics_in(TopicState::Mirroring);
+        // Without a mark, nothing is to be done until this cluster's metadata changes.
         if topics.iter().flat_map(marked).next().is_none() {
             changed.await;
             continue;
@@ -132,6 +144,7 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
         let mut unmark_at = tasks::now() + UNMARK_INTERVAL;
         for partition in led(&mirrors, &running, &view, &topics) {
             let is_checked = are_allowed || partition.progress.lock().gaps.are_checked(partition.epoch);
+            // The comparison waits until the copy has caught up since its last gap.
             if is_checked || !partition.progress.lock().has_passed_gaps() {
                 continue;
             }
@@ -141,6 +154,7 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
                     has_error = true;
                     partition.progress.lock().gaps.error = Some(error);
                 }
+                // The copy is wrong or cannot continue. Storing that in its progress fails the topic.
                 Err(stop) => partition.note(&stop),
             }
             if tasks::now() >= unmark_at && unmark(&mirrors, &running, are_allowed).await.is_ok() {
@@ -148,7 +162,7 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
             }
         }
 
-        // The next round tries again.
+        // After an error, the next round tries again.
         let _ = unmark(&mirrors, &running, are_allowed).await;
         if has_error {
             tasks::sleep(backoff.next_delay(mirrors.parts.random.next_u64())).await;
@@ -156,12 +170,14 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
     }
 }
 
+/// Removes the marks of the partitions whose gaps are checked, or all marks if gaps are allowed.
 async fn unmark(mirrors: &Mirrors, running: &Running, are_allowed: bool) -> Result<()> {
     let mut view = mirrors.view(&running.name);
     let mut updates = Vec::new();
     for partition in led(mirrors, running, &view, &view.topics_in(TopicState::Mirroring)) {
         let gaps = &mut partition.progress.lock().gaps;
         if are_allowed || gaps.are_checked(partition.epoch) {
+            // This comes before the update, so that a gap which arrives meanwhile needs a new mark.
             gaps.marked_in = None;
             gaps.error = None;
             updates.extend(

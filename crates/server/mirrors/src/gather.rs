@@ -44,8 +44,10 @@ impl Gathered {
         self.errors.pop().map_or(Ok(self), Err)
     }
 
+    /// Merges the report of the broker `node`.
     pub(super) fn add(&mut self, view: &View, node: NodeId, report: MirrorReport) {
         self.lacks_conditions |= !report.raises_conditions();
+        // The mirror's coordinator polls the source's end offsets, and the leaders see them in their fetches.
         let polled = report.source_ends.iter().map(|end| (&end.topic, end.partition, end.offset));
         let fetched =
             report.replicas.iter().map(|replica| (&replica.topic, replica.partition, replica.source_end_offset));
@@ -55,12 +57,15 @@ impl Gathered {
         }
 
         for replica in report.replicas {
+            // In a failback, a replica's `error` also carries its progress: it has not truncated yet, or it has
+            // downloaded the records to truncate from the object store.
             let key = (replica.topic.clone(), replica.partition);
             let log_end = if replica.error == NOT_REWOUND { Offset::MAX } else { replica.log_end_offset };
             self.log_ends.insert((node, key.clone()), log_end);
             if replica.error == DOWNLOADED {
                 self.downloaded.insert((node, key.clone()));
             }
+            // A broker may still consider itself the leader, so the metadata must agree.
             if replica.is_leader && view.image.leader_of(&key.0, key.1) == Some(node) {
                 self.leaders.insert(key, replica);
             }
@@ -69,10 +74,12 @@ impl Gathered {
         self.problems.extend(report.problems);
         self.notes.extend(report.notes);
         self.group_ids.extend(report.group_ids);
+        // Only the mirror's coordinator reports an age. The others report -1.
         self.synced = self.synced.or((report.sync_age_ms >= 0).then_some((report.sync_age_ms, report.group_count)));
     }
 }
 
+/// A task of this kind. It names the view's version, which a broker's metadata must reach before it starts.
 pub(super) fn task(view: &View, kind: &'static str, topics: Vec<Str>) -> MirrorTask {
     MirrorTask {
         kind: Str::from_static(kind),
@@ -89,6 +96,7 @@ impl Mirrors {
         self.gather(view, &task(view, STATUS, view.topics.keys().cloned().collect())).await
     }
 
+    /// Sends the task to all unfenced brokers at once. The failures of single brokers are in the result's `errors`.
     pub(super) async fn gather(&self, view: &View, task: &MirrorTask) -> Gathered {
         let nodes: Vec<NodeId> =
             view.image.brokers().values().filter(|broker| !broker.fenced).map(|broker| broker.id).collect();
@@ -105,11 +113,13 @@ impl Mirrors {
         gathered
     }
 
+    /// Has one broker do the task, which may be this one.
     pub(super) fn send<'a>(&'a self, node: NodeId, task: &'a MirrorTask) -> BoxFuture<'a, Result<MirrorReport>> {
         Box::pin(async move {
             if node == self.parts.logs.node {
                 return self.perform(task).await;
             }
+            // These two tasks only read a broker's memory, whereas others may wait for disks and followers.
             let timeout = if task.kind == STATUS || task.kind == RESETS { STATUS_TIMEOUT } else { TASK_TIMEOUT };
             match tasks::timeout(timeout, self.exchange(node, task)).await.unwrap_or(Err(PeerError::TimedOut)) {
                 Ok(Some(report)) if report.error_code == 0 => Ok(report),
@@ -122,8 +132,10 @@ impl Mirrors {
         })
     }
 
+    /// Sends the task in Vltava's own API DescribeActivity. `None` means that the broker does not support mirrors.
     async fn exchange(&self, node: NodeId, task: &MirrorTask) -> std::result::Result<Option<MirrorReport>, PeerError> {
         let address = Address::of_broker(&self.image(), node, &self.parts.logs.settings.listeners().inter_broker_name)?;
+        // The lease is a connection from the pool. It is returned only after a complete exchange.
         let mut lease = self.brokers.lease(&address).await?;
         if !lease.connection.is_vltava() {
             return Ok(None);

@@ -1,5 +1,8 @@
 //! What a group's application needs beside its offsets. Its configs are copied; a value that an operator has changed
 //! here is kept. What cannot be copied is stored, so that a failover can name it without the source.
+//!
+//! A promotion makes the mirrored topics writable once nothing would be lost, and a failover does so without the
+//! source. A topic fails back if it returns to the cluster that was its source earlier.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,6 +49,7 @@ impl Mirrors {
         found: &SourceGroups,
         is_full: bool,
     ) -> Result<Vec<Str>> {
+        // No topic fails back in a periodic round, so that list is empty. `copied` has the groups that are up to date.
         let offsets = self.copy_share_offsets(view, CARRY, &[], &found.shares).await;
         let copied = offsets.iter().flat_map(|gathered| gathered.group_ids.iter().cloned()).collect();
         let offsets = offsets.map(|gathered| gathered.problems);
@@ -56,6 +60,7 @@ impl Mirrors {
         for result in [offsets, flags, configs] {
             match result {
                 Ok(more) => problems.extend(more),
+                // The mirror has changed meanwhile, so the view is outdated and the round ends.
                 Err(error) if error.code == ErrorCode::InvalidUpdateVersion => return Err(error),
                 Err(error) => problems.push(error.message),
             }
@@ -64,6 +69,7 @@ impl Mirrors {
     }
 
     /// The same for a promotion, which waits for the source's share groups. `returning` are the topics that fail back.
+    /// The reasons to wait are added to the response's `blockers`.
     pub(super) async fn finish_group_state(
         &self,
         source: &mut Source,
@@ -83,7 +89,9 @@ impl Mirrors {
             response.blockers.push(blocker.into());
         }
         if response.blockers.is_empty() {
-            response.blockers.extend(self.copy_group_configs(source, view, found, true).await?);
+            let is_full = true;
+            response.blockers.extend(self.copy_group_configs(source, view, found, is_full).await?);
+            // In the overridden topics, the source's offsets replace even those that clients have set here.
             let overridden = if is_dry_run { &[] } else { returning };
             let copied = self.copy_share_offsets(view, CARRY_FINAL, overridden, &found.shares).await?;
             // The notes of a dry run name offsets as kept that the real failback replaces.
@@ -95,6 +103,8 @@ impl Mirrors {
         Ok(())
     }
 
+    /// Sets `LACKS_OFFSETS` for each share group with start offsets that is not in `copied`, and clears it for the
+    /// rest.
     async fn flag_missing_offsets(&self, view: &mut View, found: &SourceGroups, copied: &BTreeSet<Str>) -> Result<()> {
         let mut updates = Vec::new();
         for id in found.shares.iter().filter(|share| !share.commits.is_empty()).map(|share| &share.group_id) {
@@ -113,6 +123,7 @@ impl Mirrors {
         Ok(())
     }
 
+    /// Copies the configs of groups, and updates what the mirror stores about each group. Returns the problems.
     async fn copy_group_configs(
         &self,
         source: &mut Source,
@@ -142,6 +153,7 @@ impl Mirrors {
         for id in known.iter().chain(configs.keys()).chain(omitted.keys()).collect::<BTreeSet<_>>() {
             let stored = stored(view, id);
             let mut changes = Vec::new();
+            // The mirror forgets a group that it does not select any more. An entry without a value removes its key.
             if !source.settings.selects_group(id) {
                 changes.extend(stored.keys().map(|name| entry(name, None)));
             } else {
@@ -155,6 +167,7 @@ impl Mirrors {
                     changes.push(entry(OMITTED_TOPICS, omitted.get(id).filter(|topics| !topics.is_empty()).cloned()));
                 }
             }
+            // A change sets either a config of the group or a key of its stored state. Unchanged state is not written.
             changes.retain(|change| change.is_config || stored.get(&change.name) != change.value.as_ref());
             if !changes.is_empty() {
                 updates.push(Group { group_id: id.clone(), changes, ..Group::default() });
@@ -162,6 +175,8 @@ impl Mirrors {
         }
 
         for groups in updates.chunks(GROUPS_AT_ONCE) {
+            // If the controller rejects a config, it applies nothing of the chunk, so the keys are retried one at a
+            // time.
             if self.update_groups(view, groups.to_vec()).await?.is_some() {
                 for group in groups {
                     self.update_by_key(view, group).await?;
@@ -181,6 +196,7 @@ impl Mirrors {
         }
     }
 
+    /// Applies each config of a group in an update of its own, and stores the reason for a rejection.
     /// One value that this cluster's limits reject must not keep the others out.
     async fn update_by_key(&self, view: &mut View, group: &Group) -> Result<()> {
         let with = |changes: Vec<Change>| vec![Group { changes, ..group.clone() }];
@@ -205,6 +221,7 @@ impl Mirrors {
     }
 }
 
+/// Flags the source's share groups as lacking their start offsets.
 /// For a new mirror, so that a failover before its first round names the share groups.
 pub(super) fn initial_flags(found: &SourceGroups) -> Vec<Group> {
     let flag = |id: &Str| Group {
@@ -225,6 +242,7 @@ fn stored(view: &View, id: &str) -> std::sync::Arc<Configs> {
     view.image.configs_of(&group_resource(&view.name, id)).cloned().unwrap_or_default()
 }
 
+/// Whether a group's stored state shows that the mirror has copied its configs, or has tried to.
 fn has_seen_configs(stored: &Configs) -> bool {
     stored.keys().any(|name| name != OMITTED_TOPICS && name != LACKS_OFFSETS)
 }
@@ -241,12 +259,14 @@ fn config_changes(view: &View, id: &Str, at_source: &std::result::Result<Configs
         Ok(configs) => configs,
         Err(reason) => {
             // Configs that the operator has set by hand stand in for the source's.
+            // Such a config differs from the last copied value. If there is one, the error is not reported.
             let is_set_here =
                 own.iter().any(|(name, value)| stored.get(&*format!("{}{name}", key::COPIED_PREFIX)) != Some(value));
             return vec![entry(CONFIG_ERROR, (!is_set_here).then(|| reason.clone())), entry(REJECTED_KEY, None)];
         }
     };
 
+    // `seen` has the source's values of the last copy. A config follows the source only while it still has that value.
     let seen: BTreeMap<&str, &Str> =
         stored.iter().filter_map(|(name, value)| Some((name.strip_prefix(key::COPIED_PREFIX)?, value))).collect();
     let mut changes = vec![entry(CONFIG_ERROR, None), entry(REJECTED_KEY, None)];
@@ -267,6 +287,7 @@ fn config_changes(view: &View, id: &Str, at_source: &std::result::Result<Configs
 
 /// The groups that have configs. A source before Kafka 4.1, or one that denies the request, returns none.
 async fn list_configured(source: &mut Source) -> Result<Vec<Str>> {
+    // `source.any` is the broker that sent the last metadata. Version 0 of the API cannot list groups.
     let address = source.any.clone();
     let connection = source.connect(&address).await?;
     let is_supported = connection.version(Api::ListConfigResources).is_ok_and(|version| version >= 1);
@@ -280,6 +301,7 @@ async fn list_configured(source: &mut Source) -> Result<Vec<Str>> {
     Ok(listed.iter().map(|resource| resource.resource_name.detached()).collect())
 }
 
+/// Reads the configs that are set for these groups at the source, without the defaults.
 async fn read_configs(source: &mut Source, ids: &[Str]) -> Result<SourceConfigs> {
     let mut found = SourceConfigs::new();
     for ids in ids.chunks(GROUPS_AT_ONCE) {
@@ -321,17 +343,21 @@ async fn omitted_topics(
         .map(|group| &group.group_id)
         .collect();
 
+    // Without patterns the mirror selects every topic, so the source's topics need not be listed.
     let has_patterns = ["topics.include", "topics.exclude"].iter().any(|name| view.stored.contains_key(*name));
     let mut left_out = Vec::new();
     if has_patterns && !groups.is_empty() {
         left_out.extend(source.metadata(None).await?.into_keys());
         left_out.retain(|name| !view.topics.contains_key(name) && !source.settings.selects_topic(name));
     }
+    // A `StateTopic` is a topic whose name shows that Connect, Streams or another service keeps its state there.
     let state_topics: Vec<(&Str, StateTopic)> =
         left_out.iter().filter_map(|name| Some((name, StateTopic::named(name)?))).collect();
 
     let mut omitted = BTreeMap::new();
     for id in groups {
+        // The groups of sink connectors start with `connect-`. The internal topics of a Streams application start with
+        // its group id and a hyphen.
         let needed = state_topics.iter().filter(|(name, kind)| match kind {
             StateTopic::ConnectConfigs | StateTopic::ConnectOffsets => id.starts_with("connect-"),
             _ => kind.is_of_streams() && name.strip_prefix(id.as_str()).is_some_and(|rest| rest.starts_with('-')),

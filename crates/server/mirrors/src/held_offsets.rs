@@ -29,6 +29,7 @@ struct Reading {
     group: Group,
     ends: Arc<BTreeMap<Key, Offset>>,
     at: Instant,
+    /// The offsets also wait for all other topics, which may have the application's output.
     awaits_output: bool,
 }
 
@@ -50,6 +51,8 @@ impl Waiting {
 
     /// Returns the groups with the offsets to commit. The source had `groups`, then `ends`, and then the copy had
     /// `status`.
+    /// A group whose offsets must wait is returned without any. `status` has the reports of the leaders in this
+    /// cluster.
     pub(super) fn release(
         &mut self,
         view: &View,
@@ -60,9 +63,12 @@ impl Waiting {
         let mut released = Vec::new();
         for group in groups {
             let id = group.group_id.clone();
+            // The internal topics of a Streams application start with its group id. A queue has only a dead letter
+            // topic.
             let is_of_streams =
                 state_topics(view, &id).iter().any(|topic| topic.image.name.starts_with(&format!("{id}-")));
             // A promotion has copied the final offsets of a stopped group, which no earlier reading may replace.
+            // So only a group with members at the source waits for its output.
             let awaits_output = is_of_streams && group.is_active;
             let latest = Reading { group, ends: ends.clone(), at: tasks::now(), awaits_output };
             if latest.is_copied(view, ends, status) {
@@ -73,6 +79,7 @@ impl Waiting {
             // Offsets that the source has deleted meanwhile must not return.
             let earlier =
                 before.remove(&id).filter(|earlier| earlier.group.commits.iter().all(|commit| latest.has(commit)));
+            // The earlier reading stays until the copy has reached it. The latest one then takes its place.
             let waiting = match earlier {
                 Some(earlier) if earlier.is_copied(view, ends, status) => {
                     released.push(earlier.into_group());
@@ -90,6 +97,7 @@ impl Waiting {
 }
 
 impl Reading {
+    /// Whether this reading has an offset in the commit's partition. The commits are sorted.
     fn has(&self, commit: &Commit) -> bool {
         self.group
             .commits
@@ -97,16 +105,20 @@ impl Reading {
             .is_ok()
     }
 
+    /// Whether the copy has everything that the source had at this reading, so that its offsets may be committed.
     fn is_copied(&self, view: &View, latest_ends: &BTreeMap<Key, Offset>, status: &Gathered) -> bool {
         // A later end offset stands in for one that could not be read, or that the source has truncated.
         let end = |key: &Key| [&*self.ends, latest_ends].iter().filter_map(|ends| ends.get(key).copied()).min();
-        // Until a leader has compared its last batch, the source's offsets may refer to other records.
+        // Until a leader has compared its last batch with the source, the source's offsets may refer to other records.
+        // Its `source_end_offset` is negative until then.
         let leader = |key: &Key| -> Option<&Replica> {
             status.leaders.get(key).filter(|leader| leader.source_end_offset >= 0 && leader.error.is_empty())
         };
-        // The marker of a committed transaction can follow its offsets, and a failover would abort it.
+        // The marker of a committed transaction can follow its offsets, and a failover would abort it. So the last
+        // stable offset must reach the end, and not only the high watermark.
         let is_stable =
             |key: &Key| end(key).zip(leader(key)).is_some_and(|(end, replica)| replica.last_stable_offset >= end);
+        // The copy must also have the records that the group has consumed.
         let has_input = |commit: &Commit| {
             let key = (commit.topic.clone(), commit.partition);
             leader(&key).is_some_and(|own| own.high_watermark >= commit.offset.min(end(&key).unwrap_or(Offset::MAX)))
@@ -121,6 +133,7 @@ impl Reading {
             && (!awaits_output || self.ends.keys().all(is_stable))
     }
 
+    /// The group, with no offset beyond the source's end offsets.
     fn into_group(mut self) -> Group {
         for commit in &mut self.group.commits {
             commit.offset = self

@@ -43,6 +43,7 @@ pub(super) struct Count {
 
 impl Count {
     /// A first copy races with retention, and Streams deletes what it has processed. Both are routine.
+    /// `has_started` means that the partition's first copy has caught up.
     pub(super) fn of(all: i64, topic: &str, has_started: bool, settings: &MirrorSettings) -> Count {
         let is_routine = (settings.follows_log_start && !has_started) || topic.ends_with("-repartition");
         Count { all, unexpected: if is_routine { 0 } else { all } }
@@ -57,6 +58,7 @@ pub(super) struct Unstored {
 }
 
 impl Unstored {
+    /// Adds to a topic's count, and wakes the task that stores it.
     pub(super) fn add(&self, topic: (Str, Uuid), count: Count) {
         let mut counts = self.counts.lock();
         let sum = counts.entry(topic).or_default();
@@ -84,6 +86,7 @@ pub(super) fn bridge(
         let hole = format!("the source deleted offsets {end} to {} before they were copied", start - 1);
         Err(Stop::Fail(format!("{hole}, and {cause}: {remedy}").into()))
     };
+    // If the copy follows the source's log start offset, the records before the hole are deleted, so none can be wrong.
     if settings.follows_log_start {
         batches.log_start = start;
     } else {
@@ -102,20 +105,23 @@ pub(super) fn bridge(
     let continuing: BTreeSet<i64> =
         fetched.filter(|batch| batch.is_transactional()).map(|batch| batch.producer_id()).collect();
     open.retain(|producer| !continuing.contains(&producer.producer_id));
+    // Each open transaction needs an abort marker, which takes one offset of the hole.
     if open.len() as i64 > start - end {
         // Not all of them can have ended in the hole, so later batches or deletions free offsets for the markers.
         return Err(Stop::Retry(format!("waiting for the source to end its transactions after offset {start}").into()));
     }
 
     // The records of these transactions are deleted. Later records of one that continues get its real outcome.
+    // A producer's coordinator epoch is negative until its first marker.
     let aborts = open.iter().map(|producer| (producer.producer_id, producer.epoch, producer.coordinator_epoch.max(0)));
     let mut markers: Vec<_> = (end..).zip(aborts).collect();
     if batches.records.is_empty() && end + (markers.len() as i64) < start {
-        // Only a batch moves the log end offset. Consumers skip this one.
+        // Only a batch moves the log end offset, so a marker takes the hole's last offset. Consumers skip it. Its
+        // producer id belongs to no producer and clears the log's producer state, so both epochs are 0.
         markers.push((start - 1, (RESET_PRODUCER_ID, 0, 0)));
     }
 
-    // A later time would mislead the search by timestamp.
+    // The markers get the time of the last copied batch. A later time would mislead the search by timestamp.
     let timestamp_ms = tasks::block_in_place(|| Mirrored::of(&copy.partition).last_header())
         .map_or(0, |last| last.max_timestamp().max(0));
     let mut bytes = Vec::new();
@@ -123,6 +129,8 @@ pub(super) fn bridge(
         let marker = EndTransactionMarker { committed: false, coordinator_epoch };
         let built = BatchBuilder::end_transaction(producer_id, epoch, timestamp_ms, marker).build();
         let mut batch = built.map_err(|error| Stop::Retry(error.to_string().into()))?.to_vec();
+        // The batches are appended unchanged, as by a follower, so each needs its offset and a leader epoch of the
+        // copy.
         batch[BASE_OFFSET].copy_from_slice(&offset.to_be_bytes());
         batch[LEADER_EPOCH].copy_from_slice(&log.latest_epoch().unwrap_or(NO_EPOCH).to_be_bytes());
         bytes.extend(batch);
@@ -132,14 +140,17 @@ pub(super) fn bridge(
         bytes.extend_from_slice(&batches.records);
         batches.records = bytes.into();
     }
+    // The log continues across the hole, instead of restarting after it.
     batches.restart_at = None;
     Ok(())
 }
 
+/// The entries that clear a topic's condition when an operator accepts the loss. The total count stays.
 pub(super) fn dismissal() -> Vec<Entry> {
     vec![removal(UNDISMISSED), removal(UNDISMISSED_MS)]
 }
 
+/// The entries that add `count` to a topic's stored counts. `number` is -1 for a key that is not set.
 fn entries(stored: &MirroredTopic, count: Count, now_ms: i64) -> Vec<Entry> {
     let sum = |key: &str, more: i64| entry(key, stored.number(key).max(0).saturating_add(more));
     let mut entries = vec![sum(SKIPPED, count.all)];
@@ -161,6 +172,7 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>) {
             continue;
         }
         let mut view = mirrors.view(&running.name);
+        // The counts of a topic that has left the mirror or was created again are dropped.
         let updates = counts.iter().filter_map(|((name, id), count)| {
             let topic = view.topics.get(name).filter(|topic| topic.image.id == *id)?;
             Some(topic.update(entries(&topic.stored, *count, mirrors.now_ms())))
@@ -168,6 +180,7 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>) {
         let updates: Vec<_> = updates.collect();
         // After an error the counts stay for the next attempt. Another condition names a controller that is down.
         if updates.is_empty() || mirrors.update(&mut view, of_topics(updates)).await.is_ok() {
+            // Fetchers may have added more during the update, so only the stored part is subtracted.
             running.skipped.counts.lock().retain(|topic, left| {
                 let stored = counts.get(topic).copied().unwrap_or_default();
                 left.all -= stored.all;

@@ -1,6 +1,10 @@
 //! Finds the topics, users and permissions that only this cluster has. On the way back, an operator has usually deleted
 //! or revoked them on the standby, and a switch would bring them back. They may also be this cluster's own, which the
 //! mirror cannot determine. So each text has a command that removes the item, and a setting that keeps it.
+//!
+//! The way back is a failback: the source is the standby that took over from this cluster. A switch ends the copying
+//! and makes the topics writable here. The principals in the setting `local.principals` may differ between the
+//! clusters.
 
 use std::collections::BTreeSet;
 
@@ -19,6 +23,7 @@ const MAX_NAMED: usize = 20;
 
 /// The selected topics that the source lacks, and that no mirror maintains.
 pub(super) fn topics(source: &Source, view: &View, at_source: &SourceTopics) -> Vec<Str> {
+    // A topic that this mirror has switched earlier belongs to this cluster, so it is no leftover.
     let is_left = |name: &&Str| {
         source.settings.selects_topic(name)
             && !at_source.contains_key(*name)
@@ -29,9 +34,11 @@ pub(super) fn topics(source: &Source, view: &View, at_source: &SourceTopics) -> 
     view.image.topic_names().filter(is_left).cloned().collect()
 }
 
+/// Describes the leftover topics, each with the commands that delete it and keep it.
 /// `mirror_exists` is whether it does when the operator reads the texts.
 pub(super) fn describe_topics(view: &View, names: &[Str], mirror_exists: bool) -> Vec<Str> {
     let texts = names.iter().map(|name| {
+        // Without the separator, the command line would take such a name for a flag.
         let separator = if name.starts_with('-') { "-- " } else { "" };
         format!(
             "topic {name} exists only here: if it was deleted at the source, run \
@@ -64,10 +71,14 @@ pub(super) async fn extra_users(source: &mut Source, view: &View) -> Result<Vec<
     if users.is_empty() {
         return Ok(Vec::new());
     }
+    // The source does not list its users. The pattern `.*` declares all principals local, which skips the check.
     let Some(at_source) = passwords::read(source).await? else {
+        let mirror_exists = true;
         let cause =
             "cannot check for deleted users: grant the mirror's principal Describe on the cluster at the source";
-        return Ok(vec![format!("{cause}; to skip that, {}", add_pattern(view, true, LOCAL_PRINCIPALS, ".*")).into()]);
+        return Ok(vec![
+            format!("{cause}; to skip that, {}", add_pattern(view, mirror_exists, LOCAL_PRINCIPALS, ".*")).into(),
+        ]);
     };
 
     let texts = users.iter().filter(|user| !at_source.contains_key(*user)).map(|user| {
@@ -86,7 +97,8 @@ fn deletion_of(user: &str) -> String {
 }
 
 fn keeping_user(view: &View, user: &str) -> String {
-    add_pattern(view, true, LOCAL_PRINCIPALS, &patterns::literal(&format!("User:{user}")))
+    let mirror_exists = true;
+    add_pattern(view, mirror_exists, LOCAL_PRINCIPALS, &patterns::literal(&format!("User:{user}")))
 }
 
 impl Mirrors {
@@ -98,6 +110,7 @@ impl Mirrors {
         view: &View,
         mut topics: Vec<Str>,
     ) -> Result<Vec<Str>> {
+        // There is nothing to compare if this cluster enforces no ACLs, or if all principals may differ.
         if self.parts.logs.settings.get_str("authorizer.class.name").is_empty()
             || source.settings.local_principals.has_wildcard()
         {
@@ -105,21 +118,24 @@ impl Mirrors {
         }
 
         let response = acls::read(source).await?;
+        // A source without an authorizer permits everything.
         if ErrorCode::from_code(response.error_code) == ErrorCode::SecurityDisabled {
             return Ok(Vec::new());
         }
         if let Err(error) = source::check(response.error_code, "Describe on the cluster") {
+            // The version is 0 while the mirror is being created.
             let skip = add_pattern(view, view.version != 0, LOCAL_PRINCIPALS, ".*");
             return Ok(vec![
                 format!("cannot check for revoked permissions ({}); to skip that, {skip}", error.message).into(),
             ]);
         }
 
+        // `lacking` searches the names, so they must be sorted.
         topics.sort();
         let here: BTreeSet<Fields> = acls::present(view).into_values().collect();
         let there = acls::fields_of(&response);
         let mut found = lacking(&here, &there, Permission::Allow, &topics, &source.settings);
-        // Otherwise the mirror copies the denials.
+        // A denial that only the source has also permits more here. A mirror that copies ACLs adds it by itself.
         if !source.settings.copies_acls {
             found.extend(lacking(&there, &here, Permission::Deny, &topics, &source.settings));
         }
@@ -137,6 +153,7 @@ fn lacking<'a>(
 ) -> Vec<(&'a Fields, String)> {
     // A topic's ACL may have been copied under a narrower pattern, so they are compared by topic.
     let resources = |acl: &Fields| -> Vec<String> {
+        // The result names the resources of an ACL that matter to the mirror, as they appear in the message.
         let name = &acl.resource_name;
         let is_prefix = acl.pattern_type == PatternType::Prefixed.code();
         let noun = match ResourceType::from_code(acl.resource_type) {
@@ -172,6 +189,7 @@ fn lacking<'a>(
     found
 }
 
+/// Describes an ACL that differs, with the command that removes the difference and the setting that accepts it.
 fn describe_acl(view: &View, acl: &Fields, resource: &str) -> String {
     let Fields { resource_name: name, principal, host, .. } = acl;
     let flag = match ResourceType::from_code(acl.resource_type) {
@@ -191,6 +209,7 @@ fn describe_acl(view: &View, acl: &Fields, resource: &str) -> String {
         shell_word(name)
     );
 
+    // The version is 0 while the mirror is being created.
     let keep = add_pattern(view, view.version != 0, LOCAL_PRINCIPALS, &patterns::literal(principal));
     if acl.permission_type == Permission::Deny.code() {
         format!(
@@ -211,6 +230,7 @@ fn add_pattern(view: &View, mirror_exists: bool, key: &str, pattern: &str) -> St
     if mirror_exists { format!("run `vltava mirrors alter {} {flag}`", view.name) } else { format!("add `{flag}`") }
 }
 
+/// The first texts, and a last one that counts the rest.
 /// `command` is the family of subcommands that lists the items.
 fn limited(mut texts: impl Iterator<Item = String>, command: &str) -> Vec<Str> {
     let mut named: Vec<Str> = texts.by_ref().take(MAX_NAMED).map(Str::from).collect();

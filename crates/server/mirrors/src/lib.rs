@@ -156,14 +156,18 @@ struct Running {
     local_problems: Mutex<BTreeMap<&'static str, Problem>>,
     /// While this broker does not reach the source, some brokers that do.
     witnesses: Mutex<Vec<types::NodeId>>,
+    /// Holds this broker's conditions of the mirror, which are the problems that an operator sees.
     /// The lock orders the calls of [`Mirrors::review`].
     raiser: Mutex<Option<Raiser>>,
     skipped: holes::Unstored,
+    /// The rate limiter for `bytes.per.second`, which all fetches of this mirror share.
     pace: Pace,
+    /// The bytes that this broker has copied, for the metrics.
     bytes: AtomicU64,
 }
 
 impl Running {
+    /// Replaces the problem of one task. `None` clears it.
     fn set_local_problem(&self, task: &'static str, problem: Option<Problem>) {
         let mut problems = self.local_problems.lock();
         problems.remove(task);
@@ -193,10 +197,12 @@ impl Mirrors {
             let image = self.image();
             let is_running = !rehearses_restore(&image);
             let mirrors = image.mirrors().filter(|_| is_running);
+            // The state keys are left out, because they change often and need no restart.
             let wanted: BTreeMap<Str, Configs> =
                 mirrors.map(|(name, stored)| (name.into(), settings::without_state(stored))).collect();
             drop(image);
 
+            // Dropping a mirror's guard stops its tasks. Its `Running` state survives a restart with new settings.
             started.retain(|name, (settings, _)| wanted.get(name) == Some(settings));
             self.running.lock().retain(|name, _| wanted.contains_key(name));
             for (name, settings) in wanted {
@@ -206,10 +212,12 @@ impl Mirrors {
         }
     }
 
+    /// Starts a mirror's tasks. They stop when the returned guard is dropped.
     fn start(self: &Arc<Self>, name: &Str, stored: &Configs) -> DropGuard {
         let new = || Arc::new(Running { name: name.clone(), ..Running::default() });
         let running = self.running.lock().entry(name.clone()).or_insert_with(new).clone();
         running.raiser.lock().get_or_insert_with(|| self.parts.logs.conditions.raiser());
+        // The problems may have come from the previous settings.
         running.local_problems.lock().clear();
 
         let stop = CancellationToken::new();
@@ -223,6 +231,7 @@ impl Mirrors {
         stop.drop_guard()
     }
 
+    /// Starts the tasks that need the source, and retries until the settings are valid.
     /// The settings can name files that are not there yet.
     async fn start_copying(self: Arc<Self>, running: Arc<Running>, stored: Configs, stop: CancellationToken) {
         let mut backoff = Backoff::constant(SETTINGS_BACKOFF);
@@ -238,12 +247,14 @@ impl Mirrors {
         };
 
         running.set_local_problem("settings", None);
+        // `fork` gives each task its own connections to the source.
         self.spawn(&stop, Box::pin(assign::run(self.clone(), running.clone(), source.fork())));
         self.spawn(&stop, Box::pin(cleanup::run(self.clone(), running.clone(), source.fork())));
         self.spawn(&stop, Box::pin(gaps::run(self.clone(), running.clone(), source.fork())));
         self.spawn(&stop, Box::pin(sync::run(self.clone(), running, source)));
     }
 
+    /// Runs a background task until it ends or `stop` is cancelled.
     fn spawn(&self, stop: &CancellationToken, task: BoxFuture<'static, ()>) {
         let stop = stop.clone();
         self.parts.background.spawn(async move {
@@ -255,12 +266,14 @@ impl Mirrors {
         });
     }
 
+    /// Checks a mirror's settings, and returns a client for its source. It does not connect yet.
     fn source(&self, name: &str, stored: &Configs) -> Result<Source> {
         if rehearses_restore(&self.image()) {
             let message = "the cluster is the read-only rehearsal of a restore, and contacts no source";
             return Err(Refusal::new(ErrorCode::PolicyViolation, message));
         }
         let allowed = self.parts.logs.settings.get_list(settings::ALLOWED_LOCATIONS);
+        // A mirror may use this broker's own credentials only for a source that the operator has allowed.
         process_login::check(stored, allowed)?;
         Ok(Source::new(&self.parts.peers, MirrorSettings::parse(name, stored, allowed)?))
     }
@@ -294,17 +307,22 @@ impl Mirrors {
 
     /// Applies a change that was decided on this view, and moves the view past it.
     async fn update(&self, view: &mut View, update: MirrorUpdate) -> Result<()> {
-        // The versions of a mirror that is created again continue above the earlier ones.
+        // The version is at least the current time, so the versions of a mirror that is created again continue above
+        // the earlier ones.
         self.submit(view, MirrorUpdate { new_version: (view.version + 1).max(self.now_ms()), ..update }).await
     }
 
+    /// Sends a change to the controller, and waits until this broker's metadata has it. A `new_version` of 0 deletes
+    /// the mirror. It fails with INVALID_UPDATE_VERSION if the mirror has changed since the view.
     async fn submit(&self, view: &mut View, update: MirrorUpdate) -> Result<()> {
+        // The controller derives its random choices from the seed, such as the ids of new topics and ACLs.
         let seed = Uuid::from_random(self.parts.random.next_16());
         let validate_only = update.validate_only;
         let update = MirrorUpdate { mirror: view.name.clone(), expected_version: view.version, seed, ..update };
         let new_version = update.new_version;
 
         match self.parts.controller.ask(Command::UpdateMirror(Box::new(update))).await {
+            // `NoOp` is the response that carries only success or an error.
             Ok(Answer::NoOp(result)) => result?,
             Err(ErrorCode::UnsupportedVersion) => {
                 return Err(invalid(

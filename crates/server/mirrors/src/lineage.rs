@@ -14,7 +14,11 @@ const TOPICS_AT_ONCE: usize = 200;
 const MAX_VALUE_BYTES: usize = 1_024;
 
 impl Mirrors {
+    /// Stores the source's lineage entries in the state of each topic that is still a read-only copy. These `KEYS` are
+    /// the topic's ids in earlier clusters, and an id that changes with each restore or failover. The source reports
+    /// them as read-only configs.
     pub(super) async fn inherit_lineage(&self, source: &mut Source, view: &mut View) -> Result<()> {
+        // This is the broker that sent the last metadata.
         let address = source.any.clone();
         let is_due = |topic: &&LocalTopic| view.image.read_only_topic(&topic.image.name).is_some();
         let topics: Vec<&LocalTopic> = view.topics.values().filter(is_due).collect();
@@ -27,11 +31,12 @@ impl Mirrors {
                 ..Default::default()
             });
             let request = DescribeConfigsRequest { resources: resources.collect(), ..Default::default() };
-            // The copy of the configs reports a topic with an error.
+            // A topic with an error has no configs here. The task that copies the configs reports that error.
             for result in source.ask(&address, &request).await?.results {
                 let Some(topic) = view.topics.get(&result.resource_name) else { continue };
                 let changed = result.configs.iter().filter_map(|config| {
                     let value = config.value.as_ref().filter(|value| value.len() <= MAX_VALUE_BYTES)?;
+                    // A source may return keys that were not requested.
                     (KEYS.contains(&config.name.as_str()) && topic.stored.text(&config.name) != value.as_str())
                         .then(|| entry(&config.name, value))
                 });

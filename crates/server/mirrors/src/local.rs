@@ -1,4 +1,7 @@
 //! The tasks that a broker does for a mirror's coordinator, and its metrics.
+//!
+//! A switch ends the copying and makes a topic writable, and a promotion is a planned switch. In a failback, a topic
+//! that exists here is first rewound: truncated to the records that the source has too.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -52,15 +55,19 @@ pub(super) const DELETED: &str = "deleted from the store";
 /// How long one task waits for disks and followers.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The offset after a partition's last mirrored record, and what must be replicated and fsynced before that is safe.
 type Written = std::result::Result<(Offset, Unacknowledged), AppendError>;
 
 impl Mirrors {
+    /// Does a task on this broker, once its metadata has the version of the mirror on which the task was decided. The
+    /// large futures are boxed to keep this one small.
     pub async fn perform(&self, task: &MirrorTask) -> Result<MirrorReport> {
         let logs = &self.parts.logs;
         let is_known = logs.cluster.wait_for(|image| image.mirror_version(&task.mirror) >= task.version);
         let behind = || unavailable(format!("the metadata of broker {} is behind", logs.node));
         tasks::timeout(METADATA_TIMEOUT, is_known).await.ok_or_else(behind)?;
 
+        // This broker may not run the mirror yet, and then reports no progress.
         let running = self.running.lock().get(&task.mirror).cloned().unwrap_or_default();
         let partitions: Vec<_> = task
             .topics
@@ -77,6 +84,7 @@ impl Mirrors {
                 report.problems.extend(running.local_problems.lock().values().map(|problem| problem.text.clone()));
                 // Every command ends with this task, so its effect on the conditions is visible when it returns.
                 self.review(&running);
+                // The flag distinguishes this broker from one of an earlier version.
                 report.set_raises_conditions(true);
             }
             FLUSH | SEAL => report.replicas = self.commit_logs(task, &running, partitions).await?,
@@ -104,6 +112,7 @@ impl Mirrors {
         Err(Refusal::new(ErrorCode::InvalidUpdateVersion, "the mirror was changed at the same time; try again"))
     }
 
+    /// The report of one replica: its offsets and, on a leader, the progress of its copy.
     fn replica(&self, running: &Running, partition: &Partition) -> Replica {
         let mut replica = Replica {
             topic: partition.topic_name().into(),
@@ -124,6 +133,8 @@ impl Mirrors {
             let is_resumed = || {
                 self.image().mirrored_topic(partition.topic_name()).is_some_and(|stored| progress.is_outdated(&stored))
             };
+            // An operator has resumed the topic, so the old failure is not reported. The unknown source end offset
+            // shows that the copy has yet to be compared with the source again.
             if progress.has_failed && is_resumed() {
                 return Replica { source_end_offset: NO_OFFSET, ..replica };
             }
@@ -134,6 +145,7 @@ impl Mirrors {
             replica.idle_ms = (tasks::now() - progress.moved_at).as_millis() as i64;
         }
 
+        // During a failback, the field `error` carries the replica's step.
         if super::rewind::awaits_rewind(partition) {
             replica.error = NOT_REWOUND.into();
         } else if let Some(step) = super::rewind::finished_store_step(partition) {
@@ -142,7 +154,9 @@ impl Mirrors {
         replica
     }
 
+    /// Does `FLUSH` or `SEAL` for the partitions that this broker leads, and waits for their ISRs and disks.
     /// Sets `committed_end` for each partition whose whole log is safe.
+    /// For any other, that offset is -1, and `error` has the reason.
     async fn commit_logs(
         &self,
         task: &MirrorTask,
@@ -150,6 +164,7 @@ impl Mirrors {
         mut led: Vec<Arc<Partition>>,
     ) -> Result<Vec<Replica>> {
         self.check_current(task)?;
+        // This covers the followers too, so it comes before they are filtered out.
         if task.kind == SEAL {
             self.checkpoint_log_starts(&led)?;
         }
@@ -159,6 +174,8 @@ impl Mirrors {
         let now_ms = self.now_ms();
         let write = move || {
             let write_one = |partition: Arc<Partition>| {
+                // `seal` aborts the open transactions, and appends a marker at which replicas forget the source's
+                // producers.
                 let written = if seals { Mirrored::of(&partition).seal() } else { whole_log(&partition, now_ms) };
                 (written, partition)
             };
@@ -192,11 +209,14 @@ impl Mirrors {
         Ok(replicas)
     }
 
+    /// Writes the log start offsets to the checkpoint files.
     /// After a switch, no fetch restores a log start offset that a crash has lost.
     fn checkpoint_log_starts(&self, replicas: &[Arc<Partition>]) -> Result<()> {
         let logs = &self.parts.logs;
         if replicas.iter().any(|replica| replica.log_start() > 0) {
+            // This wakes the task that backs up the offsets in the object store.
             logs.partitions.store().uploads.log_start_moved.notify_one();
+            // A checkpoint file lists all logs of its directory, so it is written for all of them.
             for (directory, all) in logs.directories.grouped(&logs.partitions.all()) {
                 // The replicas in a failed directory are offline, and must not stop the others.
                 if let Err(error) = tasks::block_in_place(|| directory.write_log_starts(&all))
@@ -219,6 +239,7 @@ impl Mirrors {
             let view = self.view(&running.name);
             let mirror = ("mirror", running.name.as_str());
             page.counter("vltava_mirror_bytes_total", &[mirror], running.bytes.load(Ordering::Relaxed));
+            // Topics that the mirror selects but could not add count as failed.
             let uncopied = if view.state() == STOPPED { 0 } else { uncopied::count(&view) };
             let failed = view.topics_in(TopicState::Failed).len() + uncopied;
             page.gauge("vltava_mirror_failed_topics", &[mirror], failed as f64);
@@ -226,6 +247,7 @@ impl Mirrors {
                 page.gauge("vltava_mirror_sync_age_seconds", &[mirror], age.as_secs_f64());
             }
 
+            // By topic: the lag in records, the largest lag in time, and the number of stalled partitions.
             let mut by_topic: BTreeMap<Str, (i64, i64, u32)> = BTreeMap::new();
             for ((topic, number), (id, progress)) in running.progress.lock().iter() {
                 let Some(partition) =
@@ -249,12 +271,18 @@ impl Mirrors {
     }
 }
 
+/// The result of an empty append with `acks=all`. Waiting for it makes the whole log as durable as an acknowledged
+/// record.
 fn whole_log(partition: &Partition, now_ms: i64) -> Written {
-    let (term, _) = partition.term_to_append(None, true)?;
+    let any_term = None;
+    let needs_isr = true;
+    // A term is an unbroken period in which this broker leads.
+    let (term, _) = partition.term_to_append(any_term, needs_isr)?;
     let end = partition.log_end();
-    Ok((end, Unacknowledged { term, end, needs_isr: true, needs_disk: partition.awaits_disk(true, now_ms) }))
+    Ok((end, Unacknowledged { term, end, needs_isr, needs_disk: partition.awaits_disk(needs_isr, now_ms) }))
 }
 
+/// Whether this broker leads, and every follower in the ISR has reported a log that reaches `end`.
 /// A follower that has not fetched from this leader yet may still have further mirrored batches.
 fn has_equal_isr(partition: &Partition, end: Offset) -> bool {
     let is_equal = partition.as_leader(|leader| {

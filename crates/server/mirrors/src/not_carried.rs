@@ -1,4 +1,7 @@
 //! Names the applications' state that a mirror does not carry: as conditions beforehand, and in the notes of a switch.
+//!
+//! A switch ends the copying and makes the mirrored topics writable. A topic is omitted if a copied group's application
+//! keeps state in it, but the mirror does not select it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,6 +26,7 @@ pub(super) async fn watch(mirrors: Arc<Mirrors>, name: Str) {
         let image = mirrors.image();
         let has_groups = mirrors.is_coordinator(&image) && image.mirrored_groups(&name).next().is_some();
         let view = has_groups.then(|| View::of(image, &name)).filter(|view| view.state() != STOPPED);
+        // `set` also clears all other conditions, so an empty list clears everything.
         raiser.set(view.map(|view| conditions(&view)).unwrap_or_default());
         changed.await;
     }
@@ -34,15 +38,20 @@ fn omitted(view: &View) -> BTreeMap<&str, &str> {
     for (id, stored) in view.image.mirrored_groups(&view.name) {
         topics.extend(stored.get(OMITTED_TOPICS).into_iter().flat_map(|list| list.split(',')).map(|name| (name, id)));
     }
+    // The stored lists may name a topic that the mirror has added since.
     topics.retain(|name, _| !view.topics.contains_key(*name));
     topics
 }
 
+/// What an application suffers without this topic. A name that shows no known kind is that of a dead letter topic.
 fn effect(topic: &str) -> &'static str {
     StateTopic::named(topic).unwrap_or(StateTopic::DeadLetters).effect_of_loss()
 }
 
+/// One condition for each omitted topic, and one for each group whose configs are not copied. `with` fills a
+/// placeholder in the condition's remedy.
 fn conditions(view: &View) -> Vec<Condition> {
+    // An operator who has excluded a topic explicitly gets no condition for it.
     let excluded = view.stored.get("topics.exclude").and_then(|list| Patterns::parse("topics.exclude", list).ok());
     let mut topics = omitted(view);
     topics.retain(|name, _| excluded.as_ref().is_none_or(|patterns| !patterns.matches(name)));
@@ -56,6 +65,7 @@ fn conditions(view: &View) -> Vec<Condition> {
 
     for (id, stored) in view.image.mirrored_groups(&view.name) {
         let Some(error) = stored.get(CONFIG_ERROR) else { continue };
+        // The remedy shows an example of a config to set here: the rejected key with its default, if there is one.
         let setting = match stored.get(REJECTED_KEY).and_then(|name| config::find(Scope::Group, name)) {
             Some(key) => format!("{}={}", key.name, key.default_text().unwrap_or_default()),
             None => "share.auto.offset.reset=earliest".to_owned(),
@@ -66,6 +76,7 @@ fn conditions(view: &View) -> Vec<Condition> {
 }
 
 /// The notes for a switch of these topics.
+/// `is_planned` is true for a promotion, which waits until the copy is complete, and false for a failover.
 pub(super) fn notes(view: &View, topics: &[LocalTopic], is_planned: bool) -> Vec<Str> {
     let mut notes = Vec::new();
     for (name, id) in omitted(view) {
@@ -83,6 +94,7 @@ pub(super) fn notes(view: &View, topics: &[LocalTopic], is_planned: bool) -> Vec
         }
     }
 
+    // A failover can lose the newest records, which harms some kinds of state topics in particular.
     for name in topics.iter().map(|topic| &topic.image.name).filter(|_| !is_planned) {
         let configs = view.image.configs_of(&ConfigResource::topic(name)).cloned().unwrap_or_default();
         let effect = match StateTopic::of(name, &configs) {

@@ -1,5 +1,9 @@
 //! Copies the committed offsets of groups. The mirror's coordinator reads them at the source and limits them to the
 //! copied records. Each group's coordinator then commits them, without a leader epoch, unless the group has members.
+//!
+//! A promotion is the planned end of the copying. In a failback, a topic that exists here is first rewound: truncated
+//! to the records that the source has too. `rewound_ms` is the time at which that finished, or -1 for a topic that the
+//! mirror has created. Offsets from before that time are older than the mirror.
 
 use std::collections::BTreeMap;
 
@@ -29,6 +33,8 @@ const OFFSETS_AT_ONCE: usize = 200;
 const MAX_REFRESH_MS: i64 = 3_600_000;
 
 /// The leader epoch for a client's commit. Without one, the offset of a mirrored topic would look like a copy.
+/// `LOCAL` and `RESET` are stored as no epoch, with a flag: a member has committed the offset, or a client outside the
+/// group has, which counts as an operator's reset.
 #[inline]
 pub fn epoch_to_commit(image: &ClusterImage, topic: &str, epoch: LeaderEpoch, is_member: bool) -> LeaderEpoch {
     match epoch < 0 && image.read_only_topic(topic).is_some() {
@@ -45,6 +51,7 @@ pub(super) fn is_reset(own: &OffsetAndMetadata, rewound_ms: i64) -> bool {
 
 /// Whether the record itself shows that a client has committed it since the topic joined the mirror.
 fn is_from_client(own: &OffsetAndMetadata, rewound_ms: i64) -> bool {
+    // A copied offset has no flag, no leader epoch and no expiry time.
     (own.is_local || own.leader_epoch != NO_EPOCH || own.expire_timestamp.is_some())
         && own.commit_timestamp > rewound_ms
 }
@@ -72,6 +79,7 @@ fn open_transaction(id: &str, topic: &str) -> String {
 /// A group at its coordinator in this cluster.
 struct LocalGroup {
     has_members: bool,
+    /// The group has had members at some time, as its protocol type shows.
     had_members: bool,
     offsets: BTreeMap<Key, OffsetAndMetadata>,
     /// The partitions in which an open transaction has an offset.
@@ -102,6 +110,8 @@ impl LocalGroup {
         is_from_client(own, rewound_ms) || (by_member && own.commit_timestamp > rewound_ms)
     }
 
+    /// Whether the source's offset `copied` is committed here. An unchanged offset is committed again if it is older
+    /// than `refresh_before_ms`, so that it does not expire.
     /// A reset here always stays. A consumer's progress stays once the group has left the source, so a test consumer
     /// cannot make it skip records. Any other offset also follows a reset at the source.
     fn takes(&self, copied: &Commit, is_active_at_source: bool, refresh_before_ms: i64, rewound_ms: i64) -> bool {
@@ -115,10 +125,12 @@ impl LocalGroup {
     }
 }
 
+/// Commands that are submitted to coordinators: each group's id with the future response, or the submission's error.
 pub(super) type Pending = Vec<(Str, std::result::Result<BoxFuture<'static, Answer>, ErrorCode>)>;
 
 impl Mirrors {
     /// Sends the offsets to the groups' coordinators. Returns the problems of single groups.
+    /// `kind` is the task that the coordinators do with them.
     pub(super) async fn copy_offsets(
         &self,
         view: &mut View,
@@ -126,6 +138,7 @@ impl Mirrors {
         topics: &[Str],
         groups: Vec<Group>,
     ) -> Result<Gathered> {
+        // A cluster that has had no consumer lacks `__consumer_offsets`, so the mirror creates it.
         if !groups.is_empty() && view.image.topic(CONSUMER_OFFSETS).is_none() {
             self.update(view, of_topics(vec![internal_topic(&self.parts.offsets_topic)])).await?;
         }
@@ -179,6 +192,7 @@ impl Mirrors {
     }
 
     /// `None` if the group's coordinator is elsewhere or still loading.
+    /// The callback gets the coordinator's replicated state (`ledger`) and its in-memory state (`soft`).
     fn local_group(&self, id: &Str) -> Option<LocalGroup> {
         let mut found = None;
         self.parts.groups.read(id, self.offsets_partitions(), &mut |ledger, soft| {
@@ -201,7 +215,7 @@ impl Mirrors {
         ids
     }
 
-    /// `topics` are in order.
+    /// The groups of this broker's coordinators that have an offset in one of `topics`, which are in order.
     pub(super) fn groups_with_offsets(&self, topics: &[Str]) -> Result<Vec<Str>> {
         if self.parts.groups.is_loading() {
             return Err(unavailable("waiting for the group coordinators"));
@@ -246,6 +260,7 @@ impl Mirrors {
 
     /// The source had offsets of the task's groups in its topics. Deletes the copies of those that it no longer has.
     pub(super) async fn delete_copied(&self, task: &MirrorTask) -> Result<MirrorReport> {
+        // The task is rejected if the mirror has changed since it was sent.
         self.check_current(task)?;
         let mut pending = Pending::new();
         for group in &task.groups {
@@ -256,6 +271,7 @@ impl Mirrors {
         Ok(MirrorReport { problems: finish_commits(pending).await, ..MirrorReport::default() })
     }
 
+    /// Submits the deletion of a group's offsets in these partitions. `finish_commits` waits for the result.
     pub(super) fn begin_delete(&self, id: &Str, deleted: &[Key], pending: &mut Pending) {
         for keys in deleted.chunks(OFFSETS_AT_ONCE) {
             tracing::info!(group = %id, count = keys.len(), "deleting offsets that the mirror's source does not have");
@@ -265,6 +281,7 @@ impl Mirrors {
         }
     }
 
+    /// Reports the offsets that only this cluster has, before a promotion.
     /// An offset that the source lacks can make its group skip records here. Unless the mirror knows that it has copied
     /// the offset, the operator decides, because it may belong to a consumer here.
     pub(super) fn find_deleted_offsets(&self, task: &MirrorTask) -> Result<MirrorReport> {
@@ -274,6 +291,7 @@ impl Mirrors {
             let deleted = self.only_here(&task.topics, group)?;
             let Some(((topic, _), own)) = deleted.first_key_value() else { continue };
             let found = format!("group {id} has offsets of {topic} here that the source lacks");
+            // An offset from before the mirror cannot be a copy, so it does not block the promotion.
             if own.commit_timestamp <= self.rewound_ms(topic) {
                 report.notes.push(format!("{found}, and keeps them").into());
             } else {
@@ -285,11 +303,14 @@ impl Mirrors {
         Ok(report)
     }
 
+    /// An offset that was committed before this time is committed again, well before its retention ends.
     fn refresh_before_ms(&self) -> i64 {
         let retention_ms = i64::from(self.parts.logs.settings.get_int("offsets.retention.minutes")) * 60_000;
         self.now_ms() - MAX_REFRESH_MS.min(retention_ms / 4)
     }
 
+    /// Commits the source's offsets for the task's groups, whose coordinators are on this broker. The report's problems
+    /// block a promotion, and its notes are warnings.
     pub(super) async fn commit_copied(&self, task: &MirrorTask) -> Result<MirrorReport> {
         self.check_current(task)?;
         let refresh_before_ms = self.refresh_before_ms();
@@ -303,6 +324,7 @@ impl Mirrors {
 
             let own =
                 |commit: &Commit| local.offsets.get(&(commit.topic.clone(), commit.partition)).map(|own| own.offset);
+            // The offset here differs from the source's, in a topic in which the source's must win.
             let must_take = |commit: &Commit| fails_back(task, &commit.topic) && own(commit) != Some(commit.offset);
             let rewound = self.rewound_again(task, &local, commits);
             // A group with members here takes no offset. At a failback, any other takes all of them.
@@ -312,21 +334,24 @@ impl Mirrors {
                 is_taken && !local.has_members
             });
 
+            // One note for each group shows an offset of a client that the failback replaces.
             let overridden = taken.iter().filter(|commit| must_take(commit));
             let mut overridden =
                 overridden.filter_map(|commit| Some((commit, self.client_offset(&local, commit)?.offset)));
             report.notes.extend(overridden.next().map(|(commit, before)| override_note("group", id, commit, before)));
-            // Its commit would replace the source's offset after the switch.
+            // The commit of an open transaction would replace the source's offset after the switch.
             if let Some((topic, _)) = local.pending.iter().find(|(topic, _)| fails_back(task, topic)) {
                 report.problems.push(open_transaction(id, topic).into());
             }
 
-            // As a copy, an offset that the source lacks would block the promotion.
+            // A client's offset that is only refreshed or moved back keeps its flag. If it looked like a copy, an
+            // offset that the source lacks would block the promotion.
             let replaced = |commit: &Commit| {
                 self.client_offset(&local, commit).filter(|own| own.offset == commit.offset || rewound.contains(commit))
             };
             self.begin_commit(id, &taken, replaced, &mut pending);
 
+            // A reset here keeps the offsets from following a group that still runs at the source, so it is reported.
             let stays_reset = |commit: &&Commit| {
                 self.client_offset(&local, commit).is_some_and(|own| own.is_reset && own.offset != commit.offset)
             };
@@ -335,6 +360,7 @@ impl Mirrors {
 
             // Only a promotion reports the offsets that were kept.
             let kept = if task.kind == COMMIT_FINAL { kept } else { Vec::new() };
+            // A missing offset compares as lower than any other.
             let behind = kept.iter().find(|commit| own(commit) < Some(commit.offset) || must_take(commit));
             if let Some(Commit { topic, .. }) = behind.filter(|_| !local.has_members) {
                 let note =
@@ -360,6 +386,7 @@ impl Mirrors {
     /// the source has no offset for it. `source` is sorted.
     fn rewound_again(&self, task: &MirrorTask, local: &LocalGroup, source: &[Commit]) -> Vec<Commit> {
         let image = self.image();
+        // The common end of a partition is the offset at which the failback has truncated it.
         let mut common_ends = BTreeMap::new();
         let mut commits = Vec::new();
         for (key @ (topic, number), own) in local.offsets.iter().filter(|(key, _)| fails_back(task, &key.0)) {
@@ -375,6 +402,8 @@ impl Mirrors {
         commits
     }
 
+    /// Moves the offsets of this broker's groups into the task's ranges, and commits old copies again so that they do
+    /// not expire. It succeeds only when the results are replicated.
     pub(super) async fn clamp_local(&self, task: &MirrorTask) -> Result<()> {
         self.check_current(task)?;
         if self.parts.groups.is_loading() {
@@ -398,6 +427,7 @@ impl Mirrors {
             let has_offsets = local.offsets.keys().any(|key| ranges.contains_key(key));
 
             if !local.has_members {
+                // After a rewind, an offset loses its flag as a client's, so that it follows the source again.
                 let replaced = |commit: &Commit| self.client_offset(&local, commit).filter(|_| task.kind != REWIND);
                 self.begin_commit(&id, &commits, replaced, &mut pending);
             } else if task.kind == REWIND && !commits.is_empty() {
@@ -416,6 +446,7 @@ impl Mirrors {
         finish_commits(pending).await.pop().map_or(Ok(()), |problem| Err(unavailable(problem)))
     }
 
+    /// Submits an empty OffsetFetch, only to wait for its response.
     /// The offsets in a coordinator's memory include commits that its next leader may lack, such as those of an attempt
     /// that has timed out. The response to any command waits until they are replicated.
     fn begin_barrier(&self, id: &Str, pending: &mut Pending) {
@@ -430,6 +461,8 @@ impl Mirrors {
         is_from_client(own, self.rewound_ms(&commit.topic)).then_some(own)
     }
 
+    /// Submits the commits as a client outside the group. `replaced` returns the client's offset that a commit
+    /// replaces.
     /// A commit that replaces a client's offset keeps its origin.
     fn begin_commit<'g>(
         &self,
@@ -469,6 +502,7 @@ impl Mirrors {
     }
 }
 
+/// The update that makes the controller create this internal topic.
 pub(super) fn internal_topic(topic: &wire::create_topics_request::Topic) -> mirror_update::Topic {
     mirror_update::Topic {
         name: topic.name.clone(),
@@ -483,6 +517,7 @@ pub(super) fn internal_topic(topic: &wire::create_topics_request::Topic) -> mirr
     }
 }
 
+/// Waits for the pending commands. Returns a problem for each that has failed, with its first error.
 pub(super) async fn finish_commits(pending: Pending) -> Vec<Str> {
     let mut problems = Vec::new();
     for (id, asked) in pending {

@@ -6,6 +6,9 @@
 //!   an application that has already moved may depend on it.
 //! - `vltava apply` or the operator sets it from a Secret. They do that only if the mirror has seen the password at the
 //!   source. That list is in the state of the owners' topic, so it outlasts the mirror, as the copied claims do.
+//!
+//! A switch ends the copying and makes the mirrored topics writable. "The operator" here is the Kubernetes operator.
+//! The owners' topic is `_vltava_owners`, and a claim is its record that one of these tools has set a user's password.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,6 +63,7 @@ struct Seen {
 
 /// By the hash of the user's name.
 fn seen(stored: &MirroredTopic) -> BTreeMap<i64, Seen> {
+    // `offsets` decodes any stored list of numbers.
     let numbers = stored.offsets(SEEN);
     let (triples, _) = numbers.as_chunks::<3>();
     triples.iter().map(|&[name, fingerprint, iterations]| (name, Seen { fingerprint, iterations })).collect()
@@ -67,6 +71,7 @@ fn seen(stored: &MirroredTopic) -> BTreeMap<i64, Seen> {
 
 /// Changes whenever the user's password is set or deleted in this cluster. A salt is no secret.
 fn fingerprint(image: &ClusterImage, user: &Str) -> i64 {
+    // The credentials are sorted by user and then by mechanism, so this key precedes all of the user's.
     let first = ScramKey { user: user.clone(), mechanism: i8::MIN };
     let credentials = image.scram_credentials().iter_from(&first).take_while(|(key, _)| key.user == *user);
     let versions = credentials.flat_map(|(_, credential)| {
@@ -82,6 +87,7 @@ pub(super) fn local_users(image: &ClusterImage) -> BTreeSet<Str> {
     image.scram_credentials().into_iter().map(|(key, _)| key.user.clone()).collect()
 }
 
+/// One of the lists in the mirror's state. `MirroredTopic` serves only to decode it.
 fn stored_fingerprints(view: &View, list: &str) -> BTreeSet<i64> {
     let stored = MirroredTopic::from_iter(view.stored.iter().map(|(key, value)| (key.as_str(), value.as_str())));
     stored.offsets(list).into_iter().collect()
@@ -93,6 +99,7 @@ pub(super) fn deleted_users(view: &View) -> Vec<Str> {
     if deleted.is_empty() {
         return Vec::new();
     }
+    // The principals in `local.principals` may have a password only here.
     let kept = view.stored.get(LOCAL_PRINCIPALS).and_then(|list| Patterns::parse(LOCAL_PRINCIPALS, list).ok());
     let is_kept = |user: &Str| kept.as_ref().is_some_and(|patterns| patterns.matches(&format!("User:{user}")));
     let users = local_users(&view.image).into_iter();
@@ -122,10 +129,13 @@ pub(super) fn doubts(view: &View) -> Vec<Str> {
 
 /// `None` if the source responds, but does not list its users. An error means that it is unavailable.
 pub(super) async fn read(source: &mut Source) -> Result<Option<SourceUsers>> {
+    // Without a list of users, the request describes all. `source.any` is the broker that sent the last metadata.
     let request = DescribeUserScramCredentialsRequest { users: None, ..Default::default() };
     users_in(source.ask(&source.any.clone(), &request).await)
 }
 
+/// Interprets the result of the request as `read` describes. A partial list would make users look deleted, so an error
+/// for any user discards it.
 fn users_in(response: Result<DescribeUserScramCredentialsResponse>) -> Result<Option<SourceUsers>> {
     let response = match response {
         Ok(response) => response,
@@ -155,6 +165,7 @@ impl Mirrors {
         let mut update = MirrorUpdate::default();
         update.settings.extend(flag(view, OMITS_OWNERS, source.has_owners && owners.is_none()));
 
+        // Without either, no password can return, so the source is not queried.
         if owners.is_some() || !local.is_empty() {
             let at_source = read(source).await?;
             update.settings.extend(flag(view, IS_UNLISTED, at_source.is_none()));
@@ -198,6 +209,7 @@ impl Mirrors {
         }
     }
 
+    /// Whether a restore from a backup may have lost the records of the owners' topic.
     /// A restore returns a topic that is not in the backup without its records, and raises its leader epoch by a step.
     fn has_restore_lost_owners(&self, image: &ClusterImage) -> bool {
         let Some(topic) = image.topic(OWNERS_TOPIC) else { return false };
@@ -205,12 +217,14 @@ impl Mirrors {
         let restored_epoch = first_epoch.saturating_add(RESTORED_EPOCH_STEP);
         let lineage = Lineage::default().entries(image, &self.parts.cluster_id, OWNERS_TOPIC);
 
+        // `LOSS_ID` is present after a restore or a failover. A diskless topic has its records in the backup.
         lineage.iter().any(|(name, _)| *name == LOSS_ID)
             && topic.partitions.values().any(|partition| partition.leader_epoch > restored_epoch)
             && !controller_client::live_config::is_enabled(image, &topic.name, "diskless.enable")
     }
 }
 
+/// Whether a mirror has switched a topic without copying the source's owners' topic.
 fn has_switch_omitted_owners(image: &ClusterImage) -> bool {
     let has_switched = |mirror: &str| {
         image.mirrored_topics().any(|(_, stored)| stored.mirror() == mirror && stored.state() == TopicState::Stopped)
@@ -243,6 +257,7 @@ fn compare_local_users(view: &View, local: &BTreeSet<Str>, at_source: &SourceUse
         if old == new {
             continue;
         }
+        // A list is spread over several keys. Those that the new list does not need are removed.
         let old_values = encode_offsets(list, &Vec::from_iter(old));
         let new_values = encode_offsets(list, &Vec::from_iter(new));
         changes.extend(new_values.iter().map(|(name, value)| setting(name, Some(value))));
@@ -252,13 +267,16 @@ fn compare_local_users(view: &View, local: &BTreeSet<Str>, at_source: &SourceUse
 }
 
 /// The change of [`SEEN`], if one is needed.
+/// `at_source` is `None` if the source does not list its users.
 fn record_seen(view: &View, owners: &LocalTopic, at_source: Option<&SourceUsers>) -> Option<mirror_update::Topic> {
     let is_switched = matches!(owners.stored.state(), TopicState::Stopping | TopicState::Stopped);
     let was_listed = !owners.stored.text(IS_LISTED).is_empty();
     let Some(at_source) = at_source else {
-        // After the switch, the mirror's user may lose its permissions at the source.
+        // The list becomes invalid. After the switch it stays, because the mirror's user may then lose its permissions
+        // at the source.
         return (was_listed && !is_switched).then(|| owners.update(vec![removal(IS_LISTED)]));
     };
+    // A list is not started after the switch, because it needs the fingerprints from before it.
     if is_switched && !was_listed {
         return None;
     }
@@ -267,14 +285,14 @@ fn record_seen(view: &View, owners: &LocalTopic, at_source: Option<&SourceUsers>
     let mut numbers = Vec::new();
     for (user, iterations) in at_source {
         let Some(iterations) = *iterations else { continue };
-        let name = hash(user.as_str().bytes());
+        let name_hash = hash(user.as_str().bytes());
         // A change in this cluster after the switch must keep showing, because it may follow a leak.
-        let fingerprint = match before.get(&name) {
+        let fingerprint = match before.get(&name_hash) {
             _ if !is_switched => fingerprint(&view.image, user),
             Some(seen) => seen.fingerprint,
             None => continue,
         };
-        numbers.extend([name, fingerprint, i64::from(iterations)]);
+        numbers.extend([name_hash, fingerprint, i64::from(iterations)]);
     }
     if was_listed && numbers == owners.stored.offsets(SEEN) {
         return None;

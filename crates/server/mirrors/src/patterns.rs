@@ -25,7 +25,7 @@ pub(super) fn split(list: &str) -> impl Iterator<Item = &str> {
     patterns.map(str::trim).filter(|pattern| !pattern.is_empty())
 }
 
-/// A list with the patterns of another one, or without them.
+/// `list` with the patterns of `other` if `adds` is true, and otherwise without them.
 pub(super) fn changed(list: &str, other: &str, adds: bool) -> String {
     let kept = split(list).filter(|pattern| split(other).all(|listed| listed != *pattern));
     kept.chain(split(other).filter(|_| adds)).collect::<Vec<_>>().join(",")
@@ -42,7 +42,9 @@ pub(super) fn literal(name: &str) -> String {
 }
 
 impl Patterns {
+    /// Compiles a list. `key` names the setting in the error.
     pub(super) fn parse(key: &str, list: &str) -> Result<Patterns> {
+        // Each pattern must match a whole name, and `.` also matches a line break.
         let anchored = split(list).map(|pattern| format!("^(?s:{pattern})$"));
         let set = RegexSetBuilder::new(anchored).size_limit(MAX_PATTERN_BYTES).build();
         set.map(|set| Patterns { set, texts: split(list).map(Str::from).collect() })

@@ -12,6 +12,7 @@ use super::{Result, invalid};
 /// `allowed` has the files and addresses that the operator has listed. This reads no file.
 pub(super) fn check(stored: &Configs, allowed: &[String]) -> Result<()> {
     let pairs = stored.iter().filter(|(key, _)| is_client_key(key)).map(|(key, value)| (key.as_str(), value.as_str()));
+    // `None` means that the settings use no credentials of the broker's process.
     let Some(login) = ProcessLogin::of(pairs) else { return Ok(()) };
     if login.uses_default_file {
         return Err(invalid(format!(

@@ -1,5 +1,9 @@
 //! Starts a switch. A failover does so at once. A promotion first checks that nothing would be lost, and otherwise
 //! returns the blockers and leaves the mirror running. The caller repeats its request until there are none.
+//!
+//! A switch ends the copying and makes the topics writable. A rehearsal is a failover that `rejoin` undoes later. On
+//! the way back, in a failback, the source is a standby that once took over from this cluster. A `View` is a snapshot
+//! of the mirror's stored state, and its version is 0 if the mirror does not exist.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,6 +31,7 @@ use super::{
 const STOP_WAIT: Duration = Duration::from_secs(2);
 
 /// The topics of a request.
+/// `None` selects all topics of the mirror.
 pub(super) struct Selection(Option<Patterns>);
 
 impl Selection {
@@ -65,6 +70,7 @@ impl Selection {
 }
 
 impl Mirrors {
+    /// Switches the selected topics, and waits briefly until they are writable. A repeated request continues the wait.
     /// `is_planned` is true for a promotion, which needs the source, and false for a failover or a rehearsal.
     pub(super) async fn switch(
         &self,
@@ -75,6 +81,7 @@ impl Mirrors {
         let selection = Selection::of(request, &view)?;
         let mut source = is_planned.then(|| self.source(&view.name, &view.stored)).transpose()?;
         let mut response = MirrorResponse::default();
+        // A switch of all topics also stops the mirror, so that it adds no further ones.
         let stops_mirror = selection.0.is_none() && view.state() != STOPPED;
         let mut source_may_respond = true;
 
@@ -89,10 +96,13 @@ impl Mirrors {
             let status = match &mut source {
                 Some(source) => self.prepare(source, &mut view, &selection, request, &mut response).await?,
                 None => {
+                    // A failover tries briefly to copy the group offsets once more, and to read the source's end
+                    // offsets.
                     let ends = match self.source(&view.name, &view.stored) {
                         Ok(mut source) if !request.dry_run => last_round(self, &view.name, &mut source).await,
                         _ => BTreeMap::new(),
                     };
+                    // The last round may have changed the mirror.
                     view = self.view(&request.name);
                     source_may_respond = !ends.is_empty();
                     if view.version == 0 {
@@ -104,15 +114,20 @@ impl Mirrors {
                 }
             };
 
+            // With an empty mirror state, a topic shows its own state even while the mirror is paused.
             let described = selection.pending(&view).into_iter().map(|topic| describe_topic(&topic, "", &status));
             for name in described.filter(|topic| topic.state == TopicState::Failed.name()).map(|topic| topic.name) {
                 let note =
                     format!("topic {name} has failed, so it may lack more of the source's records than its lag shows");
                 response.notes.push(note.into());
             }
+            // These notes say why the mirror cannot tell which users the source has deleted.
             response.notes.extend(passwords::doubts(&view));
+            // A promotion has checked these things. A failover can only warn about deleted users, unchecked compaction
+            // gaps, and groups whose offsets were changed here.
             if !is_planned {
-                response.notes.extend(leftovers::deleted_users(&view, false));
+                let may_alter = false;
+                response.notes.extend(leftovers::deleted_users(&view, may_alter));
                 response.notes.extend(selection.pending(&view).iter().filter_map(gaps::warning));
                 response
                     .notes
@@ -133,21 +148,26 @@ impl Mirrors {
                 update.settings.push(setting(key::STATE, Some(STOPPED)));
             }
             if is_rehearsal {
+                // The flag goes first, because the topic's new state must not become visible without it.
                 for topic in update.topics.iter_mut() {
                     topic.entries.insert(0, entry(rejoin::REHEARSAL, true));
                 }
             } else if !stops_mirror {
+                // The mirror continues, so it remembers the switched topics. It must not add one again after its
+                // deletion.
                 update.settings.extend(selection.pending(&view).iter().map(super::switched::entry_for));
             }
             tracing::info!(mirror = %view.name, topics = update.topics.len(), is_planned, "switching mirrored topics to this cluster");
             self.update(&mut view, update).await?;
         }
 
-        // The leaders now seal their logs. The response waits a short time for that.
+        // The leaders now seal their logs: they append the markers that end the copy. The response waits a short time
+        // for that.
         let names: Vec<Str> = view.topics.keys().filter(|name| selection.includes(name)).cloned().collect();
         let are_writable =
             self.parts.logs.cluster.wait_for(|image| names.iter().all(|name| image.read_only_topic(name).is_none()));
         let is_done = tasks::timeout(STOP_WAIT, are_writable).await.is_some();
+        // A failover suspends retention and compaction, until the source or the operator confirms the copied configs.
         if is_done && !is_planned && !request.dry_run {
             if source_may_respond {
                 self.try_confirm_cleanup(&view.name).await;
@@ -211,6 +231,8 @@ impl Mirrors {
         ))
     }
 
+    /// Ends a failover's suspension of retention and compaction, if the source responds in time with the same configs.
+    /// A failure is ignored, because the suspension is reported.
     pub(super) async fn try_confirm_cleanup(&self, name: &str) {
         let mut view = self.view(name);
         if let Ok(mut source) = self.source(name, &view.stored) {
@@ -218,6 +240,7 @@ impl Mirrors {
         }
     }
 
+    /// Ends that suspension for the selected topics, without the source.
     async fn accept_cleanup(&self, name: &str, selection: &Selection) -> Result<()> {
         let mut view = self.view(name);
         let topics = cleanup::suspended(&view).into_iter().filter(|topic| selection.includes(&topic.image.name));
@@ -225,13 +248,17 @@ impl Mirrors {
         if updates.is_empty() { Ok(()) } else { self.update(&mut view, of_topics(updates)).await }
     }
 
+    /// The update that puts these topics into the state `Stopping`, and records the source's end offsets and the lag.
     fn stopping(&self, topics: &[LocalTopic], status: &Gathered, is_planned: bool) -> MirrorUpdate {
         let updates = topics.iter().map(|topic| {
             let described = describe_topic(topic, "", status);
             let ends: Vec<Offset> = described.partitions.iter().map(|partition| partition.source_end_offset).collect();
             let mut entries = offset_entries(key::SOURCE_ENDS, &ends);
             entries.extend(offset_entries(key::DIVERGED_AT, &divergence(topic, status)));
+            // The fingerprints of the source's groups serve only to follow their deletion, which ends here.
             entries.extend(topic.replace_offsets(key::GROUPS, &[]));
+            // A failover may have missed the source's last changes of configs, so retention and compaction pause. Its
+            // time is recorded for the clients that must notice a possible loss of records.
             if !is_planned {
                 entries.push(entry(key::CLEANUP_SUSPENDED, true));
             }
@@ -249,6 +276,7 @@ impl Mirrors {
     }
 
     /// Copies what is left, and adds the reasons against a promotion to the response.
+    /// Returns the brokers' reports, with the source's current end offsets.
     async fn prepare(
         &self,
         source: &mut Source,
@@ -263,15 +291,18 @@ impl Mirrors {
 
         let mut topics = topics::list(source, view).await?;
         let blockers = &mut response.blockers;
+        // `listed` keeps all topics of the mirror, and `topics` only those of this request.
         let listed = topics.clone();
         topics.retain(|name, _| selection.includes(name));
-        let problems = self.follow_source(source, view, &topics, true).await?;
+        let includes_acls = true;
+        let problems = self.follow_source(source, view, &topics, includes_acls).await?;
         Box::pin(self.follow_users(source, view)).await?;
         self.store_uncopied(view, &listed, &problems).await?;
         self.store_unmatched(view, "topics.include", &source.unmatched).await?;
         blockers.extend(problems.into_iter().map(|problem| problem.text));
 
         let pending = selection.pending(view);
+        // Only the topics that are still copies of the same topics at the source are checked further.
         let mut topics = same_topics(view, &topics);
         topics.retain(|name, _| view.image.read_only_topic(name).is_some());
         let ends = source.end_offsets(&topics).await;
@@ -292,15 +323,18 @@ impl Mirrors {
                 false if described.error.is_empty() => Some(format!("topic {} is {}", described.name, described.state)),
                 false => Some(format!("topic {} is {}; {}", described.name, described.state, described.error)),
             };
+            // `gaps::warning` is set while a compacted partition awaits its check for missed tombstones.
             blockers.extend(reason.map(Str::from).or_else(|| gaps::warning(topic)));
         }
 
         if blockers.is_empty() && !request.dry_run {
-            // From the next version on, no older copy of the offsets can overwrite the final one.
+            // The empty update raises the mirror's version. Brokers then reject the tasks of earlier rounds, so no
+            // older copy of the offsets can overwrite the final one.
             self.update(view, MirrorUpdate::default()).await?;
         }
 
         let found = self.check_groups(source, view, &pending, &ends, response).await?;
+        // Nothing follows the source's log start offsets after the switch, so they are compared now.
         let starts = source.offsets_at(&topics, EARLIEST).await;
         for topic in &pending {
             let keeps_more = |key: &&Key| {
@@ -337,8 +371,10 @@ impl Mirrors {
             response.notes.extend(copied.notes);
             response.blockers.extend(copied.problems);
             response.blockers.extend(self.flush(view, &pending, &ends).await);
-            // A consumer that assigns its own partitions is no member of its group.
-            if source_groups::read(source, &ends, true).await.groups != found.groups
+            // A consumer that assigns its own partitions is no member of its group. Only a second read of the offsets
+            // shows that it still runs.
+            let is_final = true;
+            if source_groups::read(source, &ends, is_final).await.groups != found.groups
                 || source.end_offsets(&topics).await != ends
             {
                 response
@@ -358,12 +394,14 @@ impl Mirrors {
         left: &[Str],
         response: &mut MirrorResponse,
     ) -> Result<()> {
+        // The mirror still runs, so both kinds of text can suggest `vltava mirrors alter`, which `true` selects.
         response.blockers.extend(leftovers::deleted_users(view, true));
         if failback::is_failback(source, view, &self.parts.cluster_id).await? {
             response.blockers.extend(leftovers::extra_users(source, view).await?);
             response.blockers.extend(leftovers::describe_topics(view, left, true));
             response.blockers.extend(self.extra_permissions(source, view, names_of(pending)).await?);
         } else if source.settings.copies_acls {
+            // Outside a failback, permissions that exist only here are no blocker.
             response.notes.extend(self.extra_permissions(source, view, names_of(pending)).await?);
         }
         Ok(())
@@ -378,7 +416,9 @@ impl Mirrors {
         ends: &BTreeMap<Key, Offset>,
         response: &mut MirrorResponse,
     ) -> Result<source_groups::SourceGroups> {
-        let found = source_groups::read(source, ends, true).await;
+        // In a final read, an offset that an open transaction may still change is a problem.
+        let is_final = true;
+        let found = source_groups::read(source, ends, is_final).await;
         response.notes.extend(found.notes.iter().cloned());
         response.blockers.extend(found.problems.iter().cloned());
         for id in found.groups.iter().filter(|group| group.is_active).map(|group| &group.group_id) {
@@ -387,9 +427,12 @@ impl Mirrors {
                 .push(format!("group {id} has members at the source: stop them, or add it to groups.exclude").into());
         }
 
+        // Each group with offsets here is compared with the source, to find offsets that the source lacks.
         let at_source: BTreeMap<_, _> = found.groups.iter().map(|group| (&group.group_id, &group.commits)).collect();
         let mut local = Vec::new();
         for id in self.gather_from_coordinators(view, &task(view, GROUPS, names_of(topics))).await?.group_ids {
+            // ListGroups silently omits a group that has no coordinator or may not be described. FindCoordinator shows
+            // whether that is why the group is missing.
             if response.blockers.is_empty() && source.settings.selects_group(&id) && !found.listed.contains(&id) {
                 let error = source_groups::find_coordinator(source, &id).await.err();
                 response.blockers.extend(error.map(|error| Str::from(format!("group {id}: {}", error.message))));
@@ -409,6 +452,7 @@ impl Mirrors {
     }
 
     /// Makes the copy as durable as acknowledged records, since nothing is fetched again after the switch.
+    /// Returns a blocker for the first partition that is not durable up to its end offset at the source.
     async fn flush(&self, view: &View, topics: &[LocalTopic], ends: &BTreeMap<Key, Offset>) -> Option<Str> {
         let flushed = self.gather(view, &task(view, FLUSH, names_of(topics))).await;
         let (key, _) = ends
@@ -419,6 +463,8 @@ impl Mirrors {
     }
 }
 
+/// Why a partition cannot be promoted yet; `None` if it can. `leader` is the report of its leader here, and `quiet_ms`
+/// is the time for which the source must have received no record.
 fn blocker(key: &Key, source_end: Option<&Offset>, leader: Option<&Replica>, quiet_ms: i64) -> Option<String> {
     let reason = match source_end.copied().zip(leader) {
         None => "has no leader at the source".to_owned(),
@@ -437,6 +483,7 @@ fn blocker(key: &Key, source_end: Option<&Offset>, leader: Option<&Replica>, qui
     Some(format!("{}-{} {reason}", key.0, key.1))
 }
 
+/// Completes the response with the description of the mirror's selected topics.
 fn respond(response: MirrorResponse, view: &View, status: &Gathered, selection: &Selection) -> MirrorResponse {
     let mut mirror = describe(view, status);
     mirror.topics.retain(|topic| selection.includes(&topic.name));

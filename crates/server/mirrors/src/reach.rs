@@ -21,6 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// While the source is down, each broker asks the others.
 const MAX_WITNESSES: usize = 4;
 
+/// While this broker does not reach the source, keeps `running.witnesses` up to date: some other brokers that do.
 pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>) {
     loop {
         tasks::sleep(CHECK_INTERVAL).await;
@@ -41,6 +42,7 @@ fn misses_source(running: &Running) -> bool {
     let has_local_problem = running.local_problems.lock().values().any(|problem| problem.about == About::Source);
     let has_failed_round = {
         let status = running.sync.lock();
+        // `asked_at` is set while the coordinator's round waits for the source's first response.
         status.asked_at.is_some_and(|at| tasks::now() - at >= CHECK_INTERVAL)
             || status.problems.iter().any(|problem| problem.about == About::Source)
     };

@@ -1,5 +1,8 @@
 //! Switched topics return to their mirror, as after the rehearsal of a failover. Each is truncated to the offsets at
 //! which its copy ended, so only the source's newer records are copied.
+//!
+//! A switch ends the copying and makes a topic writable, and a rehearsal is a trial switch. A rewind is the truncation
+//! with which an existing topic joins a mirror. It normally saves the removed records on the disk first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,6 +31,7 @@ pub(super) const DISCARDED_ENDS: &str = "discarded.ends";
 /// The starts of the keys that describe the copied records, and so remain true.
 const KEPT_KEYS: [&str; 3] = ["gaps.", "skipped", "tombstones."];
 
+/// Whether the topic was switched in a rehearsal that has not ended.
 /// A rehearsal keeps compaction suspended, so that its writes replace no copied value.
 pub fn is_rehearsal(stored: &MirroredTopic) -> bool {
     !stored.text(REHEARSAL).is_empty() && stored.is_cleanup_suspended()
@@ -44,6 +48,7 @@ pub(super) fn check_rehearsable(topic: &LocalTopic) -> Result<()> {
 }
 
 /// Removes the request's topics from the view, so that a plan adds them again. Returns their names.
+/// Without `--topics`, these are the rehearsed topics or, if there are none, all topics of a stopped mirror.
 pub(super) fn release(view: &mut View, request: &MirrorRequest) -> Result<BTreeSet<Str>> {
     let stopped = view.topics_in(TopicState::Stopped);
     let rehearsed = stopped.iter().filter(|topic| is_rehearsal(&topic.stored));
@@ -51,14 +56,16 @@ pub(super) fn release(view: &mut View, request: &MirrorRequest) -> Result<BTreeS
     let all = stopped.iter().map(|topic| topic.image.name.clone());
     if !request.topics.is_empty() {
         let patterns = Patterns::parse("--topics", &request.topics)?;
+        // The mirror remembers switched topics under `switched::PREFIX`, also after their deletion. Those can rejoin
+        // too.
         let deleted = view.stored.keys().filter_map(|key| key.strip_prefix(switched::PREFIX)).map(Str::from);
         let deleted = deleted.filter(|name| !view.topics.contains_key(name));
         names = all.chain(deleted).filter(|name| patterns.matches(name)).collect();
     } else if names.is_empty() && view.state() == STOPPED {
         names = all.collect();
     }
-    // A stopped mirror without topics can still continue.
 
+    // A stopped mirror without topics can still continue, so an empty selection is no error for it.
     if names.is_empty() && (view.state() != STOPPED || !request.topics.is_empty()) {
         let mirror = &view.name;
         return Err(invalid(format!("no topic rejoins mirror {mirror}: name topics that were switched with --topics")));
@@ -74,7 +81,7 @@ pub(super) fn release(view: &mut View, request: &MirrorRequest) -> Result<BTreeS
 /// A topic here that was a copy of the source's until its switch.
 pub(super) struct FormerCopy {
     pub(super) topic: LocalTopic,
-    /// The offsets after the switch's markers.
+    /// The number of offsets that were written after the switch's markers, in all partitions.
     pub(super) written: i64,
     log_ends: Vec<Offset>,
     /// A deletion here has removed records that the source still has.
@@ -82,6 +89,8 @@ pub(super) struct FormerCopy {
 }
 
 impl FormerCopy {
+    /// Returns the topic if it was switched from this very topic of this source, and has not diverged from it. `status`
+    /// has the reports of the leaders here, and `source_starts` the source's log start offsets.
     pub(super) fn find(
         view: &View,
         name: &Str,
@@ -95,6 +104,7 @@ impl FormerCopy {
                 && check_identity(topics.get(name), stored.source_topic_id()).is_ok()
                 && stored.offsets(key::DIVERGED_AT).iter().all(|offset| *offset < 0)
         })?;
+        // By partition, as of the switch: the end of the copied records, the aborted transactions, and the log start.
         let [ends, aborted, starts] = [key::COMMON_ENDS, key::ABORTED, START_OFFSETS].map(|key| stored.offsets(key));
         let topic = LocalTopic { image: view.image.topic(name)?.clone(), stored };
         let mut copy = FormerCopy { topic, written: 0, log_ends: Vec::new(), lacks_start: false };
@@ -106,7 +116,8 @@ impl FormerCopy {
             // A switch appends one marker for each transaction that it aborts, and a last one that resets the
             // producers.
             let markers = if end > 0 { aborted.get(index).unwrap_or(&0) + 1 } else { 0 };
-            // Earlier versions stored no start offsets.
+            // The log may start where it did at the switch, or where the source's does now. Earlier versions stored no
+            // start offsets, and any start up to the end of the copied records is then accepted.
             let allowed_start =
                 starts.get(index).map_or(end, |start| *start.max(source_starts.get(&key).unwrap_or(&0)));
             copy.written += (log_end - end - markers).max(0);
@@ -117,6 +128,7 @@ impl FormerCopy {
     }
 
     /// Of two switches between the same topics, the later one has the higher offsets.
+    /// Returns true if this cluster's switch is later than `other`, which the source has recorded.
     pub(super) fn is_later_than(&self, other: &wire::mirror_response::Topic) -> bool {
         let own: i64 = self.topic.stored.offsets(key::COMMON_ENDS).iter().sum();
         own > other.partitions.iter().map(|partition| partition.end_offset).sum()
@@ -126,15 +138,18 @@ impl FormerCopy {
     pub(super) fn is_intact(&self, is_compacted: bool) -> bool {
         let stored = &self.topic.stored;
         let has_aborted = stored.offsets(key::ABORTED).iter().any(|count| *count > 0);
+        // Compaction may have removed copied values in favour of later writes, or because the switch aborted them.
         let may_have_compacted = is_compacted && !stored.is_cleanup_suspended() && (self.written > 0 || has_aborted);
         !self.lacks_start && !may_have_compacted
     }
 
     /// Adds what the topic knows from before its switch.
+    /// `is_excluded` selects the configs that the mirror does not copy.
     pub(super) fn carry_over(&self, view: &View, update: &mut TopicUpdate, is_excluded: impl Fn(&str) -> bool) {
         let stored = &self.topic.stored;
         let kept = stored.entries().iter().filter(|(name, _)| KEPT_KEYS.iter().any(|start| name.starts_with(start)));
         let mut entries: Vec<_> = kept.map(|(name, value)| entry(name, value)).collect();
+        // The rewind saves nothing that a rehearsal wrote, and nothing if it removes only the switch's markers.
         if is_rehearsal(stored) {
             entries.extend(offset_entries(DISCARDED_ENDS, &vec![Offset::MAX; self.log_ends.len()]));
             let times = [REHEARSAL_MS, REWOUND_MS].into_iter().filter(|name| stored.number(name) >= 0);
@@ -142,8 +157,10 @@ impl FormerCopy {
         } else if self.written == 0 {
             entries.extend(offset_entries(DISCARDED_ENDS, &self.log_ends));
         }
+        // These entries go first, because the topic's new state must not become visible without them.
         update.entries.splice(0..0, entries);
 
+        // The copy was complete up to the time of the switch minus its lag. If the lag is unknown, nothing is assumed.
         let lag_ms = stored.number(key::LAG_MS);
         update
             .entries

@@ -24,6 +24,7 @@ pub(super) fn problem(id: &str, topic: &str) -> Str {
 }
 
 impl Mirrors {
+    /// The notes that name such groups in a failover.
     /// For the groups whose coordinator is on this broker. `topics` are in order.
     pub(super) fn describe_resets(&self, topics: &[Str]) -> Vec<Str> {
         let notes = self.group_ids().into_iter().filter_map(|id| {
@@ -41,17 +42,22 @@ impl Mirrors {
         notes.take(MAX_NOTES).map(Str::from).collect()
     }
 
+    /// One of `topics` in which an operator has reset the offsets of this consumer group or share group.
     fn reset_topic(&self, id: &Str, topics: &[Str]) -> Option<Str> {
         let image = self.image();
         let mut found = Vec::new();
+        // The callback gets the coordinator's replicated state (`ledger`) and its in-memory state (`soft`).
         self.parts.groups.read(id, self.offsets_partitions(), &mut |ledger, soft| {
             let offsets = ledger.committed_offsets(soft, id);
+            // Only a reset since the topic joined the mirror counts, and `rewound_ms` is that time.
             let reset = offsets.filter(|(topic, _, own)| own.is_reset && is_reset(own, self.rewound_ms(topic)));
             found.extend(reset.map(|(topic, ..)| topic.clone()));
 
             let Some(group) = ledger.share_group(id) else { return };
             for (topic_id, numbers) in group.initialized() {
                 let Some(topic) = image.topic_by_id(*topic_id) else { continue };
+                // A share group's copied offsets belong to one generation, which changes when the topic joins a mirror
+                // again.
                 let generation = self.rewound_ms(&topic.name);
                 let was_reset = numbers.iter().any(|number| group.was_reset(*topic_id, *number, generation));
                 if was_reset {

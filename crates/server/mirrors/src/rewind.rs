@@ -1,5 +1,9 @@
 //! The truncation of a failback. It removes acknowledged records that the new source does not have, so it saves them
 //! first, and truncates nothing if that copy is incomplete.
+//!
+//! In a failback, an existing topic becomes the copy of a former standby. The common end is where the records end that
+//! both clusters have. The target is where the log must end: the common end, or 0 if the topic is copied again from its
+//! start. A transaction is split if it has records before the common end, and its marker after it.
 
 use std::sync::Arc;
 
@@ -16,6 +20,7 @@ pub(super) fn awaits_rewind(partition: &Partition) -> bool {
 }
 
 /// The current step in the object store, if this replica has done it or is not tiered.
+/// That is the download of the records before the truncation, or their deletion from the store after it.
 pub(super) fn finished_store_step(partition: &Partition) -> Option<StoreStep> {
     let epoch = partition.leader_epoch();
     let (step, is_done) = Mirrored::of(partition).with(|state| state.store_step(partition.number(), epoch))??;
@@ -29,18 +34,20 @@ pub fn rewind(partition: &Partition, directory: &Arc<LogDirectory>) {
     let Some(Rewind { common_end, target }) = mirrored.with(|state| state.rewind(partition.number())).flatten() else {
         return;
     };
+    // Batches that are queued but not yet written must be saved too.
     partition.log().write_queued();
 
     // An earlier attempt may have ended between the truncation and the copy of a split transaction.
     let is_unfinished = common_end > 0 && partition.log_end() == common_end && awaits_rewind(partition);
     if partition.log_end() > target {
-        // A log is never truncated during a term.
+        // A log is never truncated during a term, which is an unbroken period in which this broker leads.
         partition.become_follower(NO_NODE, partition.leader_epoch());
     } else if !is_unfinished {
         mirrored.with(|state| state.set_rewound(true));
         return;
     }
 
+    // The gate keeps appends out. `DISCARDED_ENDS` has the offsets up to which nothing is worth saving.
     let _gate = partition.lock_write_gate();
     let discarded_ends =
         mirrored.with(|state| state.read_only_topic().map(|stored| stored.offsets(DISCARDED_ENDS))).flatten();
@@ -60,6 +67,7 @@ pub fn rewind(partition: &Partition, directory: &Arc<LogDirectory>) {
     mirrored.with(|state| state.set_rewound(is_done));
 }
 
+/// Saves the records after the common end and those of split transactions, and truncates the log to `target`.
 /// Returns false if a copy is incomplete.
 fn save_and_truncate(
     partition: &Partition,
@@ -74,9 +82,11 @@ fn save_and_truncate(
         truncate_for_failback(partition, directory, common_end)?;
     }
 
-    // These transactions have lost their markers, and the new source has aborted them.
-    let cut = partition.log().active_producers()?.into_iter().filter_map(|producer| producer.transaction_start).min();
-    let is_saved = save_from(partition, directory, cut.unwrap_or(common_end), common_end)?;
+    // The transactions that are open after the truncation have lost their markers, and the new source has aborted them.
+    // Their records are saved too.
+    let split_start =
+        partition.log().active_producers()?.into_iter().filter_map(|producer| producer.transaction_start).min();
+    let is_saved = save_from(partition, directory, split_start.unwrap_or(common_end), common_end)?;
     if is_saved && target < common_end {
         if partition.log_start() < partition.log_end() {
             // The source has these records too, so an incomplete copy is enough.
@@ -87,6 +97,7 @@ fn save_and_truncate(
     Ok(is_saved)
 }
 
+/// Saves the records from `offset` on in a directory on the disk, with a file that marks it as a failback's.
 /// Returns false if the copy is incomplete.
 fn save_from(
     partition: &Partition,
@@ -117,6 +128,7 @@ fn save_from(
     Ok(true)
 }
 
+/// Truncates the log, and lowers the directory's checkpoints to match, also after a truncation that has failed midway.
 fn truncate_for_failback(
     partition: &Partition,
     directory: &Arc<LogDirectory>,
@@ -124,6 +136,7 @@ fn truncate_for_failback(
 ) -> Result<(), StorageError> {
     let truncated = partition.log().truncate_to(target);
     partition.note_truncation(directory);
+    // The file `vltava-run` lists the log's segments, so that a start detects missing ones. It must follow the change.
     partition.log().record_end();
     truncated.and(partition.checkpoint_truncation())
 }

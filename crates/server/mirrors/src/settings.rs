@@ -80,7 +80,8 @@ impl MirrorSettings {
             text(key).parse::<i64>().ok().filter(|number| range.contains(number)).ok_or_else(|| wrong(key, &expected))
         };
 
-        // Only a configuration with TLS or SASL reads its files when it is parsed.
+        // The locations must be checked before any file is read. Only a configuration with TLS or SASL reads its files
+        // when it is parsed, so the check parses it as plaintext.
         check_locations(&client_config(name, stored, Some(("security.protocol", "PLAINTEXT")))?.0, stored, allowed)?;
         let (client, warnings) = client_config(name, stored, None)?;
         Ok(MirrorSettings {
@@ -125,6 +126,7 @@ impl MirrorSettings {
         self.groups[0].unmatched(ids.iter()).map(|pattern| ("groups.include", pattern)).collect()
     }
 
+    /// False if `groups.exclude` excludes every group.
     pub(super) fn copies_groups(&self) -> bool {
         !self.groups[1].has_wildcard()
     }
@@ -134,6 +136,7 @@ impl MirrorSettings {
     }
 }
 
+/// Parses the client's keys for the source. `last` is a key and a value that override the stored ones.
 fn client_config(name: &str, stored: &Configs, last: Option<(&str, &str)>) -> Result<(ClientConfig, Vec<KeyWarning>)> {
     let client_id = format!("vltava-mirror-{name}");
     // A fixed socket buffer would limit the throughput over a long distance.
@@ -157,6 +160,7 @@ fn check_locations(client: &ClientConfig, stored: &Configs, allowed: &[String]) 
         ("ssl.key.location", client.ssl_key_location.clone()),
         ("sasl.oauthbearer.token.endpoint.url", client.sasl_token_endpoint.clone()),
     ];
+    // The options of a JAAS login module can name further files.
     let modules =
         stored.get("sasl.jaas.config").into_iter().flat_map(|text| LoginModule::parse(text.trim()).unwrap_or_default());
     let files = modules.flat_map(|module| module.options).filter(|(name, _)| name.ends_with(".location"));
@@ -169,15 +173,18 @@ fn check_locations(client: &ClientConfig, stored: &Configs, allowed: &[String]) 
     }
 }
 
+/// Whether the mirror itself writes this key, so that it is no setting.
 pub(super) fn is_state_key(name: &str) -> bool {
     name == key::STATE || name == key::VERSION || name.starts_with(STATE_PREFIX)
 }
 
+/// Whether the key configures the client for the source, which is true of any key that the mirror does not know.
 pub(super) fn is_client_key(name: &str) -> bool {
     !is_state_key(name) && KEYS.iter().all(|(key, _)| *key != name) && list_change(name).is_none()
 }
 
 /// `topics.exclude+` adds patterns to a list, and `topics.exclude-` removes them. Returns the key and whether it adds.
+/// The key comes with its default. `None` means that the name is no such change.
 fn list_change(name: &str) -> Option<(&'static (&'static str, &'static str), bool)> {
     let is_list = |key: &&str| key.ends_with(".include") || key.ends_with(".exclude") || *key == LOCAL_PRINCIPALS;
     let key = name.strip_suffix(['+', '-']).filter(is_list)?;
@@ -207,6 +214,7 @@ pub(super) fn without_state(stored: &Configs) -> Configs {
 }
 
 /// A value as responses show it.
+/// A client's key may hold a secret, so it is masked unless it is known to be public.
 pub fn shown(name: &str, value: &str) -> String {
     if is_client_key(name) && !PUBLIC.contains(&name) { MASK.to_owned() } else { Masker::default().mask(name, value) }
 }

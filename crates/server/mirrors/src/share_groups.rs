@@ -2,6 +2,10 @@
 //!
 //! The mirror's coordinator reads them at the source and limits them to the copied records. Each group's coordinator
 //! compares them with its own and with its last copy, and takes them unless the group has moved to this cluster.
+//!
+//! To carry a start offset is to copy it. The coordinator remembers the carried offset for one generation, which
+//! changes when the topic joins a mirror again. A switch ends the copying, and a promotion is a planned switch. A topic
+//! fails back if it returns to the cluster that was its source earlier.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,6 +62,7 @@ pub fn prepare_share_reset(image: &ClusterImage, offsets: &BTreeMap<(Uuid, i32),
 
 /// Adds the start offsets that were read but not released. Without any, a group would start at the end after a
 /// failover.
+/// An offset is released once the copy has its records and dead letters. The others are marked with `WAITING`.
 pub(super) fn add_waiting(released: &mut [Group], read: &[Group]) {
     let read: BTreeMap<&Str, &Group> = read.iter().map(|group| (&group.group_id, group)).collect();
     for group in released {
@@ -70,6 +75,7 @@ pub(super) fn add_waiting(released: &mut [Group], read: &[Group]) {
 }
 
 /// Adds the start offsets to the share groups that this broker of the source has listed.
+/// The groups and their problems go into `found`. Only the partitions in `ends` count, and no offset exceeds its end.
 pub(super) async fn read(
     source: &mut Source,
     address: &Address,
@@ -80,6 +86,7 @@ pub(super) async fn read(
     for groups in listed.chunks(GROUPS_AT_ONCE) {
         let asked = groups.iter().map(|group| describe_share_group_offsets_request::Group {
             group_id: group.group_id.clone(),
+            // `None` requests all topics of the group.
             topics: None,
             ..Default::default()
         });
@@ -112,6 +119,7 @@ pub(super) async fn read_one(source: &mut Source, id: &Str, ends: &BTreeMap<Key,
     found.shares.pop().ok_or_else(|| super::unavailable(found.problems.pop().unwrap_or_default()))
 }
 
+/// A group's start offsets in the partitions of `ends`, lowered to those end offsets, and sorted.
 fn start_offsets(group: &Described, ends: &BTreeMap<Key, Offset>) -> Result<Vec<Commit>> {
     if group.error_code == ErrorCode::GroupIdNotFound.code() {
         return Ok(Vec::new());
@@ -124,6 +132,7 @@ fn start_offsets(group: &Described, ends: &BTreeMap<Key, Offset>) -> Result<Vec<
                 continue;
             };
             source::check(partition.error_code, "Describe on the topic")?;
+            // A negative start offset means that the group has none yet.
             if partition.start_offset >= 0 {
                 commits.push(commit(key, partition.start_offset.min(*end), &Str::EMPTY));
             }
@@ -138,8 +147,10 @@ fn takes(source: Offset, is_active_at_source: bool, own: Option<Offset>, copied:
     match own.zip(copied) {
         // An offset from before the mirror, or one that `latest` has chosen, may be beyond the backlog.
         None => true,
+        // Nothing has changed the last copy here, so it follows the source.
         Some((own, copied)) if own == copied => source != own,
-        // A consumer has changed it here. That holds unless the source is still in use.
+        // A consumer has changed it here. That holds unless the source is still in use: the group has members there,
+        // or the source's offset has moved since the last copy and is not behind this one.
         Some((own, copied)) => (is_active_at_source && source != own) || (source != copied && source >= own),
     }
 }
@@ -154,6 +165,7 @@ impl Mirrors {
         shares: &[Group],
     ) -> Result<Gathered> {
         let groups: Vec<Group> = shares.iter().filter(|share| !share.commits.is_empty()).cloned().collect();
+        // A cluster that has had no share consumer lacks `__share_group_state`, so the mirror creates it.
         if !groups.is_empty() && view.image.topic(SHARE_GROUP_STATE).is_none() {
             self.update(view, of_topics(vec![super::offsets::internal_topic(&self.parts.share_state_topic)])).await?;
         }
@@ -162,6 +174,7 @@ impl Mirrors {
 
     /// Does the task at the coordinator of its groups. The report lists those that are up to date.
     pub(super) async fn carry_share_offsets(&self, task: &MirrorTask) -> Result<MirrorReport> {
+        // The task is rejected if the mirror has changed since it was sent.
         self.check_current(task)?;
         let mut report = MirrorReport::default();
         let carried: Vec<_> = task.groups.iter().map(|group| self.carry(task, group)).collect();
@@ -172,6 +185,7 @@ impl Mirrors {
             }
             report.notes.extend(result.as_ref().ok().and_then(|outcome| outcome.note.clone()));
             match result.map(|outcome| outcome.kept) {
+                // `true` means that a reset here keeps the offsets from following the members at the source.
                 Ok(Some((topic, true))) if group.is_active => report.problems.push(super::resets::problem(id, &topic)),
                 Ok(Some((topic, _))) if task.kind == CARRY_FINAL => report.notes.push(
                     format!(
@@ -196,6 +210,7 @@ impl Mirrors {
         Ok(report)
     }
 
+    /// A copy of the group's state at its coordinator on this broker. It is empty if the group does not exist.
     fn local_share_group(&self, id: &Str) -> std::result::Result<ShareGroup, ErrorCode> {
         let mut local = None;
         self.parts.groups.read(id, self.offsets_partitions(), &mut |ledger, _| {
@@ -204,6 +219,7 @@ impl Mirrors {
         local.ok_or(ErrorCode::CoordinatorLoadInProgress)
     }
 
+    /// The share groups of this broker's coordinators that have state in any partition.
     pub(super) fn share_group_ids(&self) -> Result<Vec<Str>> {
         if self.parts.groups.is_loading() {
             return Err(super::unavailable("waiting for the group coordinators"));
@@ -213,6 +229,7 @@ impl Mirrors {
         Ok(ids)
     }
 
+    /// Deletes the copied start offsets that the source has deleted.
     /// Otherwise a group that is created again would continue at the old start offsets after a switch.
     pub(super) async fn delete_copied_shares(&self, task: &MirrorTask) -> Result<MirrorReport> {
         self.check_current(task)?;
@@ -226,6 +243,8 @@ impl Mirrors {
         Ok(report)
     }
 
+    /// Deletes a group's start offsets in the task's topics in which the source has none, and then the group if it is
+    /// empty.
     /// What a consumer or an operator has changed here stays.
     async fn delete_copied_share(&self, task: &MirrorTask, source: &Group) -> std::result::Result<(), ErrorCode> {
         let id = &source.group_id;
@@ -238,6 +257,7 @@ impl Mirrors {
             let generation = self.rewound_ms(name);
             let copied = |number| local.carried_offset(topic_id, number, generation);
             let mut own = own_offsets.range((topic_id, 0)..=(topic_id, i32::MAX)).map(|(key, offset)| (key.1, *offset));
+            // A topic's offsets are a mere copy if some were carried, and none has advanced or been reset since.
             let is_copy = own.clone().any(|(number, _)| copied(number).is_some())
                 && own.all(|(number, offset)| {
                     offset <= copied(number).unwrap_or(0) && !local.was_reset(topic_id, number, generation)
@@ -250,15 +270,17 @@ impl Mirrors {
         if deleted.is_empty() || !local.members.is_empty() {
             return Ok(());
         }
+        // A switch may have begun during the read.
         self.check_current(task).map_err(|error| error.code)?;
         tracing::info!(group = %id, "deleting start offsets that the mirror's source does not have");
         self.change_share_group(id, ShareCommand::DeleteOffsets(Some(deleted))).await?;
-        // The coordinator rejects this while the group has state in other topics.
+        // The coordinator rejects this while the group has state in other topics, so the response is ignored.
         let command = Command::DeleteGroups(DeleteGroups { group_ids: vec![id.detached()] });
         self.parts.groups.submit(id, self.offsets_partitions(), command)?.await;
         Ok(())
     }
 
+    /// Decides for each partition whether the group takes the source's start offset, and stores those that it takes.
     async fn carry(&self, task: &MirrorTask, source: &Group) -> std::result::Result<Outcome, ErrorCode> {
         let id = &source.group_id;
         let image = self.image();
@@ -279,6 +301,7 @@ impl Mirrors {
             let was_reset = local.was_reset(topic_id, commit.partition, generation);
 
             let mut offset = commit.offset;
+            // A waiting offset cannot be taken yet. The group keeps an earlier copy, or an offset that skips nothing.
             if commit.metadata == WAITING {
                 outcome.is_incomplete |= !was_reset && copied.unwrap_or(0) == 0 && own.unwrap_or(0) != offset;
                 if copied.is_some() || own.is_some_and(|own| (0..=offset).contains(&own)) {
@@ -293,6 +316,7 @@ impl Mirrors {
                 || (copied.is_none() && own != Some(offset))
                 || (task.kind == CARRY_FINAL && own < Some(offset));
             let is_taken = is_due && !was_reset && takes(offset, source.is_active, own, copied);
+            // In the last copy before a topic fails back, the source's offset replaces any other.
             let is_overridden = !is_taken && fails_back(task, &commit.topic) && own != Some(offset);
             if let Some(before) = own.filter(|_| is_overridden) {
                 outcome.note.get_or_insert_with(|| override_note("share group", id, commit, before));
@@ -302,6 +326,7 @@ impl Mirrors {
                 topic.generation = generation;
                 topic.offsets.insert(commit.partition, offset);
             } else if own != Some(offset) && (was_reset || outcome.kept.is_none()) {
+                // One topic is reported, preferably one with a reset.
                 outcome.kept = Some((commit.topic.clone(), was_reset));
             }
         }

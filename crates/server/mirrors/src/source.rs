@@ -48,6 +48,7 @@ pub(super) fn is_unreachable(message: &str) -> bool {
     message.starts_with(UNREACHABLE)
 }
 
+/// Converts a connection's error. A wrong configuration or version needs an operator, and any other error is retriable.
 pub(super) fn failure(address: &Address, error: &PeerError) -> Refusal {
     match error {
         PeerError::Misconfigured(reason) => super::invalid(format!("the source: {reason}")),
@@ -72,16 +73,19 @@ pub(super) fn check(code: i16, right: &str) -> Result<()> {
     }
 }
 
+/// Parses `host:port`, with an optional scheme and optional brackets around an IPv6 address.
 fn parse_address(text: &str) -> Option<Address> {
     let (host, port) = text.rsplit("://").next()?.trim().rsplit_once(':')?;
     Some(Address { host: host.trim_matches(['[', ']']).into(), port: port.parse().ok()? })
 }
 
 impl Source {
+    /// `foreign` gives access to another cluster, with the mirror's client settings in place of this broker's.
     pub(super) fn new(peers: &Peers, settings: MirrorSettings) -> Source {
         Source::over(peers.foreign(&settings.client), Arc::new(settings))
     }
 
+    /// A source without connections. `any` is empty until the first metadata request.
     fn over(peers: Peers, settings: Arc<MirrorSettings>) -> Source {
         let cluster_id = settings.source_cluster.clone();
         let any = Address { host: Str::EMPTY, port: 0 };
@@ -115,12 +119,14 @@ impl Source {
         let peers = &self.peers;
         let open = async {
             let mut connection = peers.connect(Role::Broker, address).await?;
+            // A metadata request without topics returns the cluster id.
             let response = connection.ask(&metadata_request(Some(&[]))).await?;
             Ok((connection, response.cluster_id.unwrap_or_default().detached()))
         };
         let opened = tasks::timeout(REQUEST_TIMEOUT, open).await.unwrap_or(Err(PeerError::TimedOut));
         let (connection, found) = opened.map_err(|error| failure(address, &error))?;
 
+        // The id is empty until a new mirror has reached its source for the first time.
         if !self.cluster_id.is_empty() && found != self.cluster_id {
             let message = format!(
                 "{address} belongs to cluster {found}, but the source is cluster {}: correct the address with `vltava \
@@ -133,11 +139,13 @@ impl Source {
         Ok(connection)
     }
 
+    /// Keeps a connection for the next request, without its receive buffer.
     pub(super) fn release(&mut self, address: &Address, mut connection: Connection) {
         connection.release_buffer();
         self.idle.insert(address.clone(), connection);
     }
 
+    /// Sends a request to one broker, and waits for the response. After an error the connection is closed.
     pub(super) async fn ask<R: Request>(&mut self, address: &Address, request: &R) -> Result<R::Response> {
         let mut connection = self.connect(address).await?;
         let response = tasks::timeout(REQUEST_TIMEOUT, connection.ask(request)).await;
@@ -155,6 +163,7 @@ impl Source {
         addresses.extend(bootstrap.iter().cloned());
 
         let request = metadata_request(names);
+        // No further address is tried after this time, because each one can take a whole timeout.
         let deadline = tasks::now() + 2 * REQUEST_TIMEOUT;
         let mut error = unavailable("`bootstrap.servers` of the source has no host:port");
         for _ in 0..addresses.len() {
@@ -168,6 +177,7 @@ impl Source {
                             (broker.node_id, Address { host: broker.host.detached(), port: broker.port as u16 })
                         })
                         .collect();
+                    // Connections to brokers that had left the cluster before this request are closed.
                     self.idle.retain(|address, _| addresses.contains(address));
                     return Ok(response
                         .topics
@@ -176,6 +186,8 @@ impl Source {
                         .collect());
                 }
                 Err(next) if next.code == ErrorCode::InconsistentClusterId => {
+                    // A single address that leads to another cluster must not fail the topics. So the error keeps its
+                    // code only when no bootstrap address is left.
                     bootstrap.retain(|address| *address != self.any);
                     error = if bootstrap.is_empty() { next } else { super::invalid(next.message) };
                 }
@@ -195,6 +207,7 @@ impl Source {
         self.offsets_at(topics, LATEST).await
     }
 
+    /// The offsets of these topics for a ListOffsets timestamp, such as `EARLIEST`. A leader that fails is left out.
     pub(super) async fn offsets_at(&mut self, topics: &SourceTopics, timestamp: i64) -> BTreeMap<Key, Offset> {
         let mut by_leader: BTreeMap<Address, Vec<(Key, LeaderEpoch)>> = BTreeMap::new();
         for (name, topic) in topics {
@@ -213,6 +226,7 @@ impl Source {
         ends
     }
 
+    /// Sends ListOffsets to one leader. The partitions of a topic must be adjacent, each with its current leader epoch.
     /// Partitions with an error are left out.
     pub(super) async fn list_offsets(
         &mut self,
@@ -231,6 +245,7 @@ impl Source {
     }
 }
 
+/// `None` requests all topics, and an empty list only the brokers and the cluster id.
 pub(super) fn metadata_request(names: Option<&[Str]>) -> MetadataRequest {
     let topic = |name: &Str| metadata_request::Topic { name: Some(name.clone()), ..Default::default() };
     let topics = names.map(|names| names.iter().map(topic).collect());
@@ -238,6 +253,7 @@ pub(super) fn metadata_request(names: Option<&[Str]>) -> MetadataRequest {
 }
 
 fn list_offsets_request(partitions: &[(Key, LeaderEpoch)], timestamp: i64) -> ListOffsetsRequest {
+    // Each element is `((topic, partition), leader epoch)`.
     let topics = partitions.chunk_by(|a, b| a.0.0 == b.0.0).map(|of_topic| {
         let partitions = of_topic.iter().map(|((_, number), epoch)| list_offsets_request::Partition {
             partition_index: *number,

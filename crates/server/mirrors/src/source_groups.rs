@@ -45,6 +45,7 @@ pub(super) async fn read(source: &mut Source, ends: &BTreeMap<Key, Offset>, is_f
     if !source.settings.copies_groups() {
         return found;
     }
+    // Each broker lists only the groups that it coordinates.
     for address in source.brokers.clone().into_values() {
         if let Err(error) = read_broker(source, &address, ends, is_final, &mut found).await {
             found.problems.push(format!("cannot read the group offsets: {}", error.message).into());
@@ -72,6 +73,7 @@ pub(super) async fn find_coordinator(source: &mut Source, id: &Str) -> Result<Ad
 }
 
 /// Reads one group's offsets from its coordinator, and then that broker's metadata of the topics.
+/// The metadata lets the caller tell deleted offsets from a deleted topic.
 pub(super) async fn read_one(
     source: &mut Source,
     id: &Str,
@@ -80,11 +82,13 @@ pub(super) async fn read_one(
 ) -> Result<(Group, SourceTopics)> {
     let address = find_coordinator(source, id).await?;
     let mut connection = source.connect(&address).await?;
-    let responses = tasks::timeout(REQUEST_TIMEOUT, fetch(&mut connection, std::slice::from_ref(id), false)).await;
+    let is_final = false;
+    let responses = tasks::timeout(REQUEST_TIMEOUT, fetch(&mut connection, std::slice::from_ref(id), is_final)).await;
     let responses = responses.unwrap_or(Err(PeerError::TimedOut)).map_err(|error| source::failure(&address, &error))?;
     source.release(&address, connection);
 
     let mut group = Group { group_id: id.clone(), ..Group::default() };
+    // A group that does not exist has no offsets.
     for response in responses.into_iter().filter(|response| response.error_code != ErrorCode::GroupIdNotFound.code()) {
         group.commits = commits_of(response, ends)?;
     }
@@ -92,6 +96,8 @@ pub(super) async fn read_one(
     Ok((group, described.into_iter().filter_map(|topic| Some((topic.name.clone()?, topic))).collect()))
 }
 
+/// Adds the selected groups that one broker coordinates to `found`. The error of a single group becomes a problem
+/// there.
 async fn read_broker(
     source: &mut Source,
     address: &Address,
@@ -105,6 +111,7 @@ async fn read_broker(
     listed.groups.shared_sort_by(|a, b| a.group_id.cmp(&b.group_id));
     found.listed.extend(listed.groups.iter().map(|group| group.group_id.clone()));
 
+    // Share groups have start offsets instead of commits, which another API returns.
     let shares = listed.groups.extract_if(.., |group| group.protocol_type == "share");
     let shares = shares
         .map(|share| Group { is_active: is_active(&share.group_state), group_id: share.group_id, ..Group::default() })
@@ -134,10 +141,13 @@ async fn read_broker(
     Box::pin(super::share_groups::read(source, address, shares, ends, found)).await
 }
 
+/// Whether a group in this state has members. The state is empty if the source does not report it.
 fn is_active(state: &str) -> bool {
     !["Empty", "Dead", ""].contains(&state)
 }
 
+/// Fetches all offsets of these groups, with the requests pipelined. The responses are in the order of `ids`. With
+/// `is_final`, the source returns an error for an offset that an open transaction may still change.
 async fn fetch(
     connection: &mut Connection,
     ids: &[Str],
@@ -156,6 +166,7 @@ async fn fetch(
     Ok(responses)
 }
 
+/// A group's offsets in the partitions of `ends`, lowered to those end offsets, and sorted.
 fn commits_of(response: OffsetFetchResponse, ends: &BTreeMap<Key, Offset>) -> Result<Vec<Commit>> {
     source::check(response.error_code, GROUP_RIGHT)?;
     let mut commits = Vec::new();
@@ -165,6 +176,7 @@ fn commits_of(response: OffsetFetchResponse, ends: &BTreeMap<Key, Offset>) -> Re
                 continue;
             };
             source::check(partition.error_code, "Describe on the topic")?;
+            // A negative offset means that the group has committed none.
             if partition.committed_offset >= 0 {
                 commits.push(commit(
                     key,

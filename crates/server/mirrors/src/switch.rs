@@ -3,6 +3,10 @@
 //! - Stopping to stopped: every leader has sealed its log, and no group is beyond the mirrored records.
 //! - Rewinding to mirroring: every replica has truncated, and no group is beyond the common records. A tiered topic has
 //!   a step in the object store before and after that (`remote_storage::tier::rewind`).
+//!
+//! A switch ends the copying: a leader seals its log with the markers that abort open transactions and reset the
+//! producers. A rewind truncates an existing topic that joins the mirror to the common records, which the source has
+//! too. The stored value `REMOVES` says what it may remove: `nothing`, the `tail` after those records, or `all`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +29,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// A topic's next state with the valid group offsets, or what it waits for.
 type Step = std::result::Result<(TopicUpdate, Vec<Range>), String>;
 
+/// Runs on every broker, and acts on the coordinator. While a topic waits, it retries after a backoff or at the next
+/// change of the metadata.
 pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>) {
     let mut backoff = Backoff::new(FIRST_BACKOFF, MAX_BACKOFF);
     loop {
@@ -64,6 +70,8 @@ async fn advance(mirrors: &Mirrors, name: &str, state: TopicState) -> Result<Vec
     let mut waiting = Vec::new();
     let mut downloaded = Vec::new();
     for topic in &topics {
+        // The prefix `AFTER_DOWNLOAD` holds the truncation back until every replica has the records on its disk. The
+        // update removes it, and starts the leader epoch in which the replicas truncate.
         if !is_stop && let Some(removes) = topic.stored.text(key::REMOVES).strip_prefix(key::AFTER_DOWNLOAD) {
             match check_downloaded(topic, &reports) {
                 Ok(()) => downloaded.push(topic.update(vec![entry(key::REMOVES, removes), topic.next_epoch()])),
@@ -80,6 +88,7 @@ async fn advance(mirrors: &Mirrors, name: &str, state: TopicState) -> Result<Vec
         }
     }
 
+    // A broker's error is the likely cause of the wait, so it comes first.
     if !waiting.is_empty() {
         waiting.splice(0..0, reports.errors.iter().map(|error| error.message.clone()));
     }
@@ -92,6 +101,8 @@ async fn advance(mirrors: &Mirrors, name: &str, state: TopicState) -> Result<Vec
         // The groups' offsets are corrected first, so that no topic enters its next state with an invalid one.
         if is_stop {
             mirrors.clamp(&view, CLAMP, ranges).await?;
+            // Commits after this time are the progress of a rehearsal, which is discarded when the topic rejoins. The
+            // entry goes first, because the new state must not become visible without it.
             for update in &mut updates {
                 if view.topics.get(&update.name).is_some_and(|topic| !topic.stored.text(REHEARSAL).is_empty()) {
                     update.entries.insert(0, entry(REHEARSAL_MS, mirrors.now_ms()));
@@ -104,6 +115,7 @@ async fn advance(mirrors: &Mirrors, name: &str, state: TopicState) -> Result<Vec
             let truncated = truncated.map(|topic| topic.image.name.clone()).collect();
             Box::pin(mirrors.discard_rehearsal(&mut view, rewound)).await?;
             mirrors.rewind_groups(&view, truncated, ranges).await?;
+            // Group offsets from before this time are older than the mirror.
             for update in updates.iter_mut() {
                 update.entries.insert(0, entry(REWOUND_MS, mirrors.now_ms()));
             }
@@ -114,15 +126,19 @@ async fn advance(mirrors: &Mirrors, name: &str, state: TopicState) -> Result<Vec
     Ok(waiting)
 }
 
+/// The offsets that a group may have in a partition, both ends included.
 pub(super) fn range((topic, partition): Key, start_offset: Offset, end_offset: Offset) -> Range {
     Range { topic, partition, start_offset, end_offset, ..Range::default() }
 }
 
+/// The step to the state `Stopped`, once every leader has sealed its log. It records the offsets that a later failback
+/// or rejoin needs.
 fn sealed(topic: &LocalTopic, reports: &Gathered) -> Step {
     let mut ranges = Vec::new();
     let mut aborted = Vec::new();
     for key in topic.keys() {
         let leader = reports.leaders.get(&key).ok_or_else(|| format!("{}-{} waits for a leader", key.0, key.1))?;
+        // `committed_end` is the end of the mirrored records. It is negative until the final markers are safe.
         if leader.committed_end < 0 {
             return Err(format!("{}-{}: {}", key.0, key.1, leader.error));
         }
@@ -137,6 +153,7 @@ fn sealed(topic: &LocalTopic, reports: &Gathered) -> Step {
     Ok((topic.enter(TopicState::Stopped, entries), ranges))
 }
 
+/// Fails with the reason to wait, unless every replica has downloaded the records to truncate from the object store.
 fn check_downloaded(topic: &LocalTopic, reports: &Gathered) -> std::result::Result<(), String> {
     // A partition that only the source had is empty here.
     let count = topic.stored.offsets(key::COMMON_ENDS).len();
@@ -161,6 +178,8 @@ fn absent((topic, number): &Key, node: NodeId) -> String {
     format!("{topic}-{number} waits for broker {node}: start it, or reassign its replica")
 }
 
+/// The step to the state `Mirroring`, once every replica has truncated. The topic fails instead if a producer has
+/// written to it although nothing may be removed.
 fn rewound(view: &View, topic: &LocalTopic, reports: &Gathered, now_ms: i64) -> Step {
     let is_tiered = ["remote.storage.enable", "diskless.enable"]
         .iter()
@@ -183,6 +202,7 @@ fn rewound(view: &View, topic: &LocalTopic, reports: &Gathered, now_ms: i64) -> 
                 Some(_) => return Err(format!("broker {node} has not saved and truncated {name}: see its log")),
             }
         }
+        // The leader reports `DELETED` in its `error` field once it has removed the records from the object store too.
         let is_in_store = is_tiered && removes != "nothing" && (key.1 as usize) < ends.len();
         if is_in_store && reports.leaders.get(&key).is_none_or(|leader| leader.error != DELETED) {
             return Err(format!(

@@ -20,6 +20,7 @@ pub(super) fn entry_for(topic: &LocalTopic) -> Setting {
 }
 
 /// The entries that are missing, as after a switch by an earlier version.
+/// A rehearsed topic is going to return, and a stopped mirror adds no topics, so neither needs an entry.
 pub(super) fn missing_entries(view: &View) -> Vec<Setting> {
     let is_switched = |topic: &&LocalTopic| matches!(topic.stored.state(), TopicState::Stopping | TopicState::Stopped);
     let topics = view.topics.values().filter(|_| view.state() != STOPPED).filter(is_switched);

@@ -1,5 +1,9 @@
 //! The coordinator's periodic work: topics, configs, ACLs and group offsets follow the source, and the failures that
 //! leaders have found are stored.
+//!
+//! The coordinator is the one broker that does this work for a mirror. A group is held if its offsets must wait until
+//! the copy has its application's state, as for Streams (`held_offsets.rs`). A clamp moves the groups' offsets into
+//! given ranges. INVALID_UPDATE_VERSION means that the mirror has changed since the round read its state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -105,6 +109,7 @@ impl Rounds {
     }
 }
 
+/// Runs a round in each `sync.interval.ms` while this broker is the coordinator, and stores the problems.
 pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source: Source) {
     let mut rounds = Rounds::new(source.settings.sync_interval);
     // A round that lost a race with another update may have left the ACLs uncopied, and reports no problem.
@@ -112,6 +117,7 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
     for number in 0..u64::MAX {
         if !mirrors.is_coordinator(&mirrors.image()) {
             *running.sync.lock() = Status::default();
+            // A fork has no connections, so this closes them while the broker waits.
             source = source.fork();
             mirrors.parts.logs.cluster.wait_for(|image| mirrors.is_coordinator(image)).await;
         }
@@ -123,10 +129,12 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
         let is_active = mirrors.view(&running.name).state() == ACTIVE;
         let has_problem = {
             let mut status = running.sync.lock();
+            // If `asked_at` is still set, the round has failed at its first request to the source.
             let about = if status.asked_at.take().is_some() { About::Source } else { About::Other };
             match result {
                 Ok(problems) => status.problems = problems,
                 Err(error) if error.code == ErrorCode::InvalidUpdateVersion => {}
+                // A paused or stopped mirror does not need its source.
                 Err(_) if !is_active => status.problems.clear(),
                 Err(error) => status.problems = vec![Problem::new(about, error)],
             }
@@ -143,20 +151,23 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
 async fn keep_offsets(mirrors: &Mirrors, running: &Running) {
     let view = mirrors.view(&running.name);
     let mut topics = view.topics_in(TopicState::Failed);
+    // The offsets of the other topics are at risk only if the last round has not copied them all.
     let omits_partitions = running.sync.lock().omits_partitions;
     if view.state() != ACTIVE || omits_partitions || !running.sync.lock().problems.is_empty() {
         topics.extend(view.topics_in(TopicState::Mirroring));
     }
+    // These ranges contain every offset, so the clamp moves none.
     let ranges: Vec<_> =
         topics.iter().flat_map(LocalTopic::keys).map(|key| super::switch::range(key, 0, Offset::MAX)).collect();
     if !ranges.is_empty() {
-        // A later round tries again.
+        // After an error, a later round tries again.
         let _ = mirrors.clamp(&view, CLAMP, ranges).await;
     }
 }
 
 /// One more round before a failover, in case the source still responds. Returns its end offsets, as far as it has.
 pub(super) async fn last_round(mirrors: &Mirrors, name: &Str, source: &mut Source) -> BTreeMap<Key, Offset> {
+    // A separate state collects the end offsets, so they survive an error or the timeout of the round.
     let running = Running { name: name.clone(), ..Running::default() };
     tasks::timeout(LAST_CONTACT_TIMEOUT, Box::pin(round(mirrors, &running, source, Scope::Groups))).await;
     running.sync.into_inner().source_ends
@@ -171,6 +182,7 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope:
         .iter()
         .filter_map(|topic| store_progress(topic, &status, mirrors.now_ms()))
         .collect();
+    // The mirror remembers its switched topics, but an earlier version has not stored them.
     let settings = super::switched::missing_entries(&view);
     if !updates.is_empty() || !settings.is_empty() {
         mirrors.update(&mut view, wire::MirrorUpdate { settings, ..of_topics(updates) }).await?;
@@ -181,20 +193,24 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope:
     let topics = topics::list(source, &view).await?;
     running.sync.lock().asked_at = None;
     let ends = source.end_offsets(&same_topics(&view, &topics)).await;
+    // A partition without a response keeps its last known end offset.
     {
         let known = &mut running.sync.lock().source_ends;
         known.retain(|key, _| view.topics.contains_key(&key.0));
         known.extend(ends);
     }
 
-    // The source logs each request that it denies.
+    // The source logs each request that it denies, so after a denial only the full rounds query its users.
     if scope == Scope::All || !passwords::is_unlisted(&view) {
         Box::pin(mirrors.follow_users(source, &mut view)).await?;
     }
     mirrors.watch_tombstones(source, &mut view).await?;
-    // The topics that remain suspended are reported, and must not stop the others.
+    // A failover suspends retention and compaction until the source confirms the configs. The topics that remain
+    // suspended are reported elsewhere, and must not stop the others, so an error is ignored.
     let _ = mirrors.confirm_cleanup(source, &mut view).await;
 
+    // What the mirror selects but does not copy is stored, so that a failover can name it without the source. A round
+    // that adds topics stores them below, with their causes.
     if view.state() != STOPPED {
         mirrors.store_unmatched(&mut view, "topics.include", &source.unmatched).await?;
         if view.state() != ACTIVE || scope == Scope::Groups {
@@ -233,12 +249,14 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope:
     }
 
     // The offsets are read without a limit, because a held group's offsets wait unchanged (`held_offsets.rs`).
-    let mut found = source_groups::read(source, &without_limits, false).await;
+    let is_final = false;
+    let mut found = source_groups::read(source, &without_limits, is_final).await;
     let all_shares = found.shares.clone();
     for group in found.groups.iter_mut().chain(&mut found.shares).filter(|group| !is_held(&view, group)) {
         limit(group, &copied);
     }
     found.groups.retain(|group| !group.commits.is_empty());
+    // After a problem the list of groups may be incomplete, so a correct pattern could seem to match nothing.
     if found.problems.is_empty() {
         let unmatched = source.settings.unmatched_groups(&found.listed);
         mirrors.store_unmatched(&mut view, "groups.include", &unmatched).await?;
@@ -259,11 +277,14 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope:
     }
     let groups = release(&mut running.sync.lock().held_groups, &view, &found.groups, &reached);
     found.shares = release(&mut running.sync.lock().held_shares, &view, &found.shares, &reached);
+    // A share group needs some start offset even while it waits. Otherwise it would start at the end after a failover.
     super::share_groups::add_waiting(&mut found.shares, &all_shares);
 
+    // No topic fails back in a periodic round, so that list is empty.
     found.problems.extend(mirrors.copy_offsets(&mut view, COMMIT, &[], groups).await?.problems);
     found.problems.extend(Box::pin(mirrors.follow_group_state(source, &mut view, &found, scope == Scope::All)).await?);
     if found.problems.is_empty() {
+        // The copied offsets are only as recent as the oldest ones that still wait.
         let mut status = running.sync.lock();
         let oldest = status.held_groups.since().into_iter().chain(status.held_shares.since()).min();
         status.synced = Some((oldest.unwrap_or_else(tasks::now), count));
@@ -272,6 +293,7 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope:
     Ok(problems)
 }
 
+/// Whether the mirror has topics with this group's state, which its offsets must not overtake.
 fn is_held(view: &View, group: &Group) -> bool {
     !state_topics(view, &group.group_id).is_empty()
 }
@@ -297,13 +319,17 @@ fn limit(group: &mut Group, copied: &BTreeMap<Key, Offset>) {
     });
 }
 
+/// The problem with the id of its group, if that is one of `ids`.
 /// Brokers report these problems as text, in which a group's id follows the word "group".
 fn group_problem(text: Str, ids: &BTreeSet<Str>) -> Problem {
     let rest = text.split_once("group ").map_or("", |(_, rest)| rest);
+    // An id can contain colons and spaces, so the longest known one is taken.
     let id = rest.rmatch_indices([':', ' ']).find_map(|(end, _)| ids.get(&rest[..end])).cloned();
+    // Only an operator can grant a missing permission.
     Problem { about: About::Group(id), is_lasting: text.contains(source::GRANT), text }
 }
 
+/// Whether the source still has the topic that was copied, and not a new one with its name.
 fn is_same(local: &LocalTopic, topics: &SourceTopics) -> bool {
     check_identity(topics.get(&local.image.name), local.stored.source_topic_id()).is_ok()
 }
@@ -315,6 +341,7 @@ pub(super) fn same_topics(view: &View, topics: &SourceTopics) -> SourceTopics {
 }
 
 /// Stores a leader's failure or its progress, for later leaders.
+/// Returns at most one update, and `None` if nothing is due.
 fn store_progress(topic: &LocalTopic, status: &Gathered, now_ms: i64) -> Option<TopicUpdate> {
     let leaders: Vec<_> = topic.keys().iter().map(|key| status.leaders.get(key)).collect();
     if let Some(failed) = leaders.iter().flatten().find(|leader| leader.has_failed) {
@@ -323,12 +350,15 @@ fn store_progress(topic: &LocalTopic, status: &Gathered, now_ms: i64) -> Option<
         return Some(update);
     }
 
+    // Once every partition has records or an empty source, offsets that the copy skips count as a loss. `STARTED`
+    // stores the number of such partitions.
     let is_started = |leader: &Replica| leader.high_watermark > 0 || leader.source_end_offset == 0;
     let has_started = leaders.iter().all(|leader| leader.is_some_and(is_started));
     if has_started && topic.stored.number(key::STARTED) < leaders.len() as i64 {
         return Some(topic.update(vec![entry(key::STARTED, leaders.len())]));
     }
 
+    // The topic has missed no tombstone up to the earliest time of its leaders. A missing leader makes that unknown.
     let complete_ms = leaders.iter().map(|leader| leader.map_or(-1, |leader| leader.complete_ms)).min()?;
     tombstones::checkpoint(&topic.stored, complete_ms).map(|entries| topic.update(entries))
 }
@@ -342,9 +372,11 @@ impl Mirrors {
         topics: &SourceTopics,
         is_full: bool,
     ) -> Result<Vec<Problem>> {
-        let mut plan = topics::plan(source, view, topics, true, || self.now_ms()).await?;
+        let all_configs = true;
+        let mut plan = topics::plan(source, view, topics, all_configs, || self.now_ms()).await?;
         self.explain_conflicts(view, &mut plan).await;
         let has_updates = !plan.updates.is_empty();
+        // The warnings are about configs. They are logged only with a change, and so not in every round.
         if plan.updates.iter().any(|update| !update.configs.is_empty()) {
             for warning in plan.notes.iter() {
                 tracing::warn!(mirror = %view.name, "{warning}");
@@ -355,6 +387,7 @@ impl Mirrors {
             for topic in plan.updates {
                 let name = topic.name.clone();
                 match self.update(view, of_topics(vec![topic])).await {
+                    // These errors are not the topic's fault, so they end the round.
                     Err(error)
                         if matches!(error.code, ErrorCode::InvalidUpdateVersion | ErrorCode::BrokerNotAvailable) =>
                     {
@@ -365,6 +398,8 @@ impl Mirrors {
             }
         }
 
+        // A new topic gets its ACLs and its lineage, the history of its earlier clusters, without waiting for a full
+        // round.
         if is_full || has_updates {
             Box::pin(self.inherit_lineage(source, view)).await?;
             match acls::plan(source, view, &self.parts.cluster_id).await {
@@ -376,6 +411,7 @@ impl Mirrors {
         Ok(plan.problems)
     }
 
+    /// Turns the plan's conflicts, the selected topics that already exist here, into problems.
     /// An existing topic may belong to an application here, so only an operator's request adds it.
     async fn explain_conflicts(&self, view: &View, plan: &mut topics::Plan) {
         let names: Vec<Str> = plan.conflicts.drain(..).map(|conflict| conflict.name).collect();

@@ -14,6 +14,7 @@ use super::settings::ALLOWED_LOCATIONS;
 use super::{Result, invalid};
 
 /// Checks the locations of assertions and of Strimzi's login class, whenever a mirror's settings are read.
+/// `allowed` has the files and hosts that the operator has listed.
 pub(super) fn check(client: &ClientConfig, stored: &Configs, allowed: &[String]) -> Result<()> {
     let options = login_options(stored);
     let login = client.login_config();
@@ -26,6 +27,7 @@ pub(super) fn check(client: &ClientConfig, stored: &Configs, allowed: &[String])
     if let Some((key, _)) = named.iter().find(|(_, value)| value.is_some_and(|value| !allowed.contains(value))) {
         return Err(invalid(format!("{key} is not allowed: add its value to {ALLOWED_LOCATIONS} on every broker")));
     }
+    // Only a file that proves the broker's identity restricts the hosts. Strimzi's options start with `oauth.`.
     let uses_file = login.assertion_file.is_some()
         || login.assertion_key_file.is_some()
         || options.keys().any(|name| name.starts_with("oauth.") && is_identity_file(name));
@@ -47,17 +49,20 @@ fn is_identity_file(option: &str) -> bool {
     option.strip_suffix(".location").is_some_and(|name| !name.ends_with("ssl.truststore") && !name.ends_with("ssl.ca"))
 }
 
+/// The options of the login modules in `sasl.jaas.config`.
 fn login_options(stored: &Configs) -> BTreeMap<String, String> {
     let modules = stored.get("sasl.jaas.config").and_then(|text| LoginModule::parse(text.trim()).ok());
     modules.into_iter().flatten().flat_map(|module| module.options).collect()
 }
 
+/// Fails unless every bootstrap server and every proxy is listed in `allowed`.
 fn check_hosts(client: &ClientConfig, options: &BTreeMap<String, String>, allowed: &[String]) -> Result<()> {
     let is_listed = |name: &str| allowed.iter().any(|location| location.eq_ignore_ascii_case(name));
     let addresses = client
         .bootstrap_servers
         .iter()
         .map(|server| server.split_once("://").map_or(server.as_str(), |(_, rest)| rest));
+    // A server may be listed by its host, or with its port.
     let mut servers = addresses.filter(|address| !address.rsplit_once(':').is_some_and(|(host, _)| is_listed(host)));
     let mut proxies = ["http.proxyHost", "https.proxyHost"].into_iter().filter_map(|name| options.get(name));
     match servers

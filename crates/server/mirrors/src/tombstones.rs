@@ -18,6 +18,7 @@ const CHANGED_MS: &str = "tombstones.changed.ms";
 /// The progress of a compacted topic is stored at most this often.
 const MIN_CHECKPOINT_MS: i64 = 10_000;
 
+/// The tombstone retention, given a function that looks up configs; `None` if the topic is not compacted.
 fn parse<'a>(config: impl Fn(&str) -> &'a str) -> Option<i64> {
     config("cleanup.policy").contains("compact").then(|| millis(config("delete.retention.ms")).unwrap_or(i64::MAX))
 }
@@ -32,6 +33,7 @@ pub(super) fn configured_ms(configs: &Configs) -> Option<i64> {
     parse(|name| configs.get(name).map_or("", Str::as_str))
 }
 
+/// The source's tombstone retention as it was last seen. Until it changes, that is the copied config.
 fn last_ms(stored: &MirroredTopic) -> Option<i64> {
     match stored.text(LAST_MS) {
         "" => parse(|name| stored.copied_config(name)),
@@ -55,16 +57,21 @@ pub(super) fn observe(stored: &MirroredTopic, configs: &Configs, now_ms: Timesta
 }
 
 /// The entries that store up to which time the copy is complete, if that is due.
+/// `complete_ms` is the time up to which the copy has missed no tombstone.
 pub(super) fn checkpoint(stored: &MirroredTopic, complete_ms: TimestampMs) -> Option<Vec<Entry>> {
     let progress = entry(key::COMPLETE_MS, complete_ms);
+    // The copy has passed the last change, so the earlier values stop counting. A time that is not set is -1.
     if (0..complete_ms).contains(&stored.number(CHANGED_MS)) {
         return Some(vec![progress, removal(EARLIER_MS), removal(CHANGED_MS)]);
     }
+    // A new leader starts from the stored time, so that must stay well within the retention. A topic that is not
+    // compacted needs no checkpoint.
     let is_due = complete_ms - stored.number(key::COMPLETE_MS) > MIN_CHECKPOINT_MS.max(retention_ms(stored)? / 4);
     is_due.then(|| vec![progress])
 }
 
 impl Mirrors {
+    /// Records the changes of the tombstone retention at the source.
     /// Observes the paused, failed and rewinding topics, whose configs are not copied.
     pub(super) async fn watch_tombstones(&self, source: &mut Source, view: &mut View) -> Result<()> {
         let mut topics = [TopicState::Failed, TopicState::Rewinding].map(|state| view.topics_in(state)).concat();

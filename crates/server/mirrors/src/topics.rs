@@ -40,12 +40,14 @@ impl Plan {
 }
 
 /// The source's topics that the mirror has or selects.
+/// It also notes in `source` whether that has the topic `_vltava_owners`, and which patterns match nothing.
 pub(super) async fn list(source: &mut Source, view: &View) -> Result<SourceTopics> {
     let mut topics = source.metadata(None).await?;
     source.has_owners = topics.contains_key(super::passwords::OWNERS_TOPIC);
-    // A pattern has done its job if the source has deleted the topic since.
+    // A pattern has done its job if the source has deleted the topic since, so the mirror's topics count as matches.
     let names = topics.keys().filter(|name| !name.starts_with("__")).chain(view.topics.keys());
     source.unmatched = source.settings.unmatched_topics(&names.collect::<Vec<_>>(), view.image.topic_names());
+    // A topic that this mirror has switched belongs to this cluster, and is not added again.
     topics.retain(|name, topic| {
         view.topics.contains_key(name)
             || (!topic.is_internal && source.settings.selects_topic(name) && !switched::contains(view, name))
@@ -53,6 +55,7 @@ pub(super) async fn list(source: &mut Source, view: &View) -> Result<SourceTopic
     Ok(topics)
 }
 
+/// Decides the updates that make the mirror's topics follow the source's `topics`.
 /// Without `all_configs`, only the configs of new topics are read.
 pub(super) async fn plan(
     source: &mut Source,
@@ -72,8 +75,10 @@ pub(super) async fn plan(
     plan.notes = configs::take_warnings(source);
 
     for (name, topic) in topics {
+        // The result is `Ok(None)` for a topic whose configs were not read.
         let configs = described.remove(name).transpose();
         if let Some(local) = view.topics.get(name) {
+            // Without its configs, a mirrored topic still follows the source's partitions and leader epochs.
             let configs = configs.inspect_err(|error| plan.add_error(name, error)).unwrap_or_default();
             plan.updates.extend(follow(source, view, local, topic, configs.as_ref(), now_ms()));
             continue;
@@ -83,6 +88,7 @@ pub(super) async fn plan(
         let configs =
             configs.and_then(|configs| configs.ok_or_else(|| unavailable("the source did not return its configs")));
         match (configs, view.image.read_only_topic(name)) {
+            // Another mirror already copies into a topic with this name.
             (_, Some(other)) => {
                 plan.add_problem(name, &format!("mirror {} has it; add it to topics.exclude", other.mirror()))
             }
@@ -100,9 +106,11 @@ fn highest_epoch(topic: &SourceTopic) -> LeaderEpoch {
     topic.partitions.iter().map(|partition| partition.leader_epoch).fold(0, LeaderEpoch::max)
 }
 
+/// The update that adds a source's topic to the mirror, and creates it unless it exists here.
 fn add(source: &Source, view: &View, name: &Str, topic: &SourceTopic, configs: &Configs, now_ms: i64) -> TopicUpdate {
     let local = view.image.topic(name);
     let epochs = local.iter().flat_map(|topic| topic.partitions.values()).map(|partition| partition.leader_epoch);
+    // An existing topic is first rewound: truncated to the records that the source has too.
     let state = if local.is_some() { TopicState::Rewinding } else { TopicState::Mirroring };
     let entries = vec![
         entry(key::MIRROR, &view.name),
@@ -118,18 +126,23 @@ fn add(source: &Source, view: &View, name: &Str, topic: &SourceTopic, configs: &
         -1 => at_source.max(3).min(view.image.brokers().len()) as i16,
         factor => factor,
     };
+
     let mut update = TopicUpdate {
         name: name.detached(),
+        // A zero id shows the controller that the topic does not exist here.
         topic_id: view.image.topic_id(name).unwrap_or_default(),
         partition_count: topic.partitions.len() as i32,
         replication_factor,
         entries,
         ..TopicUpdate::default()
     };
+    // The topic has no earlier copy of its configs, so all are taken.
     configs::merge(&mut update, &source.settings, configs, None);
     update
 }
 
+/// The update for a mirrored topic whose partitions, leader epochs or configs have changed at the source, if any. The
+/// topic fails if the source has created it again.
 fn follow(
     source: &Source,
     view: &View,
@@ -152,11 +165,14 @@ fn follow(
         update.entries.push(entry(key::FIRST_LOCAL_EPOCH, highest_epoch(topic).saturating_add(EPOCH_MARGIN)));
     }
     if let Some(configs) = configs {
+        // A change of the source's `delete.retention.ms` is recorded, because the earlier value still counts for a
+        // while.
         update.entries.extend(tombstones::observe(&local.stored, configs, now_ms));
         let own = view.image.configs_of(&ConfigResource::topic(&local.image.name)).cloned().unwrap_or_default();
         configs::merge(&mut update, &source.settings, configs, Some((&local.stored, &own)));
     }
 
+    // Even an update without entries makes the controller add the missing partitions, and raise their leader epochs.
     let partitions = &local.image.partitions;
     let is_behind = topic.partitions.len() > partitions.len()
         || partitions.values().any(|partition| partition.leader_epoch < first_local);

@@ -42,6 +42,7 @@ pub(super) fn empty_conflict(view: &View, name: &str) -> String {
     describe_empty_conflict(&view.stored, &view.name, name, &configs)
 }
 
+/// The cause and the remedy for a topic that exists here without records.
 /// A copy would make the topic read-only for its service, which only a standby wants.
 fn describe_empty_conflict(settings: &Configs, mirror: &str, name: &str, configs: &Configs) -> String {
     match service_state(settings, name, configs) {
@@ -78,6 +79,7 @@ fn service_state(settings: &Configs, name: &str, configs: &Configs) -> Option<&'
 /// The topics with their causes.
 pub(super) fn topics(view: &View) -> impl Iterator<Item = (&str, &Str)> {
     let stored = view.stored.iter().filter_map(|(key, cause)| Some((key.strip_prefix(TOPIC_PREFIX)?, cause)));
+    // The stored list may name a topic that the mirror has added since.
     stored.filter(|(name, _)| !view.topics.contains_key(*name))
 }
 
@@ -128,6 +130,7 @@ pub(super) fn topic_warnings(view: &View, includes: impl Fn(&str) -> bool) -> Ve
 impl Mirrors {
     /// Stores which of the source's selected topics the mirror lacks. `problems` has the causes, if they are known.
     pub(super) async fn store_uncopied(&self, view: &mut View, all: &SourceTopics, problems: &[Problem]) -> Result<()> {
+        // A topic keeps its stored cause unless this round has found one.
         let mut causes: BTreeMap<&str, &str> = topics(view).map(|(name, cause)| (name, cause.as_str())).collect();
         for problem in problems {
             if let About::Topic(name) = &problem.about {
@@ -144,10 +147,12 @@ impl Mirrors {
         if let more @ 1.. = missing.count() {
             wanted.insert(FURTHER_TOPICS.into(), more.to_string().into());
         }
+        // `FURTHER_TOPICS` is also the start of `TOPIC_PREFIX`, so this replaces both kinds of keys.
         self.replace_state(view, FURTHER_TOPICS, &wanted).await
     }
 
     /// Stores the patterns of one key that match nothing.
+    /// `all` has the unmatched patterns of any key, each with its key.
     pub(super) async fn store_unmatched(&self, view: &mut View, key: &str, all: &[(&str, Str)]) -> Result<()> {
         let patterns: Vec<&str> =
             all.iter().filter(|(of_key, _)| *of_key == key).map(|(_, pattern)| pattern.as_str()).collect();

@@ -12,6 +12,7 @@ use wire::mirror_update::{Entry, Setting, Topic as TopicUpdate};
 
 use super::Key;
 
+/// To switch a topic is to end its copying, and make it writable.
 /// The states of a mirror. A stopped one has switched all its topics, and adds no more.
 pub(super) const ACTIVE: &str = "active";
 pub(super) const PAUSED: &str = "paused";
@@ -33,6 +34,7 @@ pub(super) struct View {
     pub(super) image: Arc<ClusterImage>,
     pub(super) name: Str,
     pub(super) version: i64,
+    /// The mirror's settings and its own state, as keys and values in the metadata log.
     pub(super) stored: Arc<Configs>,
     pub(super) topics: BTreeMap<Str, LocalTopic>,
 }
@@ -72,6 +74,7 @@ impl LocalTopic {
         self.image.partitions.keys().map(|number| (self.image.name.clone(), *number)).collect()
     }
 
+    /// Builds an update of this topic's stored state. Nothing changes until it is sent to the controller.
     pub(super) fn update(&self, entries: Vec<Entry>) -> TopicUpdate {
         TopicUpdate { name: self.image.name.clone(), topic_id: self.image.id, entries, ..TopicUpdate::default() }
     }
@@ -79,11 +82,13 @@ impl LocalTopic {
     /// Stores a list that may be shorter than the stored one.
     pub(super) fn replace_offsets(&self, name: &str, offsets: &[Offset]) -> Vec<Entry> {
         let mut entries = offset_entries(name, offsets);
+        // A list is spread over several keys. Those that the new list does not need are removed.
         let before = encode_offsets(name, &self.stored.offsets(name));
         entries.extend(before.iter().skip(entries.len()).map(|(name, _)| removal(name)));
         entries
     }
 
+    /// The update that stores these entries, and moves the topic to another state.
     /// The state comes last, so that it is never visible without the other entries.
     pub(super) fn enter(&self, state: TopicState, mut entries: Vec<Entry>) -> TopicUpdate {
         entries.push(entry(key::STATE, state.name()));
@@ -117,6 +122,7 @@ pub(super) fn offset_entries(name: &str, offsets: &[Offset]) -> Vec<Entry> {
     encode_offsets(name, offsets).into_iter().map(|(name, value)| entry(&name, value)).collect()
 }
 
+/// A change of a key of the mirror itself. `None` removes the key.
 pub(super) fn setting(name: &str, value: Option<&str>) -> Setting {
     Setting { name: name.into(), value: value.map(Str::from), ..Setting::default() }
 }

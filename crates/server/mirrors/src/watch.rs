@@ -1,5 +1,9 @@
 //! Raises a mirror's conditions. Each leader raises those of its partitions, and the coordinator those of the stored
 //! state and of its last round. They are derived from that state once a second, so none outlives its cause.
+//!
+//! A condition is a named problem that the operator sees, with a cause and a remedy. `because` creates one, and `with`
+//! fills a placeholder of its remedy, such as the command's `verb` and `flags`. A switch ends the copying and makes a
+//! topic writable, and a rehearsal is a trial switch.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,6 +61,7 @@ impl Problem {
     }
 }
 
+/// Whether only an operator can correct the error. An unavailable broker and a conflicting update pass by themselves.
 pub(super) fn is_lasting(error: &Refusal) -> bool {
     !matches!(error.code, ErrorCode::BrokerNotAvailable | ErrorCode::InvalidUpdateVersion) && !error.code.is_retriable()
 }
@@ -85,9 +90,11 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>) {
 impl Mirrors {
     /// Brings this broker's conditions of a mirror up to date.
     pub(super) fn review(&self, running: &Running) {
+        // The lock is held to the end, so that an older review cannot overwrite a newer one.
         let raiser = running.raiser.lock();
         let Some(raiser) = raiser.as_ref() else { return };
         let view = self.view(&running.name);
+        // The witnesses are brokers that reach the source while this one does not.
         let witnesses = running.witnesses.lock().clone();
         let cut_off = (!witnesses.is_empty()).then(|| CutOff {
             node: self.parts.logs.node,
@@ -107,6 +114,8 @@ impl Mirrors {
         }
         self.add_partitions(running, &mut found);
 
+        // `set` clears all other conditions, and announces these after their grace period. One that cannot pass by
+        // itself is announced at once.
         raiser.set(found.conditions.iter().map(|(condition, _)| condition.clone()));
         for (condition, is_lasting) in found.conditions {
             if is_lasting {
@@ -115,9 +124,11 @@ impl Mirrors {
         }
     }
 
+    /// Adds the conditions of the partitions that this broker leads.
     /// The first partition with a problem stands for its topic.
     fn add_partitions(&self, running: &Running, found: &mut Found<'_>) {
         let view = found.view;
+        // The key is the condition's name with its topic. A condition about the whole source has no topic.
         let mut by_topic: BTreeMap<(&str, Option<&Str>), (Condition, bool)> = BTreeMap::new();
         for ((name, number), (id, progress)) in running.progress.lock().iter() {
             let topic = view.topics.get(name).filter(|topic| topic.stored.state() == TopicState::Mirroring);
@@ -133,6 +144,7 @@ impl Mirrors {
                 by_topic.entry((condition.kind.name, topic)).or_insert((condition, is_lasting));
             };
 
+            // The progress is outdated if an operator has resumed the topic since, so its failure does not count.
             if progress.is_outdated(&topic.stored) {
                 continue;
             } else if progress.has_failed {
@@ -151,6 +163,7 @@ impl Mirrors {
             } else if progress.lag_ms(partition.log_end(), self.now_ms()) > MAX_LAG_MS {
                 add(MIRROR_LAG.because(MIRROR_LAG.usual_cause).mirror(&view.name).topic(name), false);
             } else if let Some(error) = &progress.gaps.error {
+                // The comparison of a compacted partition with the source is stuck.
                 let condition = of_topic(&MIRROR_SYNC, view, name, &gaps::cause(name, *number, error));
                 add(altering(condition.key("tombstones"), "compaction.gaps.allowed=true", "skip the check"), false);
             }
@@ -176,6 +189,7 @@ impl Found<'_> {
         stalled(&format!("{cause}: {error}")).with("on_broker", format!(" on broker {node}")).remedy(CUT_OFF)
     }
 
+    /// Adds the condition for a task's problem, with the remedy for what that problem stops.
     fn add_problem(&mut self, problem: &Problem) {
         let view = self.view;
         let sync = MIRROR_SYNC.because(&problem.text).mirror(&view.name);
@@ -198,6 +212,7 @@ impl Found<'_> {
         self.conditions.push((condition, problem.is_lasting));
     }
 
+    /// Adds the conditions that follow from the mirror's state in the metadata log.
     fn add_stored(&mut self) {
         let view = self.view;
         let mut lasting = Vec::new();
@@ -219,6 +234,7 @@ impl Found<'_> {
 
         if let Some(topic) = view.topics.values().find(|topic| rejoin::is_rehearsal(&topic.stored)) {
             let rehearsal = MIRROR_REHEARSAL.because(MIRROR_REHEARSAL.usual_cause).mirror(&view.name);
+            // For a switched topic, `COMPLETE_MS` is the time of the switch.
             lasting.push(since(rehearsal, topic.stored.text(key::COMPLETE_MS)));
         }
         lasting.extend(suspensions(view));
@@ -236,6 +252,7 @@ impl Found<'_> {
         }
         self.conditions.extend(lasting.into_iter().map(|condition| (condition, true)));
 
+        // These topics are selected, but could not be added. That may pass, so their conditions get the grace period.
         for (name, cause) in uncopied::topics(view).filter(|_| view.state() == ACTIVE) {
             let condition = MIRROR_TOPIC_NOT_COPIED.because(cause).mirror(&view.name).topic(name);
             let condition = match cause.starts_with(uncopied::EXISTS_EMPTY) {
@@ -251,7 +268,8 @@ impl Found<'_> {
         let view = self.view;
         let status = running.sync.lock();
         if view.state() == ACTIVE {
-            // A source that drops packets causes an error only after a timeout for each of its addresses.
+            // A source that drops packets causes an error only after a timeout for each of its addresses. So the
+            // condition is announced once the request has waited for its grace period, `patience`.
             if status.asked_at.is_some_and(|at| tasks::now() - at >= MIRROR_STALLED.patience) {
                 self.conditions.push((self.stalled("the source does not respond"), true));
             }
@@ -260,6 +278,7 @@ impl Found<'_> {
             }
         }
 
+        // The first topic stands for all that wait in a switch, or in the truncation with which they join the mirror.
         for (state, reasons) in &status.waiting {
             let topics = view.topics_in(*state);
             let Some((topic, reason)) = topics.first().zip(reasons.first()) else { continue };
@@ -271,6 +290,7 @@ impl Found<'_> {
             self.conditions.push((waiting.with("verb", verb).with("flags", flags), false));
         }
 
+        // A switched topic has a lag if the source has records that it lacks. That is expected in a rehearsal.
         let mut stopped = view.topics_in(TopicState::Stopped);
         stopped.retain(|topic| !rejoin::is_rehearsal(&topic.stored));
         if stopped.is_empty() {
@@ -278,6 +298,7 @@ impl Found<'_> {
         }
         let known = Gathered { source_ends: status.source_ends.clone(), ..Gathered::default() };
         for topic in stopped {
+            // The mirror's state has no effect on the lag, so it is left empty.
             let lag = describe_topic(&topic, "", &known).lag_records;
             if lag > topic.stored.number(DISMISSED_LAG).max(0) {
                 let cause = format!("{lag} were not copied before a failover, or were written to the source later");
@@ -287,6 +308,7 @@ impl Found<'_> {
     }
 }
 
+/// The conditions for topics whose retention and compaction a failover has suspended.
 /// One for a stopped mirror. Otherwise one for each topic, because the command must not switch the other topics.
 fn suspensions(view: &View) -> Vec<Condition> {
     let mut topics = cleanup::suspended(view);
@@ -312,6 +334,7 @@ fn only(topic: &str) -> String {
     format!("--topics {}", literal(topic))
 }
 
+/// Fills the remedy "run `vltava mirrors VERB MIRROR FLAGS` to EFFECT".
 fn with_command(condition: Condition, verb: &str, flags: &str, effect: &str) -> Condition {
     condition.with("verb", verb).with("flags", flags).with("effect", effect)
 }
@@ -320,6 +343,7 @@ fn altering(condition: Condition, setting: &str, effect: &str) -> Condition {
     with_command(condition, "alter", &format!("--config {setting}"), effect)
 }
 
+/// Sets the time at which the condition began, if it is stored.
 /// Earlier versions stored no time.
 fn since(condition: Condition, stored_ms: &str) -> Condition {
     Condition { since_ms: stored_ms.parse().ok(), ..condition }

@@ -33,6 +33,7 @@ thread_local! {
     static SCRATCH: RefCell<BytesMut> = RefCell::new(BytesMut::with_capacity(FIRST_BUFFER));
 }
 
+/// Whether the bytes end exactly at the end of a frame.
 fn are_complete_frames(mut bytes: &[u8]) -> bool {
     while let Some((prefix, rest)) = bytes.split_first_chunk::<PREFIX>() {
         let Some(rest) = rest.get(u32::from_be_bytes(*prefix) as usize..) else { return false };
@@ -100,6 +101,7 @@ pub(crate) struct Frames {
     /// Frames up to this size are not charged to the budget.
     max_uncharged: usize,
     budget: Account,
+    /// The permit for the current frame. A permit is a reserved part of the budget.
     granted: Option<Permit>,
     /// The length of the last large frame. The next one is probably similar, so its buffer is allocated in one step.
     size_hint: usize,
@@ -137,6 +139,7 @@ impl Frames {
 
     /// Switches to the limit and the budget of an authenticated client, or of another node.
     pub(crate) fn admit(&mut self, limit: usize, budget: Account) {
+        // Permits belong to the old budget. The current frame's moves to the new one, if that has space.
         let granted_bytes = self.granted.take().map_or(0, |permit| permit.bytes());
         self.wide_permit = None;
 
@@ -158,12 +161,15 @@ impl Frames {
     /// Lets `read` append to a buffer, within its capacity.
     pub(crate) fn read_with<T>(&mut self, read: impl FnOnce(&mut BytesMut) -> T) -> T {
         let before = self.buffer.len();
+        // The thread-local buffer serves only a connection that has no buffer, and expects neither a large frame nor a
+        // burst.
         let result = if self.allocation_size > 0 || self.size_hint > 0 || self.burst > SMALL_READ {
             read(self.read_buffer())
         } else {
             SCRATCH.with_borrow_mut(|scratch| {
                 scratch.clear();
                 let result = read(scratch);
+                // For a large or incomplete read, the connection takes the whole buffer instead of copying from it.
                 if scratch.len() > SMALL_READ || !are_complete_frames(scratch) {
                     self.buffer = std::mem::replace(scratch, BytesMut::with_capacity(FIRST_BUFFER));
                 } else if !scratch.is_empty() {
@@ -196,6 +202,7 @@ impl Frames {
 
     /// Grows the buffer by exactly what the budget has granted. `BytesMut::reserve` would double it.
     fn reserve(&mut self, more: usize) {
+        // The existing allocation can be reused if the earlier frames in it have been dropped.
         if !self.buffer.try_reclaim(more) {
             let mut larger = BytesMut::with_capacity(self.buffer.len() + more);
             larger.extend_from_slice(&self.buffer);
@@ -212,10 +219,13 @@ impl Frames {
     /// Updates the estimate of how much the client sends at once.
     fn record_read(&mut self, read: usize) {
         let is_full = self.buffer.len() == self.buffer.capacity();
+        // A full buffer hides how much more was waiting, so it counts as the largest burst. The estimate rises at once,
+        // and decays by 1/8 with each read.
         let burst = if is_full { 2 * FIRST_BUFFER } else { read };
         self.burst = burst.max(self.burst - self.burst / 8);
     }
 
+    /// It doubles for a client with large bursts, if the budget has memory for the second half.
     /// The maximum number of bytes for one read.
     fn read_size(&mut self) -> usize {
         if self.burst > FIRST_BUFFER && self.wide_permit.is_none() {
@@ -276,6 +286,7 @@ impl Frames {
 
         self.is_first = false;
         let frame_size = PREFIX + length;
+        // The hint has space for the bytes that follow the next frame. A small frame clears it.
         self.size_hint =
             if length > FIRST_BUFFER { (frame_size + FIRST_BUFFER).min(MAX_PREALLOCATED_FRAME) } else { 0 };
 
@@ -287,6 +298,7 @@ impl Frames {
             self.allocation_size = self.buffer.capacity();
         }
 
+        // A charged frame takes the permit with it, and releases it when its last slice is dropped.
         NextFrame::Frame(match self.granted.take_if(|_| is_charged) {
             Some(memory) => Bytes::from_owner(ChargedFrame { frame, _memory: memory }),
             None => frame,
@@ -316,6 +328,8 @@ impl Frames {
         if frame_size <= capacity {
             None
         } else if frame_size <= FIRST_BUFFER.max(self.size_hint) {
+            // A frame that fits the first buffer or the expected size gets its memory at once. For a larger one, the buffer
+            // doubles only when it is full, so that a declared length alone allocates nothing.
             Some(frame_size)
         } else {
             (arrived == capacity).then(|| frame_size.min(2 * arrived.max(FIRST_BUFFER)))

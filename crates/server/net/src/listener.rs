@@ -98,6 +98,8 @@ pub struct Stops {
 
 /// Connections may use half of the file descriptors, and none of the last 1/8, which logs need. Protected listeners may
 /// use a further 1/16.
+/// A protected listener is only for the cluster's nodes. The level `Scarce` means that 7/8 of the descriptors are in
+/// use, as the number of the new socket shows.
 fn has_descriptor_for(stream: &TcpStream, all: &OpenConnections, is_protected: bool) -> bool {
     let limit = runtime::open_file_limit();
     let reserved = if is_protected { limit / 16 } else { 0 };
@@ -156,6 +158,7 @@ impl Listener {
         }
     }
 
+    /// Checks a new connection against the limits, and starts its task. A rejected one is closed by dropping `stream`.
     async fn admit<S: Service>(
         &self,
         stream: TcpStream,
@@ -165,19 +168,23 @@ impl Listener {
         tasks: &TaskTracker,
     ) {
         if !has_descriptor_for(&stream, &self.limits.connections, service.is_protected(&self.name)) {
+            // Unauthenticated connections are evicted, so that the client's retry can succeed.
             self.limits.connections.free_connection_slots();
             self.limits.connections.rejections().note(&limits::DESCRIPTORS);
+            // `left_out` is the number of lines that the rate limit has suppressed.
             return TOO_MANY_LOG.log(since_start(), |left_out| {
                 let limit = runtime::open_file_limit();
                 warn!(listener = %self.name, %peer, left_out, limit, "too many connections for the open file limit: raise it (ulimit -n)");
             });
         }
 
+        // The slot counts the connection against its limits until it is dropped.
         let (slot, throttle_time) = match service.accept(&self.name, peer.ip()) {
             AcceptDecision::Accept(slot, throttle_time) => (slot, throttle_time),
             AcceptDecision::Throttle(slot, throttle_time) => {
                 debug!(listener = %self.name, %peer, "the connection creation rate of this address exceeds its quota");
                 let stop = stops.stop.clone();
+                // As in Kafka, the connection is closed only after the throttle time, which slows the client's retries.
                 tasks.spawn(async move {
                     let _kept_open = (stream, slot);
                     sleep_unless_stopped(throttle_time, &stop).await;
@@ -190,6 +197,7 @@ impl Listener {
             }
             AcceptDecision::Reject(scope) => return self.log_too_many(peer, scope),
         };
+        // The wait is in the accept loop on purpose: it limits the rate of all new connections of this listener.
         if !throttle_time.is_zero() {
             sleep_unless_stopped(throttle_time, &stops.stop).await;
         }
@@ -207,9 +215,11 @@ impl Listener {
         let info = ConnectionInfo { id, listener: self.name.clone(), peer, local, certificate: None };
         let mut limits = self.limits.clone();
         let service = service.clone();
+        // The connection keeps the TLS configuration of this moment. Its own abort token lets the node close it alone.
         let tls = self.tls.as_ref().map(tls::Shared::now);
         let stops = Stops { stop: stops.stop.clone(), abort: stops.abort.child_token() };
 
+        // The interrupter lets another thread shut the socket down, even while this connection's task is blocked.
         let stream = Interruptible::new(stream);
         let registration = limits.connections.register(id, peer.ip(), stops.abort.clone(), stream.interrupter());
         registration.set_memory(IDLE_BYTES + if tls.is_some() { TLS_BUFFER_BYTES } else { 0 });
@@ -225,6 +235,7 @@ impl Listener {
                 Err(end) => end,
             };
 
+            // An evicted connection has only seen its abort token, so the registration supplies the real reason.
             let end = match registration.eviction_cause() {
                 Some(EvictionCause::Memory) => End::Evicted,
                 Some(EvictionCause::Slots) => End::Displaced,
@@ -255,6 +266,7 @@ impl Listener {
 
 /// Chooses the runtime that serves a connection, and moves the socket to that runtime's I/O driver.
 fn assign_runtime(stream: TcpStream) -> io::Result<(TcpStream, Handle)> {
+    // `None` means that the node has only one runtime.
     let Some(target) = runtime::next_runtime() else { return Ok((stream, Handle::current())) };
 
     let socket = stream.into_std()?;
@@ -300,10 +312,12 @@ async fn establish_transport(
         () = stops.abort.cancelled() => return Err(End::Stopping),
         done = handshake => done,
     };
+    // The outer error is the timeout, and the inner one is that of the handshake.
     match done {
         Err(_) => Err(End::AuthenticationTimeout),
         Ok(Err(error)) => Err(End::Handshake(error)),
         Ok(Ok(mut stream)) => {
+            // The socket's reads are buffered only after the handshake.
             stream.get_mut().0.enable();
             let chain = stream.get_ref().1.peer_certificates();
             let certificate = chain.and_then(|chain| chain.first()).map(|leaf| Bytes::copy_from_slice(leaf));
@@ -315,6 +329,7 @@ async fn establish_transport(
     }
 }
 
+/// Creates the service's session, and serves the connection until it ends.
 async fn serve<S: Service>(
     established: Established,
     info: ConnectionInfo,
@@ -323,6 +338,7 @@ async fn serve<S: Service>(
     stops: Stops,
     registration: &Registration,
 ) -> End {
+    // The watch for a revoked certificate must live as long as the connection.
     let Established { transport, certificate, watch: _watch } = established;
     let session = service.connected(ConnectionInfo { certificate, ..info });
     let bounds = Bounds {
@@ -339,6 +355,7 @@ async fn serve<S: Service>(
 
 /// Records a rejection if the connection was closed because of a limit.
 fn record_rejection(end: &End, registration: &Registration, service: &impl Service) {
+    // The `LOGIN_` limits are those for unauthenticated clients. The size limit has no subject, hence the empty one.
     let rejections = registration.rejections();
     match end {
         End::Stalled if registration.is_authenticated() => rejections.note(&limits::REQUEST_MEMORY),
@@ -354,6 +371,7 @@ fn record_rejection(end: &End, registration: &Registration, service: &impl Servi
     }
 }
 
+/// Logs why a connection ended. An ordinary end is logged only at the debug level.
 fn log_close(id: u64, peer: SocketAddr, end: End) {
     match end {
         End::Frame(error) => INVALID_FRAME_LOG.log(since_start(), |left_out| {

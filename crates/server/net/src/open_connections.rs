@@ -159,6 +159,7 @@ impl OpenConnections {
     /// again.
     fn enforce_limit(&self) {
         let is_due = || self.0.account.is_over_limit() && self.0.evicting.load(Ordering::SeqCst) == 0;
+        // The first check avoids the lock in the usual case. Another thread may start a round before the second one.
         if !is_due() {
             return;
         }
@@ -186,6 +187,7 @@ impl OpenConnections {
     /// they are less than 1/16 of all connections: they are then not the cause, and not worth a full scan.
     pub(crate) fn free_connection_slots(&self) {
         let mut entries = self.0.entries.lock();
+        // Evicted connections that are still closing are about to free their slots.
         if self.0.evicting.load(Ordering::SeqCst) > 0
             || self.0.unauthenticated.load(Ordering::SeqCst) < entries.len() / 16
         {
@@ -207,6 +209,7 @@ impl OpenConnections {
         }
     }
 
+    /// Makes a connection's task close it.
     /// The caller has removed the connection from `entries`, and still holds that lock.
     fn evict(&self, entry: &Entry, cause: EvictionCause) {
         self.0.evicting.fetch_add(1, Ordering::SeqCst);
@@ -227,6 +230,7 @@ struct Candidate {
 fn choose_evictions(mut all: Vec<Candidate>, limit: usize) -> Vec<u64> {
     // At equal size, keep the older authenticated connection, but the newer unauthenticated one, which may be about to
     // authenticate.
+    // The largest come first. `!id` reverses the order of the ids.
     all.sort_unstable_by_key(|connection| {
         Reverse((connection.bytes, if connection.is_authenticated { connection.id } else { !connection.id }))
     });
@@ -237,6 +241,7 @@ fn choose_evictions(mut all: Vec<Candidate>, limit: usize) -> Vec<u64> {
     let target = limit - limit / 8;
     let mut evicting = Vec::new();
 
+    // The first pass evicts only unauthenticated connections, down to their quarter of the limit.
     all.retain(|connection| {
         let should_evict = !connection.is_authenticated && total_bytes > target && unauthenticated_bytes > limit / 4;
         if should_evict {
@@ -255,6 +260,7 @@ fn choose_evictions(mut all: Vec<Candidate>, limit: usize) -> Vec<u64> {
         if total_bytes <= target {
             break;
         }
+        // The cluster's other nodes are spared within their quarter of the limit.
         if connection.is_peer {
             if peer_bytes <= limit / 4 {
                 continue;
@@ -270,6 +276,7 @@ fn choose_evictions(mut all: Vec<Candidate>, limit: usize) -> Vec<u64> {
 impl Registration {
     /// Reports the connection's current memory in bytes.
     pub(crate) fn set_memory(&self, bytes: usize) {
+        // Small changes are not written, because all connections share the account.
         let counted = self.entry.memory.bytes();
         if bytes <= counted && counted - bytes < 2 * STEP {
             return;
@@ -313,6 +320,7 @@ impl Registration {
 }
 
 impl Drop for Registration {
+    /// Releases the connection's memory and files, and starts the next round of evictions if one is due.
     fn drop(&mut self) {
         self.set_unsent_files(Vec::new());
         let shared = &self.all.0;
@@ -321,6 +329,7 @@ impl Drop for Registration {
             .fetch_sub(usize::from(!self.entry.is_authenticated.load(Ordering::Relaxed)), Ordering::SeqCst);
         let mut entries = shared.entries.lock();
         self.entry.memory.set(0);
+        // A missing entry means that the connection was evicted, and was counted as closing.
         if entries.remove(&self.id).is_none() {
             shared.evicting.fetch_sub(1, Ordering::SeqCst);
         }

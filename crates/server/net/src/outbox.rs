@@ -79,6 +79,7 @@ enum Next<'s> {
 
 impl Cursor {
     /// Collects the pieces of the next write.
+    /// File data that is copied goes into `scratch`. The second result says what has stopped the collection.
     fn gather<'s>(
         &mut self,
         segments: &'s VecDeque<ResponsePart>,
@@ -86,6 +87,8 @@ impl Cursor {
         mut scratch: &'s mut [u8],
     ) -> io::Result<(Vec<IoSlice<'s>>, Next<'s>)> {
         let mut pieces = Vec::with_capacity(segments.len().min(MAX_PIECES));
+        // `skip` is the part of the front segment that is already sent, and `end` the position after the current
+        // segment.
         let mut skip = self.sent;
         let mut end = self.total_sent;
         let mut capacity = if is_tls { MAX_TLS_WRITE } else { MAX_SLICE as usize };
@@ -100,11 +103,13 @@ impl Cursor {
                     &bytes[skip..][..length]
                 }
                 ResponsePart::File(slice) => {
+                    // A slice may take several writes, but the read-ahead must see it only once.
                     if self.read_ahead_end < end {
                         self.read_ahead_end = end;
                         self.read_ahead.prefetch_after(slice);
                     }
 
+                    // A slice that was loaded or checked earlier is not checked again.
                     let is_cached = self.cached_end == end;
                     if !is_tls && slice.length > MAX_COPIED_SLICE {
                         if !is_cached && !socket::is_cached(slice) {
@@ -114,6 +119,7 @@ impl Cursor {
                         return Ok((pieces, Next::Sendfile(slice)));
                     }
 
+                    // If the scratch buffer is used up, the slice waits for the next write.
                     let Some(part) = scratch.split_off_mut(..length) else { break };
                     let position = slice.position + skip as u64;
                     if is_cached {
@@ -196,15 +202,18 @@ impl Outbox {
         sent
     }
 
+    /// The loop of `poll_send`. It may leave the socket corked.
     fn poll_send_segments(&mut self, stream: &mut Transport, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while let Some(front) = self.segments.front() {
             if let Some(pending_load) = &mut self.pending_load {
                 let done = ready!(Pin::new(pending_load).poll(context));
                 self.pending_load = None;
                 done.unwrap_or_else(|_| Err(io::Error::other("the read-ahead was cancelled")))?;
+                // The load has brought the slice at the front into the page cache.
                 self.cursor.cached_end = self.cursor.total_sent + (front.length() - self.cursor.sent) as u64;
             }
 
+            // A single segment in memory, the usual case, needs no gathering. Only file slices need the scratch buffer.
             let written = ready!(match front {
                 ResponsePart::Bytes(bytes) if self.segments.len() == 1 => {
                     stream.poll_write(context, &[IoSlice::new(&bytes[self.cursor.sent..])])
@@ -215,6 +224,7 @@ impl Outbox {
                     self.poll_write(stream, &mut scratch[SCRATCH_START..], context)
                 }),
             })?;
+            // Zero bytes are expected only if a load has been started instead of a write.
             if written == 0 && self.pending_load.is_none() {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
@@ -226,6 +236,7 @@ impl Outbox {
     }
 
     /// Writes once, or starts to load the slice at the front.
+    /// In the second case it returns 0.
     fn poll_write(
         &mut self,
         stream: &mut Transport,
@@ -252,12 +263,14 @@ impl Outbox {
                 poll_write_with(plain, context, || socket::try_send_slice(plain, &part, sent))
             }
             (Next::Sendfile(_), Some(plain)) => {
+                // The bytes before the slice are sent with `MSG_MORE`, so that they can share a packet with it.
                 poll_write_with(plain, context, || socket::try_send_more(plain, &pieces))
             }
             _ => stream.poll_write(context, &pieces),
         }
     }
 
+    /// Accounts for written bytes, and drops the segments that are completely sent.
     fn advance(&mut self, written: usize) {
         debug_assert!(written <= self.bytes, "the socket takes only what is queued");
         self.bytes -= written;

@@ -65,6 +65,7 @@ impl Pipeline {
     /// The part of [`Pipeline::completed_bytes`] that is in memory rather than in files.
     #[inline]
     pub(crate) fn completed_memory(&self) -> usize {
+        // This is the usual case, and avoids the scan.
         if self.completed.bytes == 0 {
             return 0;
         }
@@ -106,6 +107,7 @@ impl Pipeline {
     /// allocation.
     pub(crate) fn poll(&mut self, context: &mut Context<'_>) {
         for request in &mut self.requests {
+            // The meter measures what this thread allocates, minus what it frees.
             let meter = Meter::start();
             request.poll(&mut self.completed, context);
 

@@ -32,6 +32,7 @@ pub(crate) fn load(slice: FileSlice) -> Load {
     AbortOnDropHandle::new(tokio::spawn(run_limited(&LOADS, move || socket::read_ahead(&slice))))
 }
 
+/// Runs `read` on a blocking thread, with a permit of `limit` for at most `SLOW_LOAD`.
 async fn run_limited(limit: &Semaphore, read: impl FnOnce() -> io::Result<()> + Send + 'static) -> io::Result<()> {
     let permit = limit.acquire().await;
     let mut reading = tokio::task::spawn_blocking(read);

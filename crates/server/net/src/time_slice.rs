@@ -24,6 +24,7 @@ impl TimeSlice {
 
     /// `Pending` when the time slice is used up. The task runs again after the tasks whose sockets are ready.
     pub(crate) fn poll_continue(&self, context: &mut Context<'_>) -> Poll<()> {
+        // The first poll of `yield_now` is always pending, and schedules this task to be woken.
         if self.received < TIME_SLICE_BYTES { Poll::Ready(()) } else { pin!(tokio::task::yield_now()).poll(context) }
     }
 }

@@ -46,6 +46,7 @@ pub(crate) struct TlsMemory {
 }
 
 impl TlsMemory {
+    /// Updates the estimate after a read that took `encrypted` bytes from the socket, and returned `decrypted` ones.
     fn record_read(&mut self, encrypted: usize, decrypted: usize) {
         let recent = if decrypted > 0 { encrypted.max(decrypted) } else { self.recent.saturating_add(encrypted) };
         self.recent = recent.min(TLS_RECORD_BYTES);
@@ -66,6 +67,7 @@ impl Transport {
             Transport::Plain(_) => IDLE_BYTES,
             Transport::Tls(stream, memory) => {
                 let (socket, session) = stream.get_ref();
+                // rustls wants no further bytes while it holds plaintext that has not been read.
                 let unread = if session.wants_read() { 0 } else { TLS_RECORD_BYTES };
                 let unsent = if session.wants_write() { TLS_BUFFER_BYTES } else { 0 };
                 IDLE_BYTES + TLS_BYTES + memory.certificates + memory.recent + socket.memory() + unread + unsent
@@ -89,6 +91,7 @@ impl Transport {
             Transport::Tls(stream, memory) => {
                 let before = buffer.len();
                 let read = poll_decrypt(stream, context, buffer);
+                // `take_delivered` is the number of encrypted bytes that rustls has taken since the last call.
                 memory.record_read(stream.get_mut().0.take_delivered(), buffer.len() - before);
                 read
             }
@@ -99,6 +102,7 @@ impl Transport {
     pub(crate) fn poll_write_ready(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Transport::Plain(stream) => stream.poll_write_ready(context),
+            // With TLS, new plaintext would only pile up in memory until the earlier records are sent.
             Transport::Tls(..) => self.poll_flush(context),
         }
     }
@@ -141,6 +145,7 @@ impl Transport {
 /// Returns true if received bytes are buffered in user space, which the socket's readiness does not reflect.
 fn has_unread(stream: &Tls) -> bool {
     let (socket, session) = stream.get_ref();
+    // The first term is the buffer of encrypted bytes. rustls wants no further bytes while it holds plaintext.
     socket.memory() > 0 || !session.wants_read()
 }
 

@@ -38,12 +38,14 @@ impl Unsent {
 
     /// Called after a send that leaves `unsent_bytes` in the outbox. Reports the responses that had to wait and are now
     /// sent.
+    /// `report` gets each one's API key and waiting time.
     pub(crate) fn sent(
         &mut self,
         unsent_bytes: usize,
         now: impl FnOnce() -> Instant,
         mut report: impl FnMut(i16, Duration),
     ) {
+        // Everything was sent at the first attempt, so nothing is reported, and the clock is not read.
         if unsent_bytes == 0 && self.responses.front().is_none_or(|response| response.since.is_none()) {
             return self.responses.clear();
         }
@@ -56,6 +58,7 @@ impl Unsent {
             }
         }
 
+        // The responses that are left over for the first time begin to wait. They are at the back.
         for response in self.responses.iter_mut().rev().take_while(|response| response.since.is_none()) {
             response.since = Some(now);
         }

@@ -71,6 +71,8 @@ impl RestOfChain {
         if std::mem::take(&mut self.is_waiting) {
             // They may now wait in a queue, so the connections that this poll wakes later must not wait for them.
             POLL.with_borrow_mut(|poll| poll.iter_mut().for_each(|poll| poll.first = None));
+            // The next connection is in this worker's slot, where no other worker can take it. This moves it to a
+            // queue.
             runtime::share_woken_task();
         }
     }
@@ -84,7 +86,7 @@ impl WakeChain {
         WakeChain { waker: link.clone().into(), link }
     }
 
-    /// Runs one poll of the task.
+    /// Runs one poll of the task, and gives it the waker of the chain.
     #[inline]
     pub(crate) fn poll<T>(&self, poll: impl FnOnce(&mut Context<'_>, RestOfChain) -> T) -> T {
         POLL.set(Some(CurrentPoll { runtime: self.link.runtime, first: None }));
@@ -97,6 +99,7 @@ impl WakeChain {
 }
 
 impl Drop for WakeChain {
+    /// Wakes the waiting connections, because this one will not run again.
     fn drop(&mut self) {
         self.link.wake_waiting(State::Scheduled);
     }
@@ -111,6 +114,7 @@ impl Drop for PollGuard<'_> {
 
         let mut state = self.0.state.lock();
         debug_assert!(matches!(*state, State::Running | State::Scheduled), "a connection was idle during its poll");
+        // A connection that was woken during its poll stays scheduled.
         if matches!(*state, State::Running) {
             *state = State::Idle;
         }
@@ -118,6 +122,7 @@ impl Drop for PollGuard<'_> {
 }
 
 impl Link {
+    /// Changes the state to `next`, and wakes the connections that waited for this one.
     /// Returns true if any connection was waiting.
     fn wake_waiting(&self, next: State) -> bool {
         let before = std::mem::replace(&mut *self.state.lock(), next);
@@ -129,7 +134,9 @@ impl Link {
     }
 
     /// Records a wake-up. Returns true if another connection will forward it to tokio.
+    /// `poll` is the poll of a connection that is in progress on this thread, if there is one.
     fn record_wake_up(self: &Arc<Link>, poll: Option<&mut CurrentPoll>) -> bool {
+        // `first` is `None` if this wake-up cannot join a chain, and `Some(None)` if the poll has not started one yet.
         let first = poll.filter(|poll| poll.runtime == self.runtime).map(|poll| &mut poll.first);
 
         if let Some(Some(first)) = &first {
@@ -142,10 +149,12 @@ impl Link {
 
         let mut state = self.state.lock();
         match (&*state, first) {
+            // The first idle connection that a poll wakes starts the chain, and goes to tokio itself.
             (State::Idle, Some(first @ None)) => {
                 *state = State::First(Waiting::new());
                 *first = Some(self.clone());
             }
+            // It is already due to run, and must keep its waiting connections.
             (State::First(_), _) => {}
             _ => *state = State::Scheduled,
         }

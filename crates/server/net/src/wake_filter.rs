@@ -31,8 +31,10 @@ impl<'f, F: Future> WakeFilter<'f, F> {
 
     /// Returns true if the future has completed. Must not be called again after it returns true.
     pub(crate) fn is_ready(&mut self, context: &Context<'_>) -> bool {
+        // The relay starts as woken, because the future must be polled once to register it.
         let new_relay = || Arc::new(Relay { is_woken: AtomicBool::new(true), task: context.waker().clone() });
         let relay = self.relay.get_or_insert_with(new_relay);
+        // The plain load comes first, because it is cheaper than the swap in the usual case.
         relay.is_woken.load(Ordering::SeqCst)
             && relay.is_woken.swap(false, Ordering::SeqCst)
             && self.future.as_mut().poll(&mut Context::from_waker(&relay.clone().into())).is_ready()

@@ -37,8 +37,9 @@ pub fn may_produce(client_id: &str) -> bool {
 
 /// Why this client may not delete the topic. An operator must be able to replace one that is beyond repair.
 pub fn why_needed(image: &ClusterImage, client_id: &str) -> Option<String> {
-    let user = image.topics().find(|topic| is_enabled(image, &topic.name, "remote.storage.enable"));
-    user.filter(|_| client_id != ADMIN_CLIENT_ID).map(|_| {
+    // The topic is needed as long as any topic has remote storage.
+    let tiered_topic = image.topics().find(|topic| is_enabled(image, &topic.name, "remote.storage.enable"));
+    tiered_topic.filter(|_| client_id != ADMIN_CLIENT_ID).map(|_| {
         format!(
             "{CATALOG_TOPIC} lists the remote segments of tiered and diskless topics; delete those topics first. If it \
              is corrupt and all brokers run Vltava, delete it with client.id={ADMIN_CLIENT_ID} to have it rebuilt"
@@ -46,21 +47,24 @@ pub fn why_needed(image: &ClusterImage, client_id: &str) -> Option<String> {
     })
 }
 
+/// Whether the operator has chosen this key's value.
 /// The node's file can limit the retention on purpose.
 fn is_chosen(key: &str, settings: &Settings) -> bool {
     key == "retention.ms" && settings.remote_log_topic().retention_ms >= 0
 }
 
 /// Rejects harmful new values. Returns those to store so that the cluster's defaults do not apply.
+/// `present` are the topic's configs before the change, and are empty when it is created. `new` are those after it.
 pub fn check_configs(present: &Configs, new: &Configs, settings: &Settings) -> Result<Vec<(Str, Str)>, Refusal> {
     let mut implied = Vec::new();
     for (key, required) in REQUIRED {
-        // A broker creates the topic with the retention in its own file.
+        // A broker creates the topic with the retention in its own file, so any retention is accepted at the creation.
         let is_free = is_chosen(key, settings) || key == "retention.ms" && present.is_empty();
         let name = Str::from(key);
         match new.get(&name) {
             None => implied.push((name, required.into())),
             Some(value) if is_free || value.trim().eq_ignore_ascii_case(required) => {}
+            // A harmful value that is already stored must not block other changes.
             Some(value) if present.get(&name) == Some(value) => {}
             Some(_) => {
                 let message = format!("{CATALOG_TOPIC} needs {key}={required}, because it lists the remote segments");
@@ -72,9 +76,11 @@ pub fn check_configs(present: &Configs, new: &Configs, settings: &Settings) -> R
 }
 
 /// Replaces the values that another release's controller has stored, or left to the cluster's defaults.
+/// `set` has the topic's configs as this broker applies them.
 pub fn override_configs(set: &mut BTreeMap<String, String>, settings: &Settings) {
     for (key, value) in REQUIRED.into_iter().chain(LIFTED) {
-        // The controller decides about elections, and followers must agree with it.
+        // The controller decides about elections, and followers must agree with it, so that key keeps its stored value.
+        // A retention that the operator has chosen stays too.
         if key != "unclean.leader.election.enable" && !(is_chosen(key, settings) && set.contains_key(key)) {
             set.insert(key.to_owned(), value.to_owned());
         }

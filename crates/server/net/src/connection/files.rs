@@ -26,6 +26,7 @@ pub(super) struct UnsentFiles {
 }
 
 impl UnsentFiles {
+    /// Notes the client's progress, and returns true if the responses count as unread.
     fn is_unread(&mut self, total_sent: u64, now: Instant) -> bool {
         if self.last_read.0 != total_sent {
             self.last_read = (total_sent, now);
@@ -35,6 +36,7 @@ impl UnsentFiles {
 }
 
 impl<S: Service> Connection<'_, S> {
+    /// Starts tracking the responses whose files are still open, and withdraws the report once they are sent.
     /// Call it after each send.
     #[inline]
     pub(super) fn track_unsent_files(&mut self) {
@@ -42,6 +44,7 @@ impl<S: Service> Connection<'_, S> {
         if let Some(sent) = self.unsent_files.take_if(|unsent| unsent.end <= total_sent)
             && sent.is_reported
         {
+            // An empty list withdraws the report.
             self.registration.set_unsent_files(Vec::new());
         }
 
@@ -53,6 +56,8 @@ impl<S: Service> Connection<'_, S> {
         }
     }
 
+    /// Reports the open files to the node while the responses are unread, and withdraws the report when the client
+    /// reads.
     /// Call it when the connection's timer expires.
     pub(super) fn report_unsent_files(&mut self, now: Instant) {
         let Some(unsent) = &mut self.unsent_files else { return };

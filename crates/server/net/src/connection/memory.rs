@@ -1,4 +1,7 @@
 //! The memory accounting of a connection, and the limits that decide whether it may start another request.
+//!
+//! A budget is a memory limit that all connections of the node share, and a permit is a reserved part of one.
+//! Connections from other nodes of the cluster, the peers, have separate budgets.
 
 use runtime::heap::Meter;
 use tokio::time::Instant;
@@ -27,6 +30,7 @@ impl<S: Service> Connection<'_, S> {
         }
 
         let unsent_bytes = self.outbox.bytes() + self.in_flight.completed_bytes();
+        // An unauthenticated client, and every client while the response budget is full, gets one request at a time.
         if self.is_authenticated() && !self.bounds.response_budget.is_full() {
             self.in_flight.len() < self.bounds.in_flight_requests && unsent_bytes < self.bounds.outbox_bytes
         } else {
@@ -46,6 +50,7 @@ impl<S: Service> Connection<'_, S> {
                 return;
             }
             self.timeouts.authentication_deadline = None;
+            // The node stops counting the connection as unauthenticated, and its frames get the normal size limit.
             self.registration.admit();
             self.frames.admit(self.bounds.frame_bytes, self.bounds.request_budget.clone());
         }
@@ -57,6 +62,7 @@ impl<S: Service> Connection<'_, S> {
             self.registration.mark_as_peer();
             self.frames.admit(self.bounds.frame_bytes, budgets.requests.clone());
             self.bounds.response_budget = budgets.responses.clone();
+            // The permit belongs to the clients' budget. The next report takes one from the peer budget.
             self.release_response_memory();
         }
     }
@@ -64,6 +70,7 @@ impl<S: Service> Connection<'_, S> {
     /// Runs `receive`, and charges its allocations to the new requests that are still in flight. These are the decoded
     /// requests, and the buffers that they keep alive.
     pub(super) fn charging_new_requests<T>(&mut self, receive: impl FnOnce(&mut Self) -> T) -> T {
+        // The meter measures what this thread allocates, minus what it frees.
         let meter = Meter::start();
         let buffers_before = self.buffer_memory();
         let first_new = self.in_flight.len();
@@ -72,6 +79,7 @@ impl<S: Service> Connection<'_, S> {
 
         // The connection's own buffers are reported separately.
         let allocated = meter.net_allocated() - (self.buffer_memory() - buffers_before);
+        // A negative result means that more was freed than allocated, and charges nothing.
         self.in_flight.charge(first_new, usize::try_from(allocated).unwrap_or(0));
         received
     }
@@ -84,6 +92,8 @@ impl<S: Service> Connection<'_, S> {
     pub(super) fn report_memory(&mut self) {
         let responses = self.outbox.memory() + self.in_flight.completed_memory();
         if responses > FREE_RESPONSE_BYTES {
+            // The responses already exist, so a permit that cannot grow only stops further requests. A client that then
+            // reads nothing can time out.
             self.lacks_response_memory = !self.bounds.response_budget.try_resize(&mut self.response_permit, responses);
             self.timeouts.track_unread_responses(self.outbox.total_sent(), Instant::now());
         } else {

@@ -62,8 +62,10 @@ pub(crate) struct Connection<'h, S: Service> {
     frames: Frames,
     in_flight: Pipeline,
     outbox: Outbox,
+    /// Measures how long responses wait for the socket.
     unsent: Unsent,
     unsent_files: Option<UnsentFiles>,
+    /// The other connections that wait to run on this worker after the current poll (`wake_chain.rs`).
     rest_of_chain: RestOfChain,
 
     /// This connection's entry in the node's memory accounting.
@@ -85,6 +87,8 @@ pub(crate) struct Connection<'h, S: Service> {
 }
 
 impl<'h, S: Service> Connection<'h, S> {
+    /// Creates a connection. It has lower limits and a deadline until the client authenticates, unless the listener
+    /// needs no authentication.
     pub(crate) fn new(
         service: Arc<S>,
         session: Arc<S::Session>,
@@ -94,6 +98,7 @@ impl<'h, S: Service> Connection<'h, S> {
     ) -> Connection<'h, S> {
         let is_authenticated = service.is_authenticated(&session);
         let frames = if is_authenticated {
+            // The node stops counting the connection as unauthenticated.
             registration.admit();
             Frames::new(bounds.frame_bytes, bounds.request_budget.clone())
         } else {
@@ -132,6 +137,7 @@ impl<'h, S: Service> Connection<'h, S> {
     pub(crate) async fn serve(mut self, stop: CancellationToken, abort: CancellationToken) -> End {
         let stopping = pin!(stop.cancelled());
         let aborting = pin!(abort.cancelled());
+        // Each poll of a token takes a lock, so the filters poll one only after it has woken this task.
         let mut stopping = WakeFilter::new(stopping);
         let mut aborting = WakeFilter::new(aborting);
 
@@ -150,11 +156,14 @@ impl<'h, S: Service> Connection<'h, S> {
             }
         };
 
+        // The chain wraps this task's waker, so that the few connections that one request wakes run in a row on one
+        // worker. The first `poll_fn` only obtains that waker.
         let chain = poll_fn(|context| Poll::Ready(WakeChain::new(context.waker().clone()))).await;
         let end = poll_fn(|_| chain.poll(&mut poll)).await;
         // Other connections must not wait for this one while it closes.
         drop(chain);
 
+        // With TLS, closing sends `close_notify`, which a broken socket cannot carry.
         if !matches!(end, End::Io(_)) {
             tokio::select! {
                 biased;
@@ -163,6 +172,7 @@ impl<'h, S: Service> Connection<'h, S> {
                 () = abort.cancelled() => {}
             }
         } else if self.ending.is_none() {
+            // If the connection was already ending, the service has been told, or the node has ended it itself.
             self.service.closed(&self.session);
         }
 
@@ -178,9 +188,11 @@ impl<'h, S: Service> Connection<'h, S> {
         self.in_flight.poll(context);
         self.poll_throttle(context);
 
+        // The time slice makes the task yield after it has received a certain amount, so other connections can run.
         let mut time_slice = TimeSlice::default();
         loop {
             let sent = self.send_responses(context)?;
+            // An ending connection closes once all its responses are sent.
             if sent.is_ready()
                 && self.in_flight.is_empty()
                 && let Some(end) = self.ending.take()

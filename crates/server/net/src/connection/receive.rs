@@ -28,6 +28,7 @@ impl<S: Service> Connection<'_, S> {
             context.waker().wake_by_ref();
             return false;
         }
+        // The task yields if it has received a lot since it was woken.
         time_slice.poll_continue(context).is_ready()
     }
 
@@ -45,11 +46,14 @@ impl<S: Service> Connection<'_, S> {
             // No response can reach the client any more.
             Poll::Ready(Err(end @ End::Io(_))) => Err(end),
             Poll::Ready(Err(end)) => {
+                // The client has closed its side or sent an invalid frame. It still gets the responses to its earlier
+                // requests.
                 self.linger(end, context)?;
                 Ok(Poll::Ready(()))
             }
             Poll::Pending => {
                 // Even without a new request, TLS may have its own messages to send, and a buffer may have grown.
+                // The result is unused, because a full socket wakes this task when it has space again.
                 if self.stream.plain().is_none() || self.frames.is_partial() {
                     let _ = self.send_responses(context)?;
                     self.report_memory();
@@ -59,6 +63,8 @@ impl<S: Service> Connection<'_, S> {
         }
     }
 
+    /// Starts the buffered requests or, if there are none, reads once and starts those that have arrived.
+    /// `Ready(Ok(()))` means that the caller should call again.
     fn poll_receive(&mut self, time_slice: &mut TimeSlice, context: &mut Context<'_>) -> Poll<Result<(), End>> {
         if let Some(memory_request) = &mut self.memory_request {
             let permit = ready!(memory_request.as_mut().poll(context));
@@ -70,7 +76,8 @@ impl<S: Service> Connection<'_, S> {
         if self.frames.is_partial() && self.start_requests(context)? > 0 {
             self.frames.release_if_empty();
             // The next frame's timeout starts now: so far it has waited for the broker, not for the client.
-            self.timeouts.track_frame(self.frames.is_partial(), true, Instant::now());
+            let is_new_frame = true;
+            self.timeouts.track_frame(self.frames.is_partial(), is_new_frame, Instant::now());
             return Poll::Ready(Ok(()));
         }
         if self.memory_request.is_some() {
@@ -109,15 +116,18 @@ impl<S: Service> Connection<'_, S> {
     /// Starts the requests whose frames are complete, within the connection's limits, and returns their number.
     fn start_requests(&mut self, context: &mut Context<'_>) -> Result<usize, End> {
         let first_new = self.in_flight.len();
+        // The meter measures what this thread allocates, minus what it frees.
         let meter = Meter::start();
         let mut started = 0;
         let mut invalid_frame = None;
 
         while self.can_start_request() && meter.net_allocated() < MAX_UNREPORTED_BYTES {
+            // The previous request may have authenticated the client, which changes the limits of this frame.
             self.update_limits();
             match self.frames.next_frame() {
                 Ok(NextFrame::Frame(frame)) => {
-                    // The request may block on the disk.
+                    // The request may block on the disk, so the connections that wait to run after this one on its
+                    // worker are released to another.
                     self.rest_of_chain.release();
                     started += 1;
                     self.start_request(frame, context);

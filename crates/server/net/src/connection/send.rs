@@ -26,6 +26,7 @@ impl<S: Service> Connection<'_, S> {
             return Ok(self.stream.poll_flush(context)?);
         }
 
+        // Other connections may wait to run after this one on its worker. A long send releases them to another worker.
         if queued_bytes > MAX_CHAINED_BYTES {
             self.rest_of_chain.release();
         }
@@ -34,8 +35,10 @@ impl<S: Service> Connection<'_, S> {
         let unsent_bytes = self.outbox.bytes();
         if unsent_bytes < queued_bytes {
             self.service.sent(queued_bytes - unsent_bytes);
+            // The socket has accepted bytes, so the client does not count as idle.
             self.record_response_read();
         }
+        // This reports the responses that had to wait for the socket, for the metric of the send time.
         self.unsent.sent(unsent_bytes, Instant::now, |api_key, delay| self.service.sent_late(api_key, delay));
         self.track_unsent_files();
         Ok(sent?)

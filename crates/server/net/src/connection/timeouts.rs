@@ -2,6 +2,8 @@
 //!
 //! All these timeouts share one timer. Requests only record the time, and the deadlines are computed when the timer
 //! expires, so a busy connection does not touch the timer.
+//!
+//! A connection lingers when it reads no more requests, but still has responses to send.
 
 use std::pin::{Pin, pin};
 use std::task::Context;
@@ -43,6 +45,7 @@ pub(super) struct Timeouts {
 }
 
 impl Timeouts {
+    /// `idle` and `authentication` are the timeouts that apply, if any.
     pub(super) fn new(now: Instant, idle: Option<Duration>, authentication: Option<Duration>) -> Timeouts {
         let first_check = idle.into_iter().chain(authentication).min().unwrap_or(STALL_CHECK_INTERVAL);
         Timeouts {
@@ -129,6 +132,7 @@ impl<S: Service> Connection<'_, S> {
     /// Fails if a timeout has expired.
     #[inline]
     pub(super) fn check_timeouts(&mut self, context: &mut Context<'_>) -> Result<(), End> {
+        // The check sets the timer again, and the next iteration polls it so that it wakes this task.
         while self.timeouts.has_expired(context) {
             self.check_deadlines()?;
         }
@@ -142,6 +146,7 @@ impl<S: Service> Connection<'_, S> {
         if self.frame_waits_for_broker() {
             self.timeouts.restart_frame(now);
         }
+        // The client may have read responses since the last check.
         self.timeouts.record_sent(self.outbox.total_sent(), now);
         self.report_unsent_files(now);
         // The client may have authenticated with its last request.
@@ -156,6 +161,7 @@ impl<S: Service> Connection<'_, S> {
     }
 
     /// Stops reading. The client still gets the responses to the requests in flight.
+    /// The connection then ends with the reason `end`.
     pub(super) fn linger(&mut self, end: End, context: &mut Context<'_>) -> Result<(), End> {
         if matches!(end, End::Peer) {
             self.service.closed(&self.session);
@@ -190,6 +196,8 @@ impl<S: Service> Connection<'_, S> {
         self.memory_request.is_some() || (!self.can_start_request() && !is_client_at_fault)
     }
 
+    /// The reason to close the connection, if a timeout has expired. A stall counts only while the memory budget is
+    /// contended: more than half of it is in use, or another connection waits for it.
     fn expired_timeout(&self, now: Instant) -> Option<End> {
         let is_stalled = |since: Option<Instant>| since.is_some_and(|since| now - since > STALL_TIMEOUT);
         let inactive = now - self.timeouts.last_active;
@@ -209,6 +217,7 @@ impl<S: Service> Connection<'_, S> {
         }
     }
 
+    /// The time of the next check: the earliest at which a timeout can expire, or open files must be reported.
     fn next_check(&self, now: Instant) -> Instant {
         let may_stall = self.timeouts.incomplete_since.is_some() || self.timeouts.last_read.is_some();
         let next = if may_stall || self.is_half_closed() {
@@ -219,6 +228,7 @@ impl<S: Service> Connection<'_, S> {
             now + MAX_CHECK_INTERVAL
         };
 
+        // `unsent_files` is set while unread responses keep files open (`files.rs`).
         let next_report = self.unsent_files.as_ref().map(|_| now + READ_TIME);
         self.timeouts.authentication_deadline.into_iter().chain(next_report).fold(next, Instant::min)
     }

@@ -11,6 +11,7 @@ use super::{EvictionCause, OpenConnections, Registration};
 impl OpenConnections {
     /// The size of the deleted files of this log directory that unread responses keep open. It may wait for the disk.
     pub fn deleted_bytes(&self, directory: &Path) -> u64 {
+        // The map is keyed by the inode number, so a file that several responses keep open counts once.
         let files = self.deleted_files(directory).into_iter().map(|(_, file)| file);
         files.collect::<BTreeMap<_, _>>().values().sum()
     }
@@ -18,6 +19,7 @@ impl OpenConnections {
     /// Closes the connections that keep such files open, and returns their number. It may wait for the disk.
     pub fn close_readers_of_deleted_files(&self, directory: &Path) -> usize {
         let mut closed = 0;
+        // A connection appears once for each of its files. Its cancelled token keeps it from being counted again.
         for (id, _) in self.deleted_files(directory) {
             let entry = self.0.entries.lock().get(&id).cloned();
             if let Some(entry) = entry.filter(|entry| !entry.abort.is_cancelled()) {
@@ -29,7 +31,8 @@ impl OpenConnections {
         closed
     }
 
-    /// The id of the connection, with the inode number and the length of the file.
+    /// The deleted files of this log directory that unread responses keep open. Each element has the id of the
+    /// connection, with the inode number and the length of the file.
     fn deleted_files(&self, directory: &Path) -> Vec<(u64, (u64, u64))> {
         // The system calls run without the lock, which the workers take.
         let unsent = self.0.unsent_files.lock().clone();
@@ -46,7 +49,7 @@ impl Registration {
     pub(crate) fn set_unsent_files(&self, files: Vec<File>) {
         let mut all = self.all.0.unsent_files.lock();
         let former = if files.is_empty() { all.remove(&self.id) } else { all.insert(self.id, Arc::from(files)) };
-        // Closing a deleted file can take long.
+        // Closing a deleted file can take long, so the lock is released first.
         drop(all);
         drop(former);
     }

@@ -1,4 +1,6 @@
 //! The cache of chunks and indexes, in memory. All readers share one download, which outlives the fetch that began it.
+//!
+//! A chunk is the part of a remote segment that is downloaded at once. A layout has a segment's indexes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -47,7 +49,9 @@ pub(super) enum Value {
     Chunk(Bytes),
 }
 
+/// The segment's id, with the number of a chunk or `None` for the layout.
 type Key = (Uuid, Option<u32>);
+/// The result of a download. It is empty while that runs.
 type Slot = Arc<OnceLock<Result<Value, RemoteError>>>;
 
 impl Wanted {
@@ -58,9 +62,10 @@ impl Wanted {
         }
     }
 
+    /// The size that is reserved until the download shows the real one.
     fn expected_bytes(&self) -> usize {
         match self {
-            // Kafka's indexes take 20 bytes for each 4 KiB.
+            // Kafka's indexes take 20 bytes for each 4 KiB, which is about 1/200 of the segment.
             Wanted::Layout(_, segment) => segment.size as usize / 200,
             Wanted::Chunk(layout, chunk) => layout.chunks.positions(*chunk).len(),
         }
@@ -105,25 +110,32 @@ impl Cache {
 
     /// Drops a segment in which a reader has found corruption, so that it is downloaded again.
     pub(super) fn forget(&self, segment: Uuid) {
+        // Running and failed downloads stay, because readers wait for the former, and the latter delay a retry.
         self.entries.lock().retain(|key, entry| key.0 != segment || !matches!(entry.slot.get(), Some(Ok(_))));
     }
 
+    /// Looks up an entry, and marks it as used. `None` means that a download is needed.
     fn find(entries: &mut BTreeMap<Key, Entry>, key: Key, is_read_ahead: bool) -> Option<Slot> {
         let entry = entries.get_mut(&key)?;
         let now = tasks::now();
         match entry.slot.get() {
+            // A failure keeps its time, so that it expires even while readers keep requesting it.
             Some(Err(_)) if now >= entry.used + FAILURE_LIFETIME => return entries.remove(&key).and(None),
             Some(Err(_)) => {}
+            // An entry stops counting as read-ahead once a reader has used it.
             _ => (entry.used, entry.is_read_ahead) = (now, entry.is_read_ahead && is_read_ahead),
         }
         Some(entry.slot.clone())
     }
 
     /// Evicts the least recently used entries until these bytes fit. Read-ahead may fill 3/5 of the cache.
+    /// Returns false, and evicts nothing, if they cannot fit.
     fn make_space(&self, entries: &mut BTreeMap<Key, Entry>, bytes: usize, is_read_ahead: bool) -> bool {
         let now = tasks::now();
+        // A running download is never evicted, and read-ahead does not evict other read-ahead that is still unused.
         let is_kept = |entry: &Entry| entry.slot.get().is_none() || is_read_ahead && entry.awaits_reader(now);
         let kept: usize = entries.values().filter(|entry| is_kept(entry)).map(|entry| entry.bytes).sum();
+        // A reader's value that is larger than the whole cache is admitted when nothing else must be kept.
         if kept + bytes > if is_read_ahead { self.capacity / 5 * 3 } else { self.capacity.max(bytes) } {
             return false;
         }
@@ -131,6 +143,7 @@ impl Cache {
         if total > self.capacity {
             let mut oldest: Vec<_> =
                 entries.iter().filter(|(_, entry)| !is_kept(entry)).map(|(key, entry)| (entry.used, *key)).collect();
+            // The oldest entry is last, so that `pop` returns it.
             oldest.sort_unstable_by(|one, other| other.cmp(one));
             while let Some((_, key)) = oldest.pop().filter(|_| total > self.capacity) {
                 total -= entries.remove(&key).map_or(0, |entry| entry.bytes);
@@ -143,11 +156,14 @@ impl Cache {
 impl Remote {
     /// Returns a value, or [`RemoteError::NotCached`] if it needs a download and the caller cannot wait.
     pub(super) async fn load(self: &Arc<Self>, wanted: Wanted, waits: bool) -> Result<Value, RemoteError> {
-        let mut slot = Cache::find(&mut self.cache.entries.lock(), wanted.key(), false);
+        let is_read_ahead = false;
+        let mut slot = Cache::find(&mut self.cache.entries.lock(), wanted.key(), is_read_ahead);
         loop {
+            // The notification is requested before the check, so that none is missed. If the cache has no space, the
+            // end of any download is a reason to try again.
             let downloaded = self.cache.downloaded.notified();
             if waits && slot.is_none() {
-                slot = self.request(&wanted, false);
+                slot = self.request(&wanted, is_read_ahead);
             }
             match slot.as_ref().and_then(|slot| slot.get()) {
                 Some(result) => return result.clone(),
@@ -177,6 +193,7 @@ impl Remote {
         let remote = self.clone();
         let wanted = wanted.clone();
         self.tasks.spawn(async move {
+            // `download` repeats an attempt whose content is corrupt.
             let result = download(|| remote.download_once(&wanted)).await;
             if let Some(entry) = remote.cache.entries.lock().get_mut(&key) {
                 let bytes = match &result {
@@ -193,12 +210,15 @@ impl Remote {
         Some(slot)
     }
 
+    /// Downloads and decodes a layout or a chunk. The decoding runs on a blocking thread.
     async fn download_once(&self, wanted: &Wanted) -> Result<Value, RemoteError> {
         match wanted {
             Wanted::Layout(partition, segment) => {
                 let path = self.path(partition, segment)?;
                 let (manifest, sections) = self.read_indexes(&path, segment).await?;
                 let start = segment.start;
+                // The third section is the producer snapshot at the segment's end, which shows the open transactions.
+                // If it is corrupt, the stable end is 0, so no transaction counts as ended.
                 let end = StartState { offset: segment.end, epochs: Vec::new(), producers: sections[2].to_vec() };
                 let decode = move || Ok((RemoteIndex::decode(start, &sections), end.last_stable_offset().unwrap_or(0)));
                 let (index, stable_end) = self.blocking(decode).await?;

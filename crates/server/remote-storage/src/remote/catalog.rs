@@ -1,5 +1,9 @@
 //! This broker's copy of the catalog, and its writes to `__remote_log_metadata`. A broker acts only on records that it
 //! has read back.
+//!
+//! The catalog lists the segments in the object store. Each partition of a tiered topic has its records in one
+//! partition of `__remote_log_metadata`. Here, a `key` names the former, and a `number` the latter, whose state is a
+//! shard.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,6 +24,7 @@ const MAX_SEGMENTS_IN_BATCH: usize = 256;
 
 /// A snapshot is written after this many records, and four more for each segment in it.
 fn min_snapshot_records() -> Offset {
+    // A simulation uses a low number, so that short runs reach it.
     if tasks::is_simulated() { 8 } else { 4_096 }
 }
 
@@ -49,6 +54,7 @@ struct Shard {
 }
 
 impl Topic {
+    /// The shard with a partition's records, chosen as Apache Kafka chooses it.
     fn number_of(&self, key: PartitionKey) -> usize {
         vltava_client::partition_for_key(&PartitionId::routing_key(key), self.shards.len().max(1)) as usize
     }
@@ -56,6 +62,7 @@ impl Topic {
 
 impl SharedCatalog {
     /// Looks at a partition's segments. `None` if it has none.
+    /// It fails with `Loading` until the partition's shard has been read to its end.
     pub fn with<T>(
         &self,
         key: PartitionKey,
@@ -72,6 +79,7 @@ impl SharedCatalog {
         self.with(key, |catalog| catalog.finished().collect()).ok().map(Option::unwrap_or_default)
     }
 
+    /// A segment's state in the catalog; `None` if the catalog does not list it.
     pub fn state(&self, key: PartitionKey, segment: &RemoteSegment) -> Result<Option<State>, RemoteError> {
         Ok(self.with(key, |catalog| catalog.state(segment.id))?.flatten())
     }
@@ -91,11 +99,13 @@ impl SharedCatalog {
     }
 
     /// Starts again from the snapshots if the topic is another one. The first fetch checks that they fit its log.
+    /// `id` and `partitions` describe the current `__remote_log_metadata`. `read_snapshot` returns a shard's snapshot.
     pub(super) fn follow(&self, id: Uuid, partitions: usize, read_snapshot: impl Fn(i32) -> Option<Vec<u8>>) {
         let is_known = |topic: &Topic| (topic.id, topic.shards.len()) == (id, partitions);
         if is_known(&self.topic.lock()) {
             return;
         }
+        // A shard without a valid snapshot starts empty. A restored one counts as changed in the next version.
         let restore = |number: i32| {
             let (catalog, next_offset, epoch) =
                 Catalog::from_snapshot(&read_snapshot(number)?.into(), id, self.version.get() + 1)?;
@@ -123,6 +133,7 @@ impl SharedCatalog {
     pub(super) fn take_snapshot(&self, number: i32) -> Option<Vec<u8>> {
         let Topic { id, shards, .. } = &mut *self.topic.lock();
         let shard = shards.get_mut(number as usize).filter(|shard| shard.is_loaded)?;
+        // The conversion fails while fewer than the minimum number of records have been read since the last snapshot.
         let surplus = usize::try_from(shard.next_offset - shard.snapshot_offset - min_snapshot_records()).ok()?;
         if surplus < 4 * shard.catalog.partitions().map(|catalog| catalog.all().len()).sum::<usize>() {
             return None;
@@ -159,13 +170,15 @@ impl SharedCatalog {
         let mut topic = self.topic.lock();
         let mut changed = BTreeSet::new();
         let version = self.version.get() + 1;
+        // An empty fetch changes nothing, unless it can complete the loading of the shard.
         let Some(shard) = topic.shards.get_mut(number as usize).filter(|shard| !shard.is_loaded || !batches.is_empty())
         else {
             return Ok(changed);
         };
 
-        // The tasks that this wakes wait for the lock.
+        // The version can rise before the change, because the tasks that this wakes wait for the lock.
         self.version.set(version);
+        // A fetch can end in an incomplete batch, which the next one returns in full.
         for batch in Batches::new(batches).take_while(|batch| !matches!(batch, Err(BatchError::Incomplete { .. }))) {
             let batch = batch?;
             batch.check_crc()?;
@@ -194,6 +207,7 @@ impl SharedCatalog {
         Ok((topic.id, topic.number_of(key) as i32))
     }
 
+    /// Waits until `holds` is true, and checks it after each change of the catalog. Fails after a timeout.
     pub(super) async fn wait_for(&self, holds: impl Fn() -> bool) -> Result<(), RemoteError> {
         let reached = tasks::timeout(READ_BACK_TIMEOUT, self.version.wait_for(|_| holds())).await;
         reached.map(drop).ok_or(RemoteError::Catalog(ErrorCode::RequestTimedOut))
@@ -226,6 +240,7 @@ impl Remote {
             ("unclean.leader.election.enable", "false"),
         ];
         let created = self.client.create_topic(CATALOG_TOPIC, topic.partitions, topic.replication_factor, &configs);
+        // The future is boxed to keep this function's own small.
         Box::pin(created).await.map_err(RemoteError::Catalog)
     }
 
@@ -240,15 +255,19 @@ impl Remote {
             return Ok(());
         }
         let (topic_id, number) = self.catalog.loaded(partition.key()).await?;
+        // The author is this broker, with the leader epoch and the time that each record names.
         let author = self.author(leader_epoch);
-        let mut batch = BatchBuilder::new(0);
+        let base_offset = 0;
+        let mut batch = BatchBuilder::new(base_offset);
         for (segment, event) in events {
             let value = internal_records::remote_log::encode(&author.record(partition, segment, *event));
             let value = value.map_err(|_| RemoteError::Catalog(ErrorCode::InvalidRecord))?;
+            // The records have neither a key nor headers.
             batch.append_record(author.now_ms, None, Some(&value[..]), std::iter::empty());
         }
         let batch = batch.build().map_err(|error| RemoteError::Catalog(error.code()))?;
         let offset = Box::pin(self.client.produce(topic_id, number, batch)).await.map_err(RemoteError::Catalog)?;
+        // A batch is applied as a whole, so the next offset to read passes its first offset only with all its records.
         self.catalog.wait_for(|| self.catalog.position(number).0 > offset).await
     }
 
@@ -266,6 +285,7 @@ impl Remote {
         for segments in segments.chunks(MAX_SEGMENTS_IN_BATCH) {
             let mut events = Vec::new();
             for segment in segments {
+                // Only the missing events are written, so an interrupted registration can be repeated.
                 let state = self.catalog.state(partition.key(), segment)?;
                 if state.is_none() {
                     events.push((segment.clone(), Event::CopyStarted));

@@ -20,6 +20,7 @@ pub(super) struct ClaimFile {
 }
 
 impl ClaimFile {
+    /// Reads the claim: the record of which object store the cluster uses. A missing or invalid file gives none.
     pub(super) fn load(disk: &Disk, settings: &Settings) -> ClaimFile {
         let path = Path::new(settings.metadata_log_dir()).join(FILE);
         let content = disk.read(&path).inspect_err(|error| {

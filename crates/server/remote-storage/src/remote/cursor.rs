@@ -1,4 +1,7 @@
 //! `Cursor`: reads the batches in a range of offsets from remote segments, and checks them.
+//!
+//! A `Chain` is the remote part of a log, as a sorted list of pieces. A `Piece` is the range of offsets that is read
+//! from one segment. A segment's `Layout` has its indexes, and a chunk is the part of it that is downloaded at once.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -80,9 +83,12 @@ impl<'c> Cursor<'c> {
         let mut batches = Vec::new();
         let filled = self.fill(&mut batches, max_bytes).await;
         match (&filled, &self.open) {
+            // A chunk without a checksum was not verified at its download. It is dropped, so that a retry downloads it
+            // again.
             (Err(RemoteError::Corrupt { .. }), Some(open)) if !open.layout.chunks.has_checksums() => {
                 self.remote.cache.forget(open.layout.id)
             }
+            // The result only shows whether the cache had space.
             _ if self.access.reads_ahead && !batches.is_empty() => _ = self.read_ahead(),
             _ => {}
         }
@@ -94,7 +100,9 @@ impl<'c> Cursor<'c> {
         while !self.offsets.is_empty() {
             let remote = self.remote;
             let offset = self.offsets.start;
+            // Once there is a batch to return, a missing chunk ends the read instead of delaying it.
             let waits = self.access.waits && batches.is_empty();
+            // The piece with the next offset is opened at the last index entry before that offset.
             let Some(open) = &mut self.open else {
                 let piece = self.chain.within(offset..offset + 1).first().ok_or(RemoteError::Gap(offset))?;
                 let layout = remote.layout(&self.partition, piece, waits).await?;
@@ -105,8 +113,10 @@ impl<'c> Cursor<'c> {
 
             let end = open.piece.end.min(self.offsets.end);
             let header = if offset < end { open.header(remote, offset, waits).await? } else { None };
+            // Without a further batch, the piece is finished, and the cursor moves to its end.
             let Some(header) = header.filter(|header| header.base_offset() < end) else {
-                // Without a marker, a consumer would also drop the producer's later records in the same response.
+                // The piece may end before an abort marker. Without that marker, a consumer would also drop the
+                // producer's later records in the same response, so the response ends here.
                 let may_lack_marker = open.piece.segment.has_aborted;
                 self.offsets.start = end.max(offset);
                 self.open = None;
@@ -116,6 +126,7 @@ impl<'c> Cursor<'c> {
                 continue;
             };
 
+            // The batches between the index entry and the wanted offset are skipped.
             if header.last_offset() >= offset {
                 if !batches.is_empty() && batches.len() + header.size() > max_bytes {
                     break;
@@ -135,6 +146,7 @@ impl<'c> Cursor<'c> {
         Ok(())
     }
 
+    /// The number of chunks to download ahead of this reader.
     fn read_ahead_chunks(&self) -> usize {
         let cache = &self.remote.cache;
         let max_bytes = cache.capacity / 3;
@@ -146,20 +158,25 @@ impl<'c> Cursor<'c> {
     }
 
     /// Requests the next chunks, also across segments, until the cache has no space for them.
+    /// `None` means that it ran out of space.
     fn read_ahead(&self) -> Option<()> {
+        // The additional chunk is the one at the current position.
+        let is_read_ahead = true;
         let mut left = self.read_ahead_chunks() as u32 + 1;
         for piece in self.chain.within(self.offsets.clone()) {
-            let slot = self.remote.request(&Wanted::Layout(self.partition.clone(), piece.segment.clone()), true)?;
+            let slot =
+                self.remote.request(&Wanted::Layout(self.partition.clone(), piece.segment.clone()), is_read_ahead)?;
             if left == 0 {
                 break;
             }
+            // A segment's chunks cannot be requested before its layout has arrived. They still count against the limit.
             let Some(Ok(Value::Layout(layout))) = slot.get() else {
                 left = left.saturating_sub(piece.segment.size / tiering::CHUNK_BYTES + 1);
                 continue;
             };
             let first = layout.chunks.at(layout.index.position_before(piece.start.max(self.offsets.start)));
             for chunk in (first..layout.chunks.count()).take(left as usize) {
-                self.remote.request(&Wanted::Chunk(layout.clone(), chunk), true)?;
+                self.remote.request(&Wanted::Chunk(layout.clone(), chunk), is_read_ahead)?;
                 left -= 1;
             }
         }
@@ -188,6 +205,7 @@ impl Open<'_> {
                 let number = self.layout.chunks.at(position);
                 // A reader that waits must not keep an evicted chunk in memory.
                 self.chunk.1 = Bytes::new();
+                // A request for a chunk never yields a layout, so the error is only a fallback.
                 let Value::Chunk(bytes) = remote.load(Wanted::Chunk(self.layout.clone(), number), waits).await? else {
                     return Err(RemoteError::NotCached);
                 };
@@ -196,6 +214,7 @@ impl Open<'_> {
 
             let from = (position - self.chunk.0) as usize;
             let part = self.chunk.1.slice(from..self.chunk.1.len().min(from + length - joined.len()));
+            // Bytes within one chunk are returned without a copy.
             if part.len() == length {
                 return Ok(part);
             }
@@ -205,6 +224,7 @@ impl Open<'_> {
     }
 
     /// The header of the next batch, on the way to the offset `wanted`.
+    /// `None` at the end of the segment. A batch that does not fit the segment or its index is reported as corrupt.
     async fn header(
         &mut self,
         remote: &Arc<Remote>,
@@ -213,6 +233,7 @@ impl Open<'_> {
     ) -> Result<Option<Header>, RemoteError> {
         let size = self.piece.segment.size;
         let end = self.piece.segment.end;
+        // An index entry must point to a batch, so the end of the segment is an error there.
         let is_from_index = self.previous_end.is_none() && self.position > 0;
         if self.position == size && !is_from_index {
             return Ok(None);
@@ -222,6 +243,8 @@ impl Open<'_> {
         let header = Header::parse_stored(&bytes).map_err(|error| self.corrupt(error))?;
         drop(bytes);
 
+        // A batch must start after the previous one, and end within the segment. One that the index has selected must
+        // end before `wanted`.
         let is_in_order = (self.previous_end.unwrap_or(0)..end).contains(&header.base_offset())
             && (self.piece.segment.start.max(header.base_offset())..if is_from_index { wanted } else { end })
                 .contains(&header.last_offset());
@@ -229,6 +252,8 @@ impl Open<'_> {
             return Err(self.corrupt("the offsets or the length of the batch do not fit the segment and its index"));
         }
 
+        // Without checksums of the chunks, the batch's own CRC is checked. The 8 further bytes are the next batch's
+        // base offset.
         if !self.layout.chunks.has_checksums() {
             let bytes =
                 self.bytes(remote, self.position, header.size().min(MAX_UNCHECKED_BATCH_BYTES) + 8, waits).await?;
@@ -244,6 +269,7 @@ impl Open<'_> {
 }
 
 impl Remote {
+    /// A segment's layout from the cache. If it needs a download and `waits` is false, the error is `NotCached`.
     pub(super) async fn layout(
         self: &Arc<Self>,
         partition: &PartitionId,
@@ -271,10 +297,12 @@ impl Remote {
             return Ok(piece.segment.size);
         }
 
-        let layout = self.layout(partition, piece, true).await?;
+        let waits = true;
+        let layout = self.layout(partition, piece, waits).await?;
         let position = layout.index.position_before(offset);
         let mut open = Open { piece, layout, position, previous_end: None, chunk: (0, Bytes::new()) };
-        while let Some(header) = open.header(self, offset, true).await?.filter(|header| header.last_offset() < offset) {
+        while let Some(header) = open.header(self, offset, waits).await?.filter(|header| header.last_offset() < offset)
+        {
             open.position += header.size() as u32;
             open.previous_end = Some(header.next_offset());
         }
@@ -288,8 +316,9 @@ impl Remote {
         piece: &Piece,
         end: Offset,
     ) -> Result<AbortedList, RemoteError> {
+        let waits = true;
         let mut list = AbortedList::new(0..Offset::MAX);
-        self.layout(partition, piece, true).await?.index.collect_aborted(piece.start..piece.end.min(end), &mut list);
+        self.layout(partition, piece, waits).await?.index.collect_aborted(piece.start..piece.end.min(end), &mut list);
         Ok(list)
     }
 
@@ -305,6 +334,8 @@ impl Remote {
         let start = offsets.start;
         let mut list = AbortedList::new(offsets.clone());
 
+        // `covered` is where the remote pieces end or have a gap. They are searched up to `end`, and the local log from
+        // there.
         let covered = chain.covered_from(start);
         let local_start = partition.local_start();
         // The local cleaner drops the index entries of transactions whose records are not on the disk.
@@ -314,16 +345,21 @@ impl Remote {
 
         for piece in chain.within(start..end) {
             let is_last_read = (piece.start..piece.end).contains(&(offsets.end - 1));
+            // A layout may need a download, so a segment without abort markers is skipped. The exceptions can prove
+            // that the search is over: the one with the last offset that is read, and the last one before a gap.
             if !(piece.segment.has_aborted || is_last_read || (has_gap && piece.end == end)) {
                 continue;
             }
             let layout = self.layout(&id, piece, waits).await?;
             layout.index.collect_aborted(piece.start..piece.end.min(end), &mut list);
+            // No later marker matters once every transaction that began before the end of `offsets` has ended.
+            // `stable_end` shows that only for a piece that ends with its segment.
             if list.is_complete() || (piece.is_whole() && piece.end <= end && layout.stable_end >= offsets.end) {
                 return Ok(list);
             }
         }
 
+        // A marker may be in the offsets that neither the store nor the local log has.
         if has_gap {
             return Err(RemoteError::Gap(end));
         }
