@@ -118,7 +118,7 @@ fn decode(
         if batch.is_control() {
             aborting.remove(&batch.producer_id());
         } else if batch.count() > 0 && !(is_transactional && aborting.contains(&batch.producer_id())) {
-            // Compaction can leave a batch without records.
+            // The count is checked because compaction can leave a batch without records.
             walk_keys(batch.header(), buffer.of(&batch, limit)?, |record, _| {
                 let offset = record.offset;
                 let has_value = record.has_value;

@@ -353,7 +353,7 @@ impl Cursor {
         if self.end > end {
             Err(self.diverged(format!("the source ends at {end}")))
         } else if self.end <= start && self.starts_at != Some(start) {
-            // The source has deleted the offsets at which the copy would continue, so it continues at the source's start.
+            // The source has deleted the offsets at which the copy would continue, so it skips to the source's start.
             self.starts_at = Some(start);
             self.unverified = None;
             Ok(())

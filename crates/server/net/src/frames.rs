@@ -328,8 +328,8 @@ impl Frames {
         if frame_size <= capacity {
             None
         } else if frame_size <= FIRST_BUFFER.max(self.size_hint) {
-            // A frame that fits the first buffer or the expected size gets its memory at once. For a larger one, the buffer
-            // doubles only when it is full, so that a declared length alone allocates nothing.
+            // A frame that fits the first buffer or the expected size gets its memory at once. For a larger one, the
+            // buffer doubles only when it is full, so that a declared length alone allocates nothing.
             Some(frame_size)
         } else {
             (arrived == capacity).then(|| frame_size.min(2 * arrived.max(FIRST_BUFFER)))
