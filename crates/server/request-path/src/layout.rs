@@ -41,7 +41,8 @@ impl Layout {
     /// `from` has is dropped. The reader's limit on elements applies.
     pub(crate) fn translate(self, body: Reader, from: i16, to: i16, output: &mut Vec<u8>) -> Result<(), DecodeError> {
         debug_assert!(!self.0.flexible.contains(from) && !self.0.flexible.contains(to), "lengths are copied unchanged");
-        self.walk(body, from, to, output).fields(&self.0.fields, true)
+        let is_kept = true;
+        self.walk(body, from, to, output).fields(&self.0.fields, is_kept)
     }
 
     /// The field at which the message is malformed, such as `Topics[0].Name`. `None` if the fault is elsewhere, as in
@@ -49,8 +50,9 @@ impl Layout {
     pub(crate) fn malformed_field(self, body: Reader, version: i16) -> Option<String> {
         let mut unused = Vec::new();
         let mut walk = self.walk(body, version, version, &mut unused);
-        // The walk has not reached the fault if it has stopped at the reader's limit.
-        walk.fields(&self.0.fields, false).err().filter(|error| !matches!(error, DecodeError::TooManyElements(_)))?;
+        // Only a walk that fails has a path. One that has stopped at the reader's limit has not reached the fault.
+        let is_kept = false;
+        walk.fields(&self.0.fields, is_kept).err().filter(|error| !matches!(error, DecodeError::TooManyElements(_)))?;
 
         let mut path = String::new();
         for step in walk.path {
@@ -106,6 +108,7 @@ impl Walk<'_> {
     }
 
     /// Reads the value of a field, or one element of it.
+    /// With `is_kept`, also copies it to the output.
     fn value(
         &mut self,
         field: &'static Field,
@@ -121,11 +124,13 @@ impl Walk<'_> {
         }
 
         match kind {
+            // A null struct has no children.
             Type::Struct if children > 0 => self.fields(&field.children, is_kept)?,
             Type::Array(element) => {
+                let is_element_nullable = false;
                 for index in 0..children {
                     self.path.push(Step::Element(index));
-                    self.value(field, element, false, is_kept)?;
+                    self.value(field, element, is_element_nullable, is_kept)?;
                     self.path.pop();
                 }
             }
@@ -137,12 +142,16 @@ impl Walk<'_> {
     /// Skips a plain value, or the prefix of a struct or an array. Returns how many structs or elements follow.
     fn skip_own_bytes(&mut self, kind: &Type, is_nullable: bool) -> Result<usize, DecodeError> {
         let reader = &mut self.reader;
+        // A null has no content, so it counts as length 0 where it is allowed.
         let non_null = |length: Option<usize>| length.or(is_nullable.then_some(0)).ok_or(DecodeError::UnexpectedNull);
 
         let size = match kind {
+            // A nullable struct starts with one byte, which is negative for null.
             Type::Struct => return Ok(usize::from(!is_nullable || reader.get::<i8>(0)? >= 0)),
             Type::Array(_) => {
                 let count = non_null(reader.length()?)?;
+                // The count must be plausible for the remaining bytes, and is then charged to the request's limit on
+                // elements.
                 if count > reader.remaining() {
                     return Err(DecodeError::CountBeyondInput(count));
                 }
@@ -171,6 +180,7 @@ impl Walk<'_> {
             Some(text) => text.strip_prefix("0x").map_or_else(|| text.parse(), |hex| i128::from_str_radix(hex, 16)),
         };
         let bytes = number.expect("the tests translate each removed version").to_be_bytes();
+        // The last bytes of the 128-bit big-endian number are its encoding in the field's width.
         self.output.extend_from_slice(&bytes[bytes.len() - size_without_content(&field.kind)..]);
     }
 }

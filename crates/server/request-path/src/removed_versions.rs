@@ -46,6 +46,7 @@ pub fn is_served(api: Api, version: i16) -> bool {
 
 /// The first removed version that ApiVersions includes. Every client picks the highest common version, so a lower
 /// minimum changes no choice.
+/// `None` if it includes none. `for_controllers` means a controller listener, whose Fetch serves only the metadata log.
 pub(crate) fn first_advertised(api: Api, for_controllers: bool) -> Option<i16> {
     match api {
         // Java's client 0.10.2 needs version 3. librdkafka enables features if the range includes version 1 or 2.
@@ -67,6 +68,7 @@ pub(crate) fn translate_request(api: Api, sent_version: i16, body: Reader) -> Re
     let mut translated = Vec::with_capacity(body.remaining());
     Layout::of_request(api).translate(body, sent_version, handled_version(api), &mut translated)?;
 
+    // The translated body is decoded under the same limit as the original.
     let mut reader = Reader::new(translated.into());
     reader.limit_elements(max_elements);
     Ok(reader)

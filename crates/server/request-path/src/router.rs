@@ -68,10 +68,12 @@ impl Service for Router {
     fn is_authenticated(&self, session: &Session) -> bool {
         session.authentication().principal().is_some()
     }
+    /// Returns the memory budgets for connections from other nodes, or `None` for a client.
 
     /// A Vltava node is recognized before its first large request, and an Apache Kafka node by its first request that
     /// needs ClusterAction.
     fn peer_budgets(&self, session: &Session) -> Option<&PeerBudgets> {
+        // Any client can claim Vltava's software name, so the permission decides.
         if !session.peer().is_peer() && session.software() == Some(SOFTWARE_NAME) {
             let member = session.member();
             let principal = member.as_deref().or(session.authentication().principal())?;
@@ -84,11 +86,13 @@ impl Service for Router {
     }
 
     fn memory(&self, session: &Session) -> usize {
+        // `is_open` means that the connection has authenticated.
         let login = if session.authentication().is_open() { 0 } else { LOGIN_BYTES };
         login + session.cached_bytes() + session.peer().memory()
     }
 
     /// The API key, with which every request starts.
+    /// Returns -1 for a frame that is too short to have one.
     fn api_key(&self, frame: &[u8]) -> i16 {
         frame.first_chunk().map_or(-1, |number| i16::from_be_bytes(*number))
     }
@@ -97,6 +101,7 @@ impl Service for Router {
         Api::from_code(key).is_some()
     }
 
+    /// Decodes a frame's header, checks the authentication, and starts the handler of its API and version.
     fn call(&self, session: &Arc<Session>, frame: Bytes) -> Reply {
         let started = self.node.clock.monotonic();
         let is_first = session.note_arrival();
@@ -105,6 +110,7 @@ impl Service for Router {
         }
 
         let bytes = frame.len();
+        // The first four bytes are kept for the report of an invalid header, because decoding consumes the frame.
         let key_and_version = frame.first_chunk().copied();
         let (api, header, body) = match wire::frame::split_request(frame) {
             Ok(decoded) => decoded,
@@ -126,6 +132,7 @@ impl Service for Router {
             context.detach();
         }
 
+        // A row is the entry of one API that this listener supports.
         match self.rows.iter().find(|row| row.api == api) {
             Some(row) if api.stable_versions().contains(&version) => {
                 session.usage().note_request(api, version);
@@ -151,6 +158,8 @@ impl Service for Router {
         session.may_hang().then_some(HANG_TIMEOUT)
     }
 
+    /// Writes the batches that the connection's requests have queued. The write is timed only if a quota on request
+    /// time exists, which is then charged for it.
     fn flush_appends(&self, session: &Arc<Session>) {
         if !self.node.quotas.limit(QuotaKey::RequestPercentage) {
             return session.flush_appends();
@@ -163,6 +172,7 @@ impl Service for Router {
 
     fn received(&self, bytes: usize) {
         self.traffic.incoming.add(bytes as u64);
+        // This returns freed memory to the operating system if that is due. It usually costs one comparison.
         self.node.memory.trim_heap();
     }
 
@@ -176,18 +186,22 @@ impl Service for Router {
     }
 
     fn stopping(&self, session: &Arc<Session>) {
+        // Counting an arrival completes the requests that are parked until the next one.
         session.note_arrival();
     }
 
     fn closed(&self, session: &Arc<Session>) {
         session.share_sessions().end();
         let grace = if session.software() == Some(SOFTWARE_NAME) { GRACE } else { APACHE_GRACE };
+        // On a controller, the connection has shown that a broker is alive. The broker has the grace period to open
+        // another.
         if let Some(presence) = session.peer().take_presence() {
             presence.closed(grace);
         }
         if let Some((follower, broker)) = session.peer().follower().zip(self.node.broker.as_ref()) {
             // Ends its parked fetch.
             session.note_arrival();
+            // The follower leaves the ISRs unless it fetches again within the grace period.
             broker.isr.clone().follower_closed(follower, session.id(), grace);
         }
     }
@@ -221,6 +235,7 @@ impl Router {
         }
 
         static LINE: RateLimitedLog = RateLimitedLog::new();
+        // `left_out` is the number of lines that the rate limit has suppressed.
         LINE.log(now, |left_out| {
             let peer = session.host();
             tracing::info!(connection = session.id(), %peer, %error, left_out, "closed a connection: invalid request");
@@ -247,6 +262,7 @@ impl Router {
 fn is_bare_token(session: &Session, frame: &[u8], is_first: bool, now: Duration) -> bool {
     // Older versions of sarama start with a GSSAPI token instead of a handshake. Kafka accepts that before 4.0.
     if is_first && frame.first() == Some(&GSSAPI_TOKEN_TAG) && session.security().has_gssapi() {
+        // The token stands in for a handshake of version 0, after which all tokens come without a header.
         session.authentication().shake_hands(session.security(), "GSSAPI", 0, now);
     }
     session.authentication().takes_bare_tokens()
@@ -262,6 +278,7 @@ fn close_unsupported(context: &Context, fault: Fault) -> Reply {
 #[cold]
 fn note_removed_version(context: &Context, now: Duration) {
     let usage = context.session.usage();
+    // The line is logged only for the connection's first request of this API.
     if !usage.has_used(context.api()) {
         static LINE: RateLimitedLog = RateLimitedLog::new();
         LINE.log(now, |left_out| {
@@ -308,5 +325,6 @@ fn check_authentication(authentication: &Authentication, api: Api, now: Duration
         let is_part_of_login = matches!(api, Api::SaslHandshake | Api::SaslAuthenticate | Api::ApiVersions);
         return if is_part_of_login { Ok(()) } else { Err("request received before authentication") };
     }
+    // An expired session may still begin a re-authentication.
     if api != Api::SaslHandshake && authentication.has_expired(now) { Err(SESSION_ENDED) } else { Ok(()) }
 }

@@ -64,6 +64,8 @@ impl Epochs {
         if epoch < 0 || start_offset < 0 || known {
             return false;
         }
+        // An entry with a higher epoch, or one that starts at or after this offset, describes batches that were
+        // replaced.
         while self.entries.last().is_some_and(|last| last.epoch > epoch || last.start_offset >= start_offset) {
             self.entries.pop();
         }
@@ -85,8 +87,10 @@ impl Epochs {
         if self.latest() == Some(epoch) {
             return EpochEnd { epoch, end_offset: log_end };
         }
+        // An epoch ends where the next higher one starts. `above` is the index of that one.
         let above = self.entries.partition_point(|entry| entry.epoch <= epoch);
         match (above.checked_sub(1), self.entries.get(above)) {
+            // The epoch is later than any in this log, or the log has none.
             (_, None) => EpochEnd::UNKNOWN,
             // The epoch predates all entries, so the follower may continue from the first known offset.
             (None, Some(first)) => EpochEnd { epoch, end_offset: first.start_offset },
@@ -118,6 +122,7 @@ impl Epochs {
         let after = self.entries.partition_point(|entry| entry.start_offset <= log_start);
         let Some(floor) = after.checked_sub(1) else { return false };
         let changed = floor > 0 || self.entries[floor].start_offset != log_start;
+        // The epoch that contains the new log start stays, and begins there.
         self.entries.drain(..floor);
         self.entries[0].start_offset = log_start;
         changed

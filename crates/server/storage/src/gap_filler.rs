@@ -35,6 +35,8 @@ pub struct GapFiller {
 impl GapFiller {
     /// Takes the indexes of the segments before and after the gap. The later segment ends at `after_end`. Returns
     /// `None` if the indexes are invalid.
+    /// Each array has the offset index, the time index, the producer snapshot at the segment's end, the leader epochs
+    /// and the transaction index. `timestamp` is that of the markers.
     pub fn new(
         gap: Range<Offset>,
         [_, _, producers_before, ..]: &[Bytes; 5],
@@ -44,21 +46,27 @@ impl GapFiller {
         let mut history = epoch_file::decode(epochs).ok()?;
         history.retain(|(_, start)| *start < gap.end);
 
+        let no_producer_limit = usize::MAX;
         // By producer: the first offset of its earliest transaction that the later segment aborts or leaves open.
-        let after = Producers::from_snapshot(producers_after, after_end, usize::MAX).ok()?;
+        let after = Producers::from_snapshot(producers_after, after_end, no_producer_limit).ok()?;
         let mut later: BTreeMap<i64, Offset> = after.open_transactions().map(|(first, id)| (id, first)).collect();
         let aborted_after = txn_index::decode_remote(aborted_after, gap.end).ok()?;
+        // In reverse order, a producer's earliest transaction is inserted last and wins.
         later.extend(aborted_after.iter().rev().map(|entry| (entry.producer_id, entry.first_offset)));
+        // The producer's marker must precede this offset, at which its next transaction starts or the gap ends.
         let next_start = |id: i64| later.get(&id).copied().unwrap_or(gap.end).min(gap.end);
 
-        let mut open = Producers::from_snapshot(producers_before, gap.start, usize::MAX).ok()?.active();
+        let mut open = Producers::from_snapshot(producers_before, gap.start, no_producer_limit).ok()?.active();
         let last_stable_offset =
             open.iter().filter_map(|producer| producer.transaction_start).min().unwrap_or(gap.start);
+        // A transaction that the later segment continues from before the gap did not end in it.
         open.retain(|producer| producer.transaction_start.is_some() && next_start(producer.producer_id) >= gap.start);
+        // The producers with the least room get the first offsets.
         open.shared_sort_by_key(|producer| next_start(producer.producer_id));
 
         let mut batches = Vec::new();
         let mut aborted = AbortedList::default();
+        // The markers take the gap's offsets one after another.
         let mut last_offset = gap.start;
         let mut unmarked = Vec::new();
         for producer in open {
@@ -72,13 +80,14 @@ impl GapFiller {
                 continue;
             }
 
+            // The coordinator epoch is -1 for a producer that has never had a marker.
             let marker =
                 EndTransactionMarker { committed: false, coordinator_epoch: producer.coordinator_epoch.max(0) };
             let epoch = history.iter().rfind(|(_, start)| *start <= last_offset).map_or(0, |(epoch, _)| *epoch);
             let builder = BatchBuilder::end_transaction(producer_id, producer.epoch, timestamp, marker);
-            let mut marker = builder.leader_epoch(epoch).build().ok()?.to_vec();
-            batch::set_base_offset(&mut marker, last_offset);
-            batches.extend(marker);
+            let mut marker_bytes = builder.leader_epoch(epoch).build().ok()?.to_vec();
+            batch::set_base_offset(&mut marker_bytes, last_offset);
+            batches.extend(marker_bytes);
             aborted.entries.push(entry);
             last_offset += 1;
         }
@@ -86,7 +95,8 @@ impl GapFiller {
 
         let mut index = IndexBuilder::new(gap.start);
         index.add(&batches).ok()?;
-        // The older snapshot only makes a reader look for markers in more segments.
+        // The snapshot from before the gap serves for its end too. That only makes a reader look for markers in more
+        // segments.
         let epochs = epoch_file::encode(history.iter().copied());
         let producers = producers_before.to_vec();
         let indexes = index.finish(StartState { offset: gap.end, epochs, producers }, &aborted);

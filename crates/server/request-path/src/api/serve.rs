@@ -64,6 +64,7 @@ impl Row {
 
     /// The versions in ApiVersions. Produce is advertised from 0 as in Kafka (KAFKA-18659), because librdkafka derives
     /// features from the range. Versions below 3 are not supported.
+    /// `for_controllers` means that the listener is a controller listener.
     pub fn advertised(&self, for_controllers: bool) -> RangeInclusive<i16> {
         let served = self.api.stable_versions();
         let first = match self.api {
@@ -94,6 +95,7 @@ impl Row {
         match self.start_within(context, body.clone(), max_elements, max_bytes) {
             Ok(reply) => reply,
             Err(rejected) => match rejected.error {
+                // The request exceeds the memory or the elements that any thread may take at any time.
                 None | Some(DecodeError::TooManyElements(_)) => self.start_large(rejected.context, body),
                 Some(error) => Box::pin(ready(close_invalid_body(&rejected.context, error, body))),
             },
@@ -106,11 +108,13 @@ impl Row {
         let session = context.session.clone();
         let max_elements = MAX_ELEMENTS + MAX_ELEMENTS_PER_PARTITION * node.cluster.image().partition_count();
         let by_memory = node.memory.work.large_limit().elements();
+        // This is the limit that the operator sees as the cause if the request has too many elements.
         let limit = if by_memory < max_elements { &limits::WORK_MEMORY } else { &limits::REQUEST_ENTRIES };
         let max_elements = max_elements.min(by_memory);
 
         let large = Box::pin(async move {
-            match self.start_within(context, body.clone(), max_elements, usize::MAX) {
+            let unlimited_bytes = usize::MAX;
+            match self.start_within(context, body.clone(), max_elements, unlimited_bytes) {
                 Ok(reply) => {
                     // A request that waits must not hold the buffer that it came in.
                     drop(body);
@@ -128,6 +132,7 @@ impl Row {
         Box::pin(in_turns(node, session, large))
     }
 
+    /// Starts the handler if the request stays within these limits. An error returns the context for another attempt.
     fn start_within(
         &'static self,
         context: Context,
@@ -136,6 +141,7 @@ impl Row {
         max_bytes: usize,
     ) -> Result<Reply, Box<NotStarted>> {
         body.limit_elements(max_elements);
+        // The client has sent a version that Kafka 4 has removed, and the handler reads the oldest current one.
         if context.sent_version() != context.version() {
             // The translation copies the request, so a long one waits for its turn as large work first.
             if context.bytes() > max_bytes {
@@ -192,6 +198,8 @@ impl Undecoded {
             return Err(self.not_started(None));
         }
 
+        // `finish` has what the response needs, because the handler takes the context. A write that is likely to be
+        // throttled blocks later requests, which would otherwise start before its throttle time.
         let finish = self.context.finish();
         let exclusive_on = finish.blocks_later_requests().then(|| self.context.session.clone());
         let reply =
@@ -202,6 +210,7 @@ impl Undecoded {
     /// Estimates how much memory the decoded request and its response may take, and stores that in the context.
     fn note_memory(&mut self, request: &dyn Any) -> usize {
         let context = &mut self.context;
+        // The reader's limit has counted down while the request was decoded.
         let elements = self.max_elements - self.body.elements_left();
         let estimate = self.row.response_bytes;
         let response_bytes = estimate.map_or(0, |estimate| estimate(&context.node, self.row.api, request, elements));
@@ -251,7 +260,9 @@ fn exclusive(session: Option<Arc<Session>>, reply: Reply) -> Reply {
 
 /// Does each piece of a request's work, from one wait to the next, while no other large work runs.
 async fn in_turns(node: Arc<Node>, session: Arc<Session>, mut request: Reply) -> Answer {
+    // The connection starts no later request until this one has run its first piece, so that requests keep their order.
     let postponed = session.postpone();
+    // Large requests wait here without blocking their threads. Those of other nodes have a queue of their own.
     let first_in_queue = node.memory.work.queue_large(session.peer().is_peer()).await;
     // The node is closing connections to free memory. Their tasks run first.
     while node.memory.connections.is_evicting() {
@@ -259,6 +270,7 @@ async fn in_turns(node: Arc<Node>, session: Arc<Session>, mut request: Reply) ->
     }
 
     let mut step = |task: &mut std::task::Context<'_>| node.memory.work.run_large(|| request.as_mut().poll(task));
+    // This polls the request exactly once.
     let begun = poll_fn(|task| Poll::Ready(step(task))).await;
     drop(first_in_queue);
     drop(postponed);
@@ -276,6 +288,7 @@ fn close_invalid_body(context: &Context, error: DecodeError, mut body: Reader) -
     // These requests are well-formed, and exceed a limit of the node.
     if matches!(error, DecodeError::TooManyElements(_) | DecodeError::CountBeyondMemory(_)) {
         static LINE: RateLimitedLog = RateLimitedLog::new();
+        // `left_out` is the number of lines that the rate limit has suppressed.
         LINE.log(context.node.clock.monotonic(), |left_out| {
             tracing::info!(
                 connection = context.session.id(),
@@ -290,6 +303,7 @@ fn close_invalid_body(context: &Context, error: DecodeError, mut body: Reader) -
         return Answer::Close;
     }
 
+    // The body is walked once more, to name the malformed field in the report.
     body.limit_elements(MAX_ELEMENTS);
     let field = Layout::of_request(context.api()).malformed_field(body, context.sent_version());
     context.report_incompatible(Fault::Malformed { error, field });

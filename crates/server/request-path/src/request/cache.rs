@@ -105,6 +105,7 @@ impl ConnectionCache {
             TopicKey::Name(name) => self.by_name.entry(name.into()).or_default(),
             TopicKey::Id(id) => self.by_id.entry(id).or_default(),
         };
+        // The entry is new.
         if allowed.operations == 0 {
             self.bytes += ENTRY_BYTES + topic.name().len();
         }
@@ -126,6 +127,8 @@ impl Context {
         operation: Operation,
         partitions: usize,
     ) -> Result<Arc<Topic>, Unavailable> {
+        // The cache is valid only for the connection's own principal and groups, not for a forwarded request. A hit
+        // would also bypass an audit log that records allowed operations.
         if !self.has_connections_identity() || Audit::logs_allowed() {
             return self.look_up_topic(key, operation, partitions);
         }
@@ -164,15 +167,17 @@ impl Context {
     }
 
     fn cached_quotas(&self) -> Option<Arc<ClientQuotas>> {
+        // The request is forwarded, or the principal's groups have changed since it arrived.
         if !self.has_connections_identity() {
             return self.look_up_quotas();
         }
 
         let mut cache = self.session.cache().lock();
         cache.validate(&self.node);
-        // Each request has its own client id, although clients keep it.
+        // Each request has its own client id, although clients keep it. So the cached quotas must be for this one.
         if cache.quotas.as_ref().is_none_or(|quotas| quotas.client_id.as_str() != self.client_id()) {
             let quotas = self.look_up_quotas();
+            // The client chooses the length of its id, so the id counts toward the connection's memory.
             let id_bytes =
                 |quotas: &Option<Arc<ClientQuotas>>| quotas.as_ref().map_or(0, |quotas| quotas.client_id.len());
             cache.bytes = cache.bytes - id_bytes(&cache.quotas) + id_bytes(&quotas);

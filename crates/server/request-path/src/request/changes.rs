@@ -18,8 +18,9 @@ use wire::Api;
 
 use super::{Context, Session};
 
-/// The changes of one request. A gap stands for further ones.
+/// The changes of one request. A gap, which is an entry that marks the history as incomplete, stands for further ones.
 const MAX_CHANGES: usize = 20_000;
+/// A connection that has used one of these APIs counts as a tool's.
 const APIS_OF_TOOLS: [Api; 4] =
     [Api::DescribeGroups, Api::ConsumerGroupDescribe, Api::StreamsGroupDescribe, Api::ListGroups];
 
@@ -38,9 +39,11 @@ impl Routines {
     fn note(&self, kind: &str, name: &str) -> bool {
         let hash = hash_of(kind, name);
         let mut seen = self.0.lock();
+        // Once the set is full, every request for another resource counts as a first one.
         if seen.len() < MAX_ROUTINES { seen.insert(hash) } else { !seen.contains(&hash) }
     }
 
+    /// Makes the next request for this resource count as a first one, so that it gets an entry in the history.
     fn forget(&self, kind: &str, name: &str) {
         self.0.lock().remove(&hash_of(kind, name));
     }
@@ -80,6 +83,8 @@ impl Context {
     }
 
     /// Whether the history trusts the caller when it names another user. An ACL for all topics is not enough.
+    /// Such a caller is a service that acts for its own users. It needs Write on the history's topic by name, or is an
+    /// administrator.
     pub fn is_service(&self) -> bool {
         let Some(principal) = self.principal() else { return false };
         let authorizer = self.node.authorization.now();
@@ -100,6 +105,7 @@ impl Context {
     pub fn is_routine(&self, kind: &str, name: &str) -> bool {
         let is_first = self.session.routines().note(kind, name);
         let has_looked_at_groups = APIS_OF_TOOLS.iter().any(|api| self.session.usage().has_used(*api));
+        // A connection that names a caller belongs to a service that acts for a user, so its requests get entries too.
         !is_first && !has_looked_at_groups && self.session.caller().is_none()
     }
 
@@ -117,6 +123,7 @@ impl Context {
         change.claimed_user = Some(claimed).filter(|claimed| !claimed.is_empty() && *claimed != change.user);
         change.at_ms = self.node.clock.now_ms();
 
+        // The canonical form of an IPv4-mapped IPv6 address is the IPv4 address.
         let host = self.host().to_canonical();
         let claimed = change.address.parse::<IpAddr>().map(|address| address.to_canonical());
         change.address = match claimed {
@@ -132,11 +139,14 @@ impl Context {
         if self.is_forwarded() || (self.session.is_for_controllers() && self.is_from_node()) {
             return None;
         }
+        // A client that has not authenticated changes nothing.
         self.principal()?;
+        // A service names the user for whom it acts when it opens the connection.
         let claim = self.session.caller().cloned().unwrap_or_default();
         let client = broker_state::activity::shortened(self.client_id()).to_owned();
         let mut caller = Change { user: claim.user, address: claim.address, client, ..Change::default() };
         self.attribute(&mut caller);
+        // Only a service's claim is trusted. The claimed user then becomes the author, and the service the reporter.
         if let Some(user) = caller.claimed_user.take_if(|_| self.is_service()) {
             caller.reported_by = Some(std::mem::replace(&mut caller.user, user));
         }
@@ -145,6 +155,7 @@ impl Context {
         Some(PendingChanges {
             node: self.node.clone(),
             session: self.session.clone(),
+            // A user for whom a service reports does not inherit the service's standing.
             is_administrator: self.is_administrator() && caller.reported_by.is_none(),
             caller,
             repeated_before: self.session.repeated_requests(),
@@ -198,6 +209,7 @@ impl PendingChanges {
         let mut before = std::mem::take(&mut all.before);
         let mut after = std::mem::take(&mut all.after);
 
+        // The change is split into one part for each error code, because an entry has only one outcome.
         let mut by_code: BTreeMap<i16, Change> = BTreeMap::new();
         for (partition, code) in codes {
             let key = partition_key(partition);
@@ -222,23 +234,28 @@ impl PendingChanges {
 
     /// Records a change at once.
     pub fn record(&self, change: Change, code: i16) {
-        // A tool repeats its commit when the coordinator has loaded, or the group's members have left.
+        // A tool repeats its commit when the coordinator has loaded, or the group's members have left. That attempt
+        // must get an entry, although it is not the connection's first.
         if matches!(ErrorCode::from_code(code), ErrorCode::CoordinatorLoadInProgress | ErrorCode::UnknownMemberId) {
             self.session.routines().forget(&change.kind, &change.name);
         }
 
+        // An earlier attempt may have applied the change, whatever error the last one got.
         let outcome = if code != 0 && self.is_repeated() {
             Some(outcome::UNCONFIRMED)
         } else {
             outcome_of(ErrorCode::from_code(code))
         };
         let Some(outcome) = outcome else { return };
+        // An alteration without keys changes nothing, unless it replaces the whole configuration.
         let is_empty = change.action == action::ALTER && change.before.is_empty() && change.after.is_empty();
         if outcome == outcome::DONE && is_empty && !change.replaces_all {
             return;
         }
 
         let Change { at_ms, user, address, client, reported_by, claimed_user, .. } = self.caller.clone();
+        // A change that may have taken effect, and that affects the history itself, is followed by an entry that says
+        // so.
         let gap = gap_of(&change).filter(|_| outcome != outcome::DENIED);
         let outcome = outcome.to_owned();
         self.add(Change { at_ms, user, address, client, reported_by, claimed_user, outcome, ..change });
@@ -256,6 +273,7 @@ impl PendingChanges {
 
 impl Drop for PendingChanges {
     fn drop(&mut self) {
+        // A timeout has the outcome "unconfirmed".
         self.settle_all(ErrorCode::RequestTimedOut.code());
         if self.is_truncated {
             self.add(Change::gap(&format!("a request had more than {MAX_CHANGES} changes"), self.caller.at_ms));
@@ -279,6 +297,7 @@ fn gap_of(change: &Change) -> Option<&'static str> {
             Some("the history may have been off before this time")
         }
         Some(_) => Some("the history was turned off"),
+        // The key was removed, so its new value comes from a source that this change does not show.
         None => change
             .before
             .contains_key(key)

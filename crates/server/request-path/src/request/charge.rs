@@ -21,6 +21,7 @@ impl Charge {
     /// `None` if quotas do not apply to the request.
     pub fn of(context: &Context) -> Option<Charge> {
         let is_produce = context.api == Api::Produce;
+        // A peer is another node. Its connection is exempt, except for the records that it produces.
         if context.session.peer().is_peer() && !is_produce {
             return None;
         }
@@ -29,6 +30,7 @@ impl Charge {
         let mut produce_throttle = Duration::ZERO;
         if let Some(quota) = quotas.produce_bytes.as_ref().filter(|_| is_produce) {
             let now = context.node.clock.monotonic();
+            // `use_up` charges the quota, and returns the throttle time.
             produce_throttle = context.node.quotas.use_up(quota, context.bytes() as f64, now);
         }
         Some(Charge { quotas, produce_throttle, work_time: Duration::ZERO })
@@ -52,12 +54,14 @@ impl Charge {
         let is_exempt = matches!(api, Api::SaslHandshake | Api::SaslAuthenticate | Api::WriteTxnMarkers);
         if has_response && !is_exempt {
             // The first response pays for a write that several requests shared.
+            // The quota is in percent of one core, so a second of work counts as 100.
             let percent = 100.0 * (self.work_time + session.take_write_time()).as_secs_f64();
             if let Some(quota) = &self.quotas.request_time {
                 throttle = throttle.max(node.quotas.use_up(quota, percent, node.clock.monotonic()));
             }
         }
 
+        // `expects_throttle` reads this for the connection's next request.
         session.note_throttled(!throttle.is_zero());
         throttle
     }

@@ -44,6 +44,7 @@ impl Forwarded {
             .request_principal
             .as_ref()
             .filter(|principal| versions.iter().any(|known| principal.starts_with(known)));
+        // The two version bytes are skipped. Both versions carry DefaultPrincipalData in version 0.
         let data = versioned.and_then(|bytes| DefaultPrincipalData::from_bytes(bytes.slice(2..), 0).ok());
         let data = data.ok_or(ErrorCode::PrincipalDeserializationFailure)?;
         let principal = Principal::new(&data.type_, &data.name);
@@ -60,6 +61,8 @@ impl Forwarded {
         })
     }
 
+    /// Keeps what the Envelope response needs from one command to the controller: the metadata offset that includes its
+    /// effect, or that this node was not the active controller.
     pub(super) fn note<T>(&self, decided: &Result<(T, Offset), ErrorCode>) {
         match decided {
             Ok((_, offset)) => drop(self.offset.fetch_max(*offset, Ordering::Relaxed)),
@@ -111,12 +114,18 @@ impl Context {
         Ok(Some(response))
     }
 
+    /// Sends the encoded request to the active controller, and returns the encoded response. `None` if that turns out
+    /// to be this node.
     async fn send_envelope(&self, inner: Result<Encoded, EncodeError>) -> Result<Option<Bytes>, ErrorCode> {
+        // The permit charges the request to the memory budget of requests for the controller, until the response has
+        // arrived.
         let _memory = self.node.memory.controller.acquire(self.memory).await;
         let envelope = self.envelope(inner).map_err(|_| ErrorCode::InvalidRequest)?;
         let is_not_controller = |response: &EnvelopeResponse| response.error_code == ErrorCode::NotController.code();
         let attempts = AtomicUsize::new(0);
         let routed = self.node.controller.send_counting(&envelope, is_not_controller, &attempts).await;
+        // Any attempt besides the one that got the response may have taken effect too. The history of changes then
+        // cannot trust an error.
         if attempts.into_inner() > usize::from(matches!(routed, Ok(Routed::Response(_)))) {
             self.session.note_repeated_request();
         }
@@ -125,8 +134,10 @@ impl Context {
         let code = ErrorCode::from_code(response.error_code);
         let metadata_offset = response.metadata_offset();
         let Some(inner) = response.response_data.filter(|_| code.is_none()) else {
+            // The controller has rejected `PRINCIPAL_VERSION_WITH_DENIALS`, so it does not know groups.
             if let (ErrorCode::PrincipalDeserializationFailure, Some(group)) = (code, self.denied_group()) {
                 static DENIED: RateLimitedLog = RateLimitedLog::new();
+                // `left_out` is the number of lines that the rate limit has suppressed.
                 DENIED.log(self.node.clock.monotonic(), |left_out| {
                     tracing::warn!(
                         %group,
@@ -150,12 +161,15 @@ impl Context {
             });
             return Err(ErrorCode::UnknownServerError);
         };
+        // The client's next request to this broker should see the change. After the timeout, the response is sent
+        // anyway.
         if let Some(offset) = metadata_offset {
             tasks::timeout(METADATA_TIMEOUT, self.node.cluster.reached(offset)).await;
         }
         Ok(Some(inner))
     }
 
+    /// A group of the principal that a DENY ACL applies to. A controller that ignores groups could allow too much.
     fn denied_group(&self) -> Option<&Principal> {
         self.node.authorization.denied_group_of(self.principal()?)
     }
@@ -176,6 +190,7 @@ impl Context {
             IpAddr::V4(address) => address.octets().to_vec(),
             IpAddr::V6(address) => address.octets().to_vec(),
         };
+        // An Envelope carries the inner request without its length prefix.
         Ok(EnvelopeRequest {
             request_data: inner?.into_bytes()?.slice(LENGTH_SIZE..),
             request_principal: Some([&version, &data.to_bytes(0)?[..]].concat().into()),

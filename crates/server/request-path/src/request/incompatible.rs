@@ -44,6 +44,7 @@ pub(crate) struct Incompatible<'r> {
 }
 
 impl Incompatible<'_> {
+    /// Logs the request, and adds it to the node's list of rejections if its client has authenticated.
     #[cold]
     pub(crate) fn report(&self, node: &Node, session: &Session) {
         let now = node.clock.monotonic();
@@ -51,6 +52,8 @@ impl Incompatible<'_> {
         let client = session.client();
         let client_id = shortened(self.client_id);
 
+        // Each kind has its own rate limit, so that a flood of one does not hide the others. `left_out` below is the
+        // number of suppressed lines.
         static UNSUPPORTED: RateLimitedLog = RateLimitedLog::new();
         static MALFORMED: RateLimitedLog = RateLimitedLog::new();
         static MISDIRECTED: RateLimitedLog = RateLimitedLog::new();

@@ -9,6 +9,7 @@ use storage::StorageError;
 use types::ErrorCode;
 
 /// Notes a producer's batch that was rejected for its size.
+/// The node's conditions use these notes to name the limit, the topic, and the size that would have sufficed.
 #[cold]
 pub(crate) fn note_batch(node: &Node, topic: &str, error: &AppendError) {
     let rejections = &node.surveyed.rejections;
@@ -18,9 +19,12 @@ pub(crate) fn note_batch(node: &Node, topic: &str, error: &AppendError) {
             rejections.note_for(&limits::SEGMENT_SIZE, topic, size);
         }
         AppendError::Batch(BatchError::Record { reason, .. }) if names_key(reason, &limits::RECORD_SIZE) => {
-            rejections.note_for(&limits::RECORD_SIZE, topic, 0);
+            let unknown_size = 0;
+            rejections.note_for(&limits::RECORD_SIZE, topic, unknown_size);
         }
         AppendError::Batch(BatchError::UnpacksTooLarge { limit }) => {
+            // The error has only the limit's value. The compression ratio always allows `ALWAYS_ALLOWED_BYTES`, so a
+            // lower value comes from the memory budget, as does one that equals it.
             let is_memory = limit < DecompressionLimit::ALWAYS_ALLOWED_BYTES
                 || limit == node.memory.work.large_limit().decompressed_bytes();
             rejections.note(if is_memory { &limits::WORK_MEMORY } else { &limits::COMPRESSION_RATIO });
@@ -53,6 +57,7 @@ pub(crate) fn note_controller(node: &Node, answer: &Answer) {
     }
 }
 
+/// Whether an error message mentions a configuration key that sets this limit.
 fn names_key(message: &str, limit: &limits::Limit) -> bool {
     match limit.bound {
         Bound::Node(keys) => keys.iter().any(|key| message.contains(key)),

@@ -119,6 +119,7 @@ impl Context {
     }
 
     /// Checks the permission that the APIs between nodes need.
+    /// A connection that has it counts as another node's from then on.
     pub fn require_cluster_action(&self) -> Result<(), ErrorCode> {
         if !self.allows(Operation::ClusterAction, Resource::CLUSTER) {
             return Err(ErrorCode::ClusterAuthorizationFailed);
@@ -180,6 +181,8 @@ impl Context {
         self.ask(operation, resource, 1, Asked::ToFilter)
     }
 
+    /// Calls the authorizer. `times` is the count for the audit log. `Asked::ToDo` means that a denial rejects the
+    /// request, so the denial is also kept for DescribeActivity.
     fn ask(&self, operation: Operation, resource: Resource<'_>, times: usize, asked: Asked) -> bool {
         let Some(principal) = self.principal() else { return false };
         let question = Question { principal, host: self.host(), operation, resource, times, api: self.api };
@@ -195,6 +198,7 @@ impl Context {
     /// The connection's caches are valid only for its own principal, with the groups of its latest login.
     fn has_connections_identity(&self) -> bool {
         // The forwarded requests of many clients share a connection.
+        // `planted` is a deliberate bug that only tests turn on.
         let is_own = self.forwarded.is_none() || types::canary::planted("forwarded-requests-share-permissions");
         // A request can be delayed across a re-authentication.
         let has_same_groups = self.member.as_ref().map(Arc::as_ptr) == self.session.member().as_ref().map(Arc::as_ptr);
@@ -223,13 +227,17 @@ impl Context {
 
     /// Submits a command to this node's controller, as soon as there is memory for the command and its result.
     pub async fn ask_controller(&self, command: Command) -> Result<metadata::Answer, ErrorCode> {
+        // The caller has tried to forward the request first, and that error takes the place of the result.
         self.forwarding_error.map_or(Ok(()), Err)?;
         let memory = Arc::new(self.node.memory.controller.acquire(self.memory).await);
+        // A success also has the metadata offset that includes the command's effect.
         let decided = self.node.controller.ask_here(command, Some(memory.clone())).await;
         if let Some(client) = &self.forwarded {
+            // The forwarding broker needs that offset, or must learn that this node is not the active controller.
             client.note(&decided);
         }
         if let Ok((answer, _)) = &decided {
+            // The node's conditions report the entries that a limit of the controller has rejected.
             limits::note_controller(&self.node, answer);
         }
         decided.map(|(answer, _)| answer)

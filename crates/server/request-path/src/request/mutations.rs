@@ -34,6 +34,7 @@ impl<'c> Mutations<'c> {
     pub fn take(&mut self, partitions: usize) -> Result<(), (ErrorCode, &'static str)> {
         let Some(client) = self.client.as_ref().filter(|_| partitions > 0) else { return Ok(()) };
         let taken = self.context.node.quotas.mutate(client, partitions as f64, self.is_strict, self.now());
+        // `Ok` has the throttle time, and `Err` the time after which the client may retry. The response carries either.
         let (Ok(pause) | Err(pause)) = taken;
         self.pause = self.pause.max(pause);
         taken.map(|_| ()).map_err(|_| (ErrorCode::ThrottlingQuotaExceeded, "The throttling quota has been exceeded."))
@@ -42,7 +43,10 @@ impl<'c> Mutations<'c> {
     /// Refunds partitions that were not created or deleted after all.
     pub fn give_back(&mut self, partitions: usize) {
         let Some(client) = self.client.as_ref().filter(|_| partitions > 0) else { return };
-        let owed = self.context.node.quotas.mutate(client, -(partitions as f64), false, self.now());
+        // A negative count is a refund, which must not be rejected.
+        let may_reject = false;
+        let owed = self.context.node.quotas.mutate(client, -(partitions as f64), may_reject, self.now());
+        // An old version is throttled only for the debt that remains.
         if !self.is_strict {
             self.pause = owed.unwrap_or_default();
         }

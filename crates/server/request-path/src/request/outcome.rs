@@ -132,6 +132,7 @@ impl Finish {
         is_timed.then(|| self.node.clock.monotonic())
     }
 
+    /// Ends a piece of work. `began` comes from `begin_work`, and `waits` is true if the handler is not done.
     pub(crate) fn end_work(&mut self, began: Option<Duration>, waits: bool) {
         if let (Some(charge), Some(began)) = (&mut self.charge, began) {
             charge.add_work(self.node.clock.monotonic().saturating_sub(began));
@@ -140,6 +141,7 @@ impl Finish {
         if !waits || self.worked.is_some() {
             return;
         }
+        // The wait for the shared write does not end the local time, but the next wait does.
         if self.writes_with_others {
             self.writes_with_others = false;
         } else {
@@ -151,6 +153,8 @@ impl Finish {
         self.respond(outcome.as_any())
     }
 
+    /// Charges the request to its quotas, and encodes the response with the longer of their throttle time and the
+    /// handler's.
     fn respond(&self, outcome: Outcome<&mut dyn AnyResponse>) -> Answer {
         let (outcome, mut throttle) = match outcome {
             Outcome::Throttle(outcome, throttle) => (*outcome, throttle),
@@ -168,6 +172,7 @@ impl Finish {
         Answer::Throttle(Box::new(self.encode(outcome, throttle)), throttle)
     }
 
+    /// Encodes the response, and counts it in the request metrics.
     fn encode(&self, outcome: Outcome<&mut dyn AnyResponse>, throttle: Duration) -> Answer {
         let is_last = matches!(outcome, Outcome::RespondLast(_));
         let delay = if let Outcome::RespondDelayed(_, delay) = outcome { delay } else { Duration::ZERO };
@@ -181,6 +186,7 @@ impl Finish {
                 self.record_metrics(throttle, delay);
                 return Answer::Nothing;
             }
+            // `respond` has removed the outer `Throttle`, so only a nested one arrives here.
             Outcome::Close | Outcome::Throttle(..) => return Answer::Close,
         };
 
@@ -212,11 +218,13 @@ impl Finish {
         Answer::Close
     }
 
+    /// Encodes the response with its length prefix and header, as the parts to send.
     fn frame(&self, response: &dyn AnyResponse, version: i16, slices: &[FileSlice]) -> Result<Segments, EncodeError> {
         let mut writer = wire::frame::begin_response(self.max_response_bytes, self.correlation_id, self.api, version)?;
         response.encode(&mut writer, version)?;
         writer.fill_length()?;
 
+        // The client has sent a version that Kafka 4 has removed, so the response is translated back.
         if self.sent_version != self.version {
             let frame = removed_versions::translate_response(self.api, self.sent_version, &writer.into_bytes()?);
             return Ok(Segments::from_buf([ResponsePart::Bytes(frame)]));
@@ -228,6 +236,7 @@ impl Finish {
     }
 
     /// The probes between nodes would hide the ApiVersions requests of clients.
+    /// Returns false for those probes, which the request metrics leave out.
     fn is_counted(&self) -> bool {
         self.api != Api::ApiVersions || !self.session.peer().is_peer()
     }
@@ -243,6 +252,7 @@ impl Finish {
     }
 }
 
+/// Resolves a piece of an encoded response. A deferred piece is the index of records that are sent from their file.
 fn segment(piece: Piece, slices: &[FileSlice]) -> Option<ResponsePart> {
     match piece {
         Piece::Bytes(bytes) => Some(ResponsePart::Bytes(bytes)),
@@ -261,6 +271,7 @@ impl Context {
             sent_version: self.sent_version,
             correlation_id: self.header.correlation_id,
             bytes: self.bytes,
+            // A request whose memory estimate is higher than the usual limit may use that estimate.
             max_response_bytes: self.node.memory.max_response_bytes.max(self.memory),
             started: self.started,
             writes_with_others: self.api == Api::Produce,

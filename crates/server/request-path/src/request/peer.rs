@@ -14,8 +14,11 @@ pub struct PeerState {
     is_peer: AtomicBool,
     follower: OnceLock<NodeId>,
     /// Absent while a fetch uses it.
+    /// This is the follower's fetch session.
     replica_session: Mutex<Option<Box<ReplicaSession>>>,
     replica_session_bytes: AtomicUsize,
+    /// The controller's handle for this connection of a broker. Closing it tells the controller that the broker may be
+    /// gone.
     presence: Mutex<Option<Presence>>,
 }
 
@@ -53,6 +56,7 @@ impl PeerState {
     }
 
     /// The connection shows that a broker is alive.
+    /// `attach` runs only for the first call.
     pub fn shows_presence(&self, attach: impl FnOnce() -> Presence) {
         self.presence.lock().get_or_insert_with(attach);
     }

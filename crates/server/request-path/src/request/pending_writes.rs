@@ -37,6 +37,7 @@ impl PendingWrites {
     /// Writes each partition's queue, and empties the list. The consumers and followers that this wakes are added to
     /// `readers`.
     pub(super) fn write(&mut self, readers: &Precedence) {
+        // Each partition stays in the list once, at its first position.
         if std::mem::take(&mut self.may_repeat) {
             let mut seen = HashSet::default();
             seen.reserve(self.partitions.len());
@@ -44,6 +45,8 @@ impl PendingWrites {
         }
 
         let write_all = || self.partitions.iter().for_each(|partition| partition.write_log());
+        // On a slow disk, each write hands the worker's other tasks to another thread. For several partitions, one
+        // hand-off around all writes costs less.
         match &self.partitions[..] {
             [first, _, ..] => first.block_if_slow(write_all),
             _ => write_all(),

@@ -81,6 +81,7 @@ struct Rejected {
     code: ErrorCode,
     /// The base sequence of the last batch that got this code.
     last: i32,
+    /// The later batches that have got this code so far.
     followers: u8,
     until: Duration,
 }
@@ -88,7 +89,7 @@ struct Rejected {
 impl Rejected {
     /// Can the batch have been sent before the producer read the error?
     fn precedes(&self, batch: Sequence, now: Duration) -> bool {
-        // Sequence numbers wrap at 2^31.
+        // Sequence numbers wrap at 2^31, so a number counts as later if it is less than half of that range ahead.
         let is_later = (1..1 << 30).contains(&(batch.base.wrapping_sub(self.last) & i32::MAX));
         batch.epoch == self.sequence.epoch && is_later && self.followers < MAX_FOLLOWERS && now < self.until
     }
@@ -101,11 +102,13 @@ impl RejectedBatches {
 
     /// A batch has failed with a retriable error. The responses before it can take the request's `timeout`.
     pub fn note(&self, batch: SentBatch, code: ErrorCode, now: Duration, timeout: Duration) {
-        // These codes say that the batch may be in the log, which is not true of its followers.
+        // These codes say that the batch may be in the log, which is not true of the batches behind it.
+        // Those get NOT_ENOUGH_REPLICAS, which is retriable and means that nothing was appended.
         let is_appended = matches!(code, ErrorCode::RequestTimedOut | ErrorCode::NotEnoughReplicasAfterAppend);
         let code = if is_appended { ErrorCode::NotEnoughReplicas } else { code };
         let until = now + timeout.min(MAX_TIMEOUT) + TRANSIT;
         let mut state = self.state.lock();
+        // Any entry may make way, because the log keeps its own list of rejections.
         if state.entries.len() == MAX_ENTRIES && !state.entries.contains_key(&batch.key) {
             state.entries.pop_first();
         }
@@ -118,6 +121,7 @@ impl RejectedBatches {
     /// The base sequence of the rejected batch that this one could overtake.
     pub fn predecessor(&self, batch: SentBatch, now: Duration) -> Option<i32> {
         let mut state = self.state.lock();
+        // All entries have expired, so the connection's requests can skip these checks again.
         if now >= state.until {
             state.entries.clear();
             self.has_any.store(false, Ordering::Relaxed);
@@ -148,10 +152,13 @@ impl RejectedBatches {
             if !rejected.precedes(batch.sequence, now) {
                 return None;
             }
+            // Moving `last` makes a second attempt of this batch count as out of order.
             rejected.last = batch.sequence.base;
             rejected.followers += 1;
             return Some(rejected.code);
         }
+        // The log records its own rejections when a resource is exhausted, and those have this code. The entry covers
+        // the batches that follow. No request timeout is known here.
         let code = log_has_rejected.then_some(ErrorCode::KafkaStorageError)?;
         self.note(batch, code, now, Duration::ZERO);
         Some(code)

@@ -78,6 +78,7 @@ struct Failed {
     expected: usize,
     /// The last batch that was admitted has not failed again.
     is_recovering: bool,
+    /// When the batches count as given up.
     until: Duration,
 }
 
@@ -95,14 +96,17 @@ impl RetryOrder {
         }
 
         let failed = partitions.entry(partition).or_default();
+        // The batch was admitted, so it precedes all that are listed.
         failed.batches.push_front(batch);
         failed.batches.truncate(MAX_BATCHES);
+        // A producer that keeps the order sends the batch behind the failed one next.
         failed.expected = 1;
         failed.is_recovering = false;
         failed.until = now + RETRY_TIMEOUT;
         self.has_any.store(true, Ordering::Relaxed);
     }
 
+    /// Decides whether a batch may be appended now.
     /// `batch` is called only if the partition has failed batches.
     pub fn admit(
         &self,
@@ -115,6 +119,7 @@ impl RetryOrder {
         self.has_any.store(!partitions.is_empty(), Ordering::Relaxed);
 
         let Some(failed) = partitions.get_mut(&partition) else { return Admission::Now };
+        // A batch without a fingerprint is idempotent or malformed, and the log deals with it.
         batch().map_or(Admission::Now, |batch| failed.admit(batch, now))
     }
 }
@@ -122,6 +127,7 @@ impl RetryOrder {
 impl Failed {
     fn admit(&mut self, batch: Fingerprint, now: Duration) -> Admission {
         let Some(index) = self.position_of(batch) else { return Admission::Later };
+        // The oldest failed batch has its turn. If it fails again, `note_failure` puts it back.
         if index == 0 {
             self.batches.pop_front();
             self.expected = 0;
@@ -150,6 +156,7 @@ impl Failed {
             return None;
         }
 
+        // A new batch is not a retry, so it never counts as reordered.
         self.expected = self.batches.len();
         self.batches.push_back(batch);
         Some(self.expected)

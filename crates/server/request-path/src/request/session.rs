@@ -72,14 +72,17 @@ pub struct Session {
     was_throttled: AtomicBool,
     /// The client may be in a wait that only a disconnect ends.
     may_hang: AtomicBool,
+    /// The resources for which the connection has sent a routine request, which the history of changes only counts.
     routines: Routines,
     peer: PeerState,
+    /// What a consumer's last Fetch has left for its next one.
     consumer: Mutex<KeptConsumer>,
     alarm: Alarm,
     share_sessions: ConnectionSessions,
     rejected_batches: RejectedBatches,
     retry_order: RetryOrder,
     usage: ClientUsage,
+    /// Keeps the connection in the node's list of clients until the session is dropped.
     _registration: Registration,
 }
 
@@ -95,6 +98,7 @@ impl Drop for Postponed<'_> {
 }
 
 impl Session {
+    /// Creates the session, and registers it in the node's list of clients.
     pub fn new(
         node: &Node,
         info: ConnectionInfo,
@@ -181,6 +185,7 @@ impl Session {
 
     /// Replaces the principal's groups, and forgets what the earlier ones were allowed.
     pub fn set_groups(&self, names: &[String]) {
+        // Without groups, `member` stays empty and requests use the authenticated principal.
         let principal = self.authentication.principal().filter(|_| !names.is_empty());
         self.member.store(principal.map(|principal| Arc::new(principal.clone().with_groups(names))));
         self.group_bytes.store(names.iter().map(|name| GROUP_BYTES + name.len()).sum(), Ordering::Release);
@@ -270,6 +275,7 @@ impl Session {
         self.software().is_some_and(|name| name.contains("rdkafka") || name.starts_with("confluent-kafka-"))
     }
 
+    /// True for librdkafka between AddOffsetsToTxn and EndTxn. The connection then has a short idle timeout.
     pub(crate) fn may_hang(&self) -> bool {
         self.may_hang.load(Ordering::Relaxed)
     }
@@ -288,6 +294,7 @@ impl Session {
     }
 
     /// Returns whether this is the connection's first request.
+    /// Counts a request, which ends the wait of a parked one before it.
     pub(crate) fn note_arrival(&self) -> bool {
         let earlier = self.arrivals.fetch_add(1, Ordering::SeqCst);
         if self.watches_arrivals.load(Ordering::SeqCst) {
@@ -331,6 +338,7 @@ impl Session {
         };
         writes.write(&self.readers);
 
+        // The emptied list goes back, so that its allocation is reused.
         let added_meanwhile = std::mem::replace(&mut *self.pending_writes.lock(), writes);
         debug_assert!(added_meanwhile.is_empty(), "no request starts during the write");
     }
@@ -381,6 +389,7 @@ impl Connected for Session {
         self.authentication.principal().is_some_and(|own| own.to_string() == principal)
     }
 
+    /// The connection as the list of clients shows it. `None` before it has authenticated.
     fn client(&self) -> Option<Client> {
         Some(Client {
             principal: shortened(&self.authentication.principal()?.to_string()).into(),

@@ -19,6 +19,7 @@ impl Context {
         self.count(partition.topic_id(), Counts::default());
     }
 
+    /// Lists the client among the topic's readers, without any bytes.
     pub(crate) fn count_empty_fetch(&self, topic: Uuid) {
         self.count(topic, Counts { has_fetched: true, ..Counts::default() });
     }
@@ -54,6 +55,7 @@ impl Context {
         self.node.activity.client_rates.add(self.meter(), topic, Counts { last_at: self.started, ..counts });
     }
 
+    /// The connection's counters. They keep the identity that the client had at its first counted request.
     fn meter(&self) -> &Arc<Meter> {
         self.session.usage().meter.get_or_init(|| {
             let client = self.session.client().unwrap_or_default();

@@ -21,9 +21,13 @@ impl LogDirectory {
     /// Writes the file, so that the next startup can distinguish corruption from a torn write. Call it after
     /// [`LogDirectory::load`].
     pub fn record_boot(&self) -> io::Result<()> {
+        // A log whose recovery has failed may still have the torn writes of a power failure, so the file must not vouch
+        // for it.
         let Some(line) = self.boot_line().filter(|_| !self.health.run.has_unrecovered_log()) else { return Ok(()) };
         let path = self.path.join(names::BOOT);
         self.disk.write_replacing(&path, line.as_bytes())?;
+        // `discard` removes this file and `vltava-run` when the directory fails. A failure before this registration has
+        // missed the file, so the check below repeats it.
         self.health.run.remove_on_discard(&self.disk, path);
         if self.failure().is_some() {
             self.health.run.discard();
@@ -32,6 +36,8 @@ impl LogDirectory {
     }
 
     /// Returns the state of the segments, assuming that no clean shutdown followed the last recovery.
+    /// `Cached` means that the page cache has survived, and `Copied` that the directory is a copy. `Torn` assumes that
+    /// unflushed data is lost, and is also the result for a missing or invalid file.
     pub(super) fn read_boot(&self) -> Segments {
         let path = self.path.join(names::BOOT);
         let Ok(content) = self.disk.read(&path) else { return Segments::Torn };
@@ -72,6 +78,7 @@ impl LogDirectory {
         [self.cache_id(), self.disk.boot_id()].iter().flatten().any(|current| current == id)
     }
 
+    /// The change time of `meta.properties` and its file identity, which a copy does not preserve but `chown` does.
     fn meta_stamp(&self) -> Option<(i64, u64)> {
         let meta = self.path.join(names::META);
         self.disk.changed_ns(&meta).ok().zip(self.disk.file_identity(&meta).ok())

@@ -33,6 +33,8 @@ impl Listing {
         let mut segments = Vec::new();
         for (entry, stamp) in entries.iter().filter(|(entry, _)| !entry.is_dir) {
             description.extend_from_slice(entry.name.as_bytes());
+            // A gap marker is an empty file whose name has the gap limits: the offsets below which the log may have
+            // gaps.
             // Earlier versions compute a different fingerprint. They then load the log from its files and remove the
             // marker, which their appends and compactions would leave outdated.
             description.push(u8::from(is_gap_marker(&entry.name)));
@@ -96,7 +98,10 @@ pub(super) fn has_lost_records(before: &Summary, now: &Summary) -> bool {
     let length_now = |base_offset: Offset| {
         now.segments.binary_search_by_key(&base_offset, |&(base, _)| base).map_or(0, |index| now.segments[index].1)
     };
+    // `retained` has the earlier segments that retention cannot have removed.
     let mut retained = before.segments.iter().filter(|&&(base_offset, _)| base_offset >= first_offset(now));
+    // Records are lost if the log ends earlier, has records but an older leader epoch, had records of another topic id,
+    // or has a retained segment that is shorter or gone.
     now.log_end < before.log_end
         || now.latest_epoch < before.latest_epoch && now.log_start < now.log_end
         || now.topic_id != before.topic_id && !now.topic_id.is_zero() && before.log_end > 0

@@ -41,9 +41,12 @@ impl LogDirectory {
     /// The first step of [`LogDirectory::checkpoint`]. It accepts any subset of the logs.
     pub fn raise_recovery_points(&self, logs: &[Arc<Log>]) -> Result<(), StorageError> {
         // A simulated disk needs a repeatable order.
+        // With 0 threads, the work runs on the caller's thread.
         let changed = if self.disk.is_memory() { 0 } else { logs.iter().filter(|log| log.needs_checkpoint()).count() };
         let threads = (changed / LOGS_PER_THREAD).min(MAX_CHECKPOINT_THREADS);
-        let results = on_threads(threads, logs, |log| log.raise_recovery_point(true));
+        // A light checkpoint skips the producer snapshot and the indexes, which recovery can rebuild.
+        let may_be_light = true;
+        let results = on_threads(threads, logs, |log| log.raise_recovery_point(may_be_light));
         results.into_iter().filter(|result| !matches!(result, Err(StorageError::Deleted { .. }))).collect()
     }
 
@@ -51,6 +54,7 @@ impl LogDirectory {
     pub fn write_checkpoint(&self, logs: &[Arc<Log>]) -> Result<(), StorageError> {
         self.write_recovery_points(logs)?;
         self.write_log_starts(logs)?;
+        // The logs are fsynced, so this is a cheap moment to switch the journal's files.
         self.health.journal.checkpoint(&self.health)
     }
 
@@ -68,6 +72,8 @@ impl LogDirectory {
             let lines = advanced.map(|log| (log.partition().clone(), log.log_start_offset()));
             kept.entry(names::LOG_STARTS).or_default().extend(lines);
         }
+        // A deletion records that a leader has deleted records on purpose, which distinguishes the new log start from a
+        // lost file.
         self.store_deletions(logs.iter().map(Arc::as_ref).filter(|log| self.has(log)))?;
         self.write_offsets(names::LOG_STARTS, logs, Log::log_start_offset)
     }
@@ -83,16 +89,19 @@ impl LogDirectory {
         log.is_in(&self.health) && !log.is_deleted()
     }
 
+    /// Replaces one checkpoint file with `offset` of each log, and the preserved entries of logs that are not listed.
     fn write_offsets(
         &self,
         name: &'static str,
         logs: &[Arc<Log>],
         offset: impl Fn(&Log) -> Offset,
     ) -> Result<(), StorageError> {
+        // This fails if the directory is offline.
         self.health.check()?;
         // Read the offsets under the lock, so that the last write has the newest values.
         let mut written = self.written.lock();
-        // A missing line means offset 0.
+        // A log's current offset replaces its preserved entry. Zeros are left out, because a missing line means offset
+        // 0.
         let kept = self.kept.lock();
         let mut lines: BTreeMap<&TopicPartition, Offset> =
             kept.get(name).into_iter().flatten().map(|(partition, &offset)| (partition, offset)).collect();
@@ -121,6 +130,7 @@ impl LogDirectory {
     /// Removes the entries of deleted partitions, so that a new log of the same name does not inherit them. Call it
     /// after [`Log::delete`] and before [`LogDirectory::create_log`].
     pub fn remove_checkpoints(&self, partitions: &[TopicPartition]) -> Result<(), StorageError> {
+        // This keeps the next startup from expecting the logs because `vltava-run` lists them.
         self.record_removal(partitions);
         self.remove_lines(names::MISSING_SEGMENTS, partitions)?;
         self.remove_deletions(partitions)?;
@@ -140,6 +150,7 @@ impl LogDirectory {
 
     /// Writes the entries of a complete, fsynced log that is about to move here. They are preserved even if the next
     /// writer does not know the log yet.
+    /// `cleaned_to` is how far the log is compacted, by the checkpoint of its old directory.
     pub(super) fn prepare_for(&self, log: &Log, cleaned_to: Option<Offset>) -> Result<(), StorageError> {
         let line = |name: &'static str, offset: Offset| {
             self.edit(name, |offsets| {
@@ -153,6 +164,7 @@ impl LogDirectory {
             })
         };
 
+        // `vltava-run` gets the log's end offset and segments, against which a startup after a crash checks the log.
         self.health.run.append(|| log.end_line());
         self.health.run.sync();
         self.store_deletions(std::iter::once(log))?;
@@ -172,7 +184,8 @@ impl LogDirectory {
         self.edit(names::CLEANED_TO, |offsets| lower(offsets, logs, Log::log_end_offset))?;
         self.edit(names::HIGH_WATERMARKS, |offsets| lower(offsets, logs, Log::log_end_offset))?;
         self.edit(names::LOG_STARTS, |offsets| lower(offsets, logs, Log::log_start_offset))?;
-        // The file has a line for each partition, and a leader change can truncate thousands of logs.
+        // The file has a line for each partition, and a leader change can truncate thousands of logs. So it is read
+        // only if a recovery point has moved back.
         if !logs.iter().any(|log| log.has_lowered_recovery_point()) {
             return Ok(());
         }
@@ -193,6 +206,7 @@ impl LogDirectory {
         name: &'static str,
         change: impl FnOnce(&mut Offsets) -> bool,
     ) -> Result<(), StorageError> {
+        // The offsets of this file are kept in memory, and can be ahead of it.
         if name == names::CLEANED_TO {
             return self.edit_cleaned(change);
         }
@@ -201,6 +215,7 @@ impl LogDirectory {
         let mut offsets = self.read_offsets(name)?;
         if change(&mut offsets) {
             let lines = offsets.iter().map(|(partition, &offset)| (partition, offset));
+            // The remembered checksum describes the old content, and must not suppress a later write.
             written.remove(name);
             self.write_file(name, &offset_checkpoint::encode(lines))?;
         }
@@ -226,6 +241,7 @@ impl LogDirectory {
         self.kept.lock().insert(name, offsets);
     }
 
+    /// Converts an I/O error, and takes the directory offline unless the disk is merely full.
     pub(super) fn failed(&self, operation: &'static str, path: &Path, error: io::Error) -> StorageError {
         let error = StorageError::io(operation, path, error);
         if !matches!(error, StorageError::DiskFull { .. }) {
@@ -253,9 +269,12 @@ impl LogDirectory {
         self.write_cleaned_offsets()?;
         self.health.journal.close(&self.health)?;
 
+        // With a broker epoch in the marker, the next startup needs neither `vltava-run` nor `vltava-boot`, which this
+        // removes.
         if broker_epoch >= 0 {
             self.health.run.discard();
         }
+        // The summary of the logs is valid only with the marker, so the marker is written last.
         self.write_file(names::LOGS, &logs_checkpoint::encode(broker_epoch, &closed))?;
         self.write_file(names::CLEAN_SHUTDOWN, &clean_shutdown::encode(broker_epoch))
     }

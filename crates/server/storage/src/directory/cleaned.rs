@@ -45,12 +45,14 @@ impl LogDirectory {
     /// [`LogDirectory::write_cleaned_offsets`].
     pub fn raise_cleaned_to(&self, log: &Log, offset: Offset) -> Result<(), StorageError> {
         self.with_cleaned(|cleaned| {
+            // `has` is false for a log that was deleted or moved to another directory.
             if !self.has(log) || cleaned.offsets.get(log.partition()).is_some_and(|known| *known >= offset) {
                 return Ok(());
             }
 
             cleaned.offsets.insert(log.partition().clone(), offset);
             cleaned.unwritten += 1;
+            // A write costs one line for each log, so it waits until enough compactions share it.
             if cleaned.unwritten * LINES_PER_COMPACTION >= cleaned.offsets.len() {
                 self.write_cleaned(&cleaned.offsets)?;
                 cleaned.unwritten = 0;
@@ -81,6 +83,7 @@ impl LogDirectory {
         })
     }
 
+    /// Runs `action` on the in-memory offsets, which the first call reads from the file.
     fn with_cleaned<T>(
         &self,
         action: impl FnOnce(&mut CleanedOffsets) -> Result<T, StorageError>,

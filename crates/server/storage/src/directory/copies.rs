@@ -80,6 +80,7 @@ pub struct Stray {
     pub truncation: Option<Truncation>,
     /// The size of its segment files.
     pub bytes: u64,
+    /// A failback mirrors a standby cluster back to the original one.
     /// The copy was made by a failback. Earlier versions marked only the copy of a split transaction.
     pub is_from_failback: bool,
     /// This is a whole log that lacked segments or its topic id. It is removed once its replica has the same batches.
@@ -147,6 +148,7 @@ impl LogDirectory {
     /// space right afterwards, so only the free disk space limits the copy. Returns the same as
     /// [`LogDirectory::keep_copy`].
     pub fn keep_start(&self, log: &Log, end: Offset) -> Result<(PathBuf, u64), StorageError> {
+        // If the files of the first segments were removed, the copy starts after them.
         let from = log.missing_start_end().unwrap_or(log.local_start_offset());
         let source = CopySource {
             partition: log.partition(),
@@ -189,6 +191,7 @@ impl LogDirectory {
 
     /// Removes a copy made during startup, if the replica has committed the same batches. Returns true if it did.
     pub fn remove_redundant_copy(&self, stray: &Stray, log: &Log) -> Result<bool, StorageError> {
+        // Only these kinds become redundant: the replica usually fetches their batches again.
         let marker = match stray.truncation {
             Some(reason @ (Truncation::Unconfirmed | Truncation::Unapplied)) => reason.marker_name(),
             None if self.disk.exists(&stray.path.join(REPLACED_MARKER)) => REPLACED_MARKER,
@@ -205,6 +208,8 @@ impl LogDirectory {
         let number = |key: &str| marker.lines().find_map(|line| line.strip_prefix(key)?.parse::<i64>().ok());
         let is_committed = number("log.end.offset=").is_some_and(|end| end <= log.high_watermark());
         let topic_id = topic_id_in(&self.disk, &stray.path);
+        // The comparison waits until the replica has committed the copy's whole range. An incomplete copy, or one of
+        // another topic, stays. A zero id means that the copy's topic is unknown.
         if !is_committed || number("omitted.bytes=") != Some(0) || topic_id != log.topic_id() && !topic_id.is_zero() {
             return Ok(false);
         }
@@ -228,6 +233,7 @@ impl LogDirectory {
     pub fn remove_copy(&self, path: &Path, partition: &TopicPartition) -> Result<(), StorageError> {
         debug_assert_eq!(path.parent(), Some(self.path.as_path()));
         let failed = |error| StorageError::io("remove", path, error);
+        // Startup removes any directory that has the name of a deleted partition. The random id makes that name unique.
         let id = Uuid::from_bytes(runtime::random_bytes());
         let deleted = self.path.join(names::deleted_directory(partition, id));
 
@@ -258,12 +264,14 @@ impl LogDirectory {
         }
     }
 
+    /// Writes a copy within the directory's size limit. Returns its path, and the number of bytes that did not fit.
     pub(super) fn write_copy(
         &self,
         source: CopySource<'_>,
         reason: Truncation,
     ) -> Result<(PathBuf, u64), StorageError> {
-        self.write_copy_within(source, reason, None)
+        let max_bytes = None;
+        self.write_copy_within(source, reason, max_bytes)
     }
 
     /// Writes a copy. If `max_bytes` is set, it overrides the directory's size limit for copies.
@@ -280,10 +288,11 @@ impl LogDirectory {
         let mut left = max_bytes.map_or_else(|| self.copy_allowance(&mut budget, reason), Ok)?;
 
         // A retry gets the same name. At the limit, all marker files of a partition share one directory.
-        let identity = format!("{topic_id} {from} {epoch}");
-        let id = u128::from(crc_fast::crc32_iscsi(identity.as_bytes())) << 96 | (reason as u128) << 64 | end as u128;
+        let id_input = format!("{topic_id} {from} {epoch}");
+        let id = u128::from(crc_fast::crc32_iscsi(id_input.as_bytes())) << 96 | (reason as u128) << 64 | end as u128;
         let id = if left == 0 { Uuid::ZERO } else { Uuid::from_bytes(id.to_be_bytes()) };
         let path = self.path.join(names::stray_directory(partition, id));
+        // The copy at this path may change, so an earlier comparison with the log is void.
         budget.different.remove(&path);
         let failed = |error| self.failed("write", &path, error);
         self.disk.create_dir_all(&path).map_err(failed)?;
@@ -295,6 +304,7 @@ impl LogDirectory {
             let copied = self.copy_slice(&slice, left, &path.join(name)).map_err(failed)?;
             kept += copied;
             omitted += u64::from(slice.length).saturating_sub(copied);
+            // Once a batch is omitted, all later ones are too, so that the copy has no hole.
             left = if omitted == 0 { left.saturating_sub(copied) } else { 0 };
             Ok(())
         })?;
@@ -306,14 +316,15 @@ impl LogDirectory {
              kept.bytes={kept}\nomitted.bytes={omitted}\nmarks.split=true\n",
             self.clock.now_ms()
         );
-        let identity = partition_metadata::encode(topic_id);
-        self.disk.write_durably(&path.join(names::PARTITION_METADATA), &identity).map_err(failed)?;
+        let metadata = partition_metadata::encode(topic_id);
+        self.disk.write_durably(&path.join(names::PARTITION_METADATA), &metadata).map_err(failed)?;
         self.disk.write_durably(&path.join(reason.marker_name()), marker.as_bytes()).map_err(failed)?;
         self.health.strays_added.fetch_add(1, Ordering::Release);
         self.disk.sync_dir(&self.path).map_err(failed)?;
         Ok((path, omitted))
     }
 
+    /// Returns how many bytes a new copy may take.
     /// Half of the limit is reserved for committed records. A copy takes at most half of the free disk space.
     fn copy_allowance(&self, budget: &mut CopyBudget, reason: Truncation) -> Result<u64, StorageError> {
         let now = self.clock.monotonic();
@@ -337,6 +348,7 @@ impl LogDirectory {
             return self.disk.open(path, Open::Read)?.len();
         }
         let mut length = u64::from(slice.length);
+        // Only the batches that end within the limit count.
         if length > max_bytes {
             let mut headers = Headers::new(slice.file.clone(), slice.position, slice.position + max_bytes);
             length = 0;
@@ -357,6 +369,7 @@ impl LogDirectory {
             file.write_all_at(&[IoSlice::new(&buffer[..read])], position)?;
         }
         file.set_len(length)?;
+        // `planted` is a deliberate bug that only tests turn on.
         if !canary::planted("truncated-copy-skips-fsync") {
             file.sync_data()?;
         }
@@ -385,7 +398,9 @@ fn has_batch(log: &Log, batch: &BatchView<'_>) -> Result<bool, StorageError> {
         return Ok(false);
     }
 
-    let slice = log.read(offset, 1, true, Isolation::HighWatermark)?.slice;
+    let max_bytes = 1;
+    let min_one_batch = true;
+    let slice = log.read(offset, max_bytes, min_one_batch, Isolation::HighWatermark)?.slice;
     let bytes =
         slice.map(|slice| slice.read()).transpose().map_err(|error| StorageError::io("read", &log.path(), error))?;
     let found = bytes.as_ref().and_then(|bytes| BatchView::parse_stored(bytes).ok());

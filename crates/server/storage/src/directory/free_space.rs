@@ -61,6 +61,7 @@ impl LogDirectory {
 
     /// Marks the disk as slow after a slow I/O call, so that the next writes do not block a worker thread.
     pub fn expect_slow_writes(&self) {
+        // The longest duration gives the full penalty, and `Slept` makes it count without further evidence.
         self.health.slowness.record_long_write(self.clock.monotonic(), Duration::MAX, Delay::Slept);
     }
 
@@ -72,6 +73,7 @@ impl LogDirectory {
     /// Returns and clears the flag that indicates that a log in this directory may have padding. If it was set, the
     /// caller must call [`crate::Log::trim_padding_if_quiet`] on all logs. The flag saves an idle node from visiting
     /// every log.
+    /// Padding is the zeros after the last batch of a frequently written segment.
     pub fn take_padding_flag(&self) -> bool {
         self.health.take_padding_flag()
     }
@@ -88,7 +90,8 @@ impl LogDirectory {
         // The space that the reserve file will take is not available for logs.
         let missing = if self.has_reserve() { 0 } else { thresholds.reserve };
         let mut level = thresholds.level(space.available.saturating_sub(missing), self.space_level());
-        // A quota can make the reported free space unusable.
+        // A quota can make the reported free space unusable. So producers are rejected if the reserve cannot be
+        // created.
         if missing > 0 && level < SpaceLevel::Scarce && self.create_reserve(missing).is_err() {
             level = SpaceLevel::Scarce;
         }
@@ -100,6 +103,7 @@ impl LogDirectory {
         Ok(level)
     }
 
+    /// Allocates the reserve file, and registers it for release on a full disk.
     fn create_reserve(&self, bytes: u64) -> Result<(), StorageError> {
         let path = self.path.join(names::RESERVE);
         let created = self.disk.open(&path, Open::Create).and_then(|file| file.allocate(bytes));

@@ -20,8 +20,10 @@ impl LogDirectory {
     /// to another node or is locked by another process. Changes nothing.
     pub fn inspect(disk: &Disk, path: &Path, node_id: NodeId) -> Result<Option<String>, DirectoryError> {
         let Some(meta) = read_meta_if_exists(disk, path)? else { return Ok(None) };
+        // Passing the directory's own cluster id leaves only the node id to be checked.
         meta.check_owner(path, &meta.cluster_id, node_id)?;
         let lock = path.join(names::LOCK);
+        // The lock is released at once. An absent lock file is not created, because nothing may change.
         if disk.exists(&lock) && disk.lock(&lock).map_err(|error| DirectoryError::io("lock", path, error))?.is_none() {
             return Err(DirectoryError::Locked(path.to_owned()));
         }

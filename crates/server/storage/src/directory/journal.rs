@@ -37,6 +37,7 @@ pub(super) enum Segments {
     Copied,
 }
 
+/// A token is the number by which the journal's entries name a segment.
 /// The open segments of a replay by token, each with its path.
 type Replays<'t> = BTreeMap<u64, (&'t Path, Replay)>;
 
@@ -68,13 +69,16 @@ impl LogDirectory {
     }
 
     /// Makes the journal's records durable in their segments or in copies. [`LogDirectory::retire_journal`] must follow.
+    /// Returns the journal's files, each marked if it is corrupt.
     pub(super) fn replay_journal(&self, segments: Segments) -> Result<Vec<JournalFile>, DirectoryError> {
+        // A target is a segment for which the journal has batches.
         let Contents { mut files, targets } = Contents::read(&self.disk, &self.path)?;
         if !targets.is_empty() && segments != Segments::Closed {
             let directory = self.path.display();
             tracing::info!(%directory, segments = targets.len(), "recovering the segments that the journal covers");
         }
 
+        // `planted` is a deliberate bug that only tests turn on.
         for targets in targets.chunks(OPEN_SEGMENTS).filter(|_| !canary::planted("journal-not-replayed")) {
             let mut replays = Replays::new();
             for target in targets {
@@ -86,6 +90,7 @@ impl LogDirectory {
 
             let is_applied = self.replay_files(&files, &mut replays, segments)?;
             self.sync_replayed(&replays)?;
+            // A target whose segment is gone has no replay, so none of its entries was applied.
             if !is_applied || replays.len() < targets.len() {
                 self.keep_unapplied(&mut files, targets, &replays)?;
             }
@@ -103,16 +108,20 @@ impl LogDirectory {
     /// durable: if this startup is interrupted, the next one would otherwise find that file without a corrupt journal,
     /// and treat the logs as intact.
     pub(super) fn retire_journal(&self, files: &[JournalFile], segments: Segments) -> Result<(), DirectoryError> {
+        // The guard is an empty directory that exists while the journal does, and keeps Apache Kafka from starting.
         let guard = self.path.join(names::JOURNAL_GUARD);
         let has_guard = self.disk.exists(&guard);
         if files.is_empty() && !has_guard {
             return Ok(());
         }
 
+        // A guard without files shows that the journal was removed. That loses records only if the page cache is lost
+        // too. An empty file under the corrupt name keeps the warning until the operator removes it.
         if files.is_empty() && segments == Segments::Torn {
             let corrupt_path = self.path.join(names::CORRUPT_JOURNALS[0]);
             let directory = self.path.display();
             tracing::error!(%directory, "the journal was removed, so the logs may lack acknowledged records");
+            // This keeps the logs from counting as intact after an unclean shutdown.
             self.health.run.record_discarded_batches();
             self.disk
                 .open(&corrupt_path, Open::Create)
@@ -123,6 +132,7 @@ impl LogDirectory {
         }
 
         for JournalFile { path, corrupt_path, has_hole, has_unapplied_batches, .. } in files {
+            // A hole is an invalid frame before valid ones. Unapplied batches are neither in a segment nor in a copy.
             if *has_hole || *has_unapplied_batches {
                 let file = corrupt_path.display();
                 tracing::error!(%file, "the journal is corrupt, so the logs may lack acknowledged records; check the disk");
@@ -132,7 +142,8 @@ impl LogDirectory {
                 self.disk.remove_file(path).map_err(|error| DirectoryError::io("remove", path, error))?;
             }
         }
-        // Recovery truncates segments without withdrawing their entries.
+        // Recovery truncates segments without withdrawing their entries, so the journal must be durably gone before it
+        // runs.
         self.disk.sync_dir(&self.path).map_err(|error| DirectoryError::io("sync", &self.path, error))
     }
 
@@ -155,6 +166,7 @@ impl LogDirectory {
         Ok(!is_applied.contains(&false))
     }
 
+    /// Replays one file. Returns false if one of its entries for `replays` is still missing from its segment.
     fn replay_file(
         &self,
         file: &JournalFile,
@@ -176,6 +188,8 @@ impl LogDirectory {
     /// Returns true if the segment has the entry afterwards.
     fn replay_entry(&self, entry: &Appended<'_>, replay: &mut Replay, segments: Segments) -> io::Result<bool> {
         let is_present = entry.is_in(&replay.file);
+        // Segments of a clean shutdown are never changed. Otherwise a missing entry must continue its segment, and must
+        // not overwrite another batch.
         if segments == Segments::Closed || !is_present && !replay.accepts(entry)? {
             return Ok(is_present);
         }
@@ -219,9 +233,11 @@ impl LogDirectory {
                 // The checkpoint lines do not apply to the records of an earlier topic, or of a removed directory.
                 let lines =
                     [&cleaned_to, &log_starts].into_iter().filter_map(|offsets| offsets.get(&target.name.partition));
+                // Retention, a deletion or compaction explains a missing record below this offset.
                 let kept_from = lines.filter(|_| target.has_log).copied().fold(target.first_offset, Offset::max);
                 let is_obsolete = offsets_of(entry.bytes).is_none_or(|offsets| offsets.end <= kept_from);
                 if !is_obsolete && !replays.get(&token).is_some_and(|(_, replay)| entry.is_in(&replay.file)) {
+                    // The batches are keyed by base offset, which orders them and drops duplicates.
                     let found = Batches::stored(entry.bytes).flatten();
                     batches.extend(found.map(|batch| (batch.base_offset(), batch.bytes().to_vec())));
                 }
@@ -233,6 +249,8 @@ impl LogDirectory {
             let bytes = batches.into_values().collect::<Vec<_>>().concat();
             let omitted_bytes =
                 self.keep_batches(target, &bytes).map_err(|error| self.write_failed(names::JOURNALS[0], &error))?;
+            // If the copy is incomplete, the journal files are the only source of the rest, so they are kept as
+            // corrupt.
             for file in files.iter_mut().filter(|file| omitted_bytes > 0 && file.has_token(target.token)) {
                 file.has_unapplied_batches = true;
             }
@@ -250,6 +268,7 @@ impl LogDirectory {
             topic_id: target.name.topic_id,
             epoch: Batches::stored(bytes).flatten().next().map_or(NO_EPOCH, |batch| batch.leader_epoch()),
             offsets: offsets.clone(),
+            // The high watermark is unknown.
             high_watermark: -1,
             each_slice: &|visit| visit(offsets.start, slice.clone()),
         };
@@ -266,11 +285,13 @@ impl LogDirectory {
     /// Converts an I/O error during replay. The page cache may have dropped records, so the next start must not rely on
     /// it.
     fn replay_failed(&self, operation: &'static str, segment: &Path, error: io::Error) -> DirectoryError {
+        // This removes `vltava-boot`, the file that vouches for the page cache.
         self.health.run.discard();
         DirectoryError::io(operation, segment, error)
     }
 }
 
+/// Wraps bytes in a file on an in-memory disk, because a copy is written from file slices.
 fn in_memory(bytes: &[u8]) -> io::Result<FileSlice> {
     let disk = Disk::memory();
     disk.create_dir_all(Path::new("/journal"))?;

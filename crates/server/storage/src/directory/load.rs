@@ -69,6 +69,7 @@ struct LastRun {
     closed: Option<Vec<ClosedLog>>,
     recovery_points: Offsets,
     log_starts: Offsets,
+    /// Whether the segments were closed cleanly, are intact in the page cache, may be torn, or were copied.
     segments: Segments,
 }
 
@@ -84,6 +85,7 @@ impl LastRun {
             (Some(closed), _) => {
                 closed.iter().filter(|log| log.summary.log_end > 0).map(|log| &log.partition).collect()
             }
+            // Apache Kafka writes no summary, but its recovery points are the log end offsets after a clean shutdown.
             (None, Some(_)) => {
                 self.recovery_points.iter().filter(|(_, point)| **point > 0).map(|(key, _)| key).collect()
             }
@@ -91,6 +93,7 @@ impl LastRun {
         }
     }
 
+    /// Whether the log lacks records that it had at a clean shutdown. `now` describes the log as it was loaded.
     fn has_lost_records(&self, partition: &TopicPartition, now: &Summary) -> bool {
         match self.closed(partition) {
             Some(closed) => has_lost_records(&closed.summary, now),
@@ -127,7 +130,10 @@ impl LogDirectory {
         threads: usize,
     ) -> Result<LoadedLogs, DirectoryError> {
         let mut last = self.last_run()?;
+        // `run` is the file `vltava-run`, in which the last process recorded the end offset and the segments of each
+        // log.
         let mut run = self.read_run();
+        // The page cache counts as intact only if that file does not contradict `vltava-boot`.
         if last.segments == Segments::Cached && run.as_ref().is_some_and(RunFile::has_other_boot_id) {
             last.segments = Segments::Torn;
         }
@@ -138,14 +144,19 @@ impl LogDirectory {
         }
 
         let journals = self.replay_journal(last.segments)?;
+        // After a clean shutdown with a broker epoch, the file says nothing about the logs, so `run` becomes `None`.
         let stopped_run = run.take_if(|_| last.marker_epoch.is_some_and(|epoch| epoch >= 0));
         let partitions = self.partitions()?;
+        // The segments below `closed_end` were complete and the machine has not restarted, so none can be torn. A copy
+        // has no such offset.
         let closed_end =
             |partition: &TopicPartition| run.as_ref().filter(|_| !is_copy).map_or(0, |run| run.closed_end(partition));
         let sources =
             on_threads(threads, &partitions, |partition| self.source_of(partition, &last, closed_end(partition)));
         self.remove_stale_lines(&partitions, &sources, &last)?;
 
+        // Missing segments are recorded before recovery, while the summary and the run files still list what to expect.
+        // `failed_run` is the run file that a failure of the directory has left.
         let failed_run = self.read_failed_run().filter(|_| last.marker_epoch.is_none());
         let listed = run.as_ref().or(failed_run.as_ref());
         let missing = partitions.iter().zip(&sources).filter_map(|(partition, source)| {
@@ -168,6 +179,7 @@ impl LogDirectory {
         self.add_missing_segments(missing.clone())
             .map_err(|error| self.write_failed(names::MISSING_SEGMENTS, &error))?;
 
+        // A journal beside the clean-shutdown marker is a leftover, so it goes before the marker does.
         // Only the marker keeps the next start from replaying a leftover journal.
         let is_closed = last.segments == Segments::Closed;
         if is_closed {
@@ -182,6 +194,8 @@ impl LogDirectory {
             self.remove(name)?;
         }
         self.disk.sync_dir(&self.path).map_err(|error| DirectoryError::io("sync", &self.path, error))?;
+        // Any other journal goes only after the run files. Otherwise an interrupted startup could leave them without
+        // the journal that casts doubt on the logs.
         if !is_closed {
             self.retire_journal(&journals, last.segments)?;
         }
@@ -200,11 +214,13 @@ impl LogDirectory {
             );
         }
 
-        // Later startups must not mistake the corruption for a torn write either.
+        // Later startups must not mistake the corruption for a torn write either. Recovery never truncates below the
+        // recovery point, so that is raised beyond the corruption.
         for FailedLog { partition, error } in &loaded.failed {
             let corrupt_end = self.health.run.take_corrupt_batch(partition).map_or(0, |offset| offset + 1);
             let end = closed_end(partition).max(corrupt_end);
             if !matches!(error, StorageError::Corrupt { .. }) {
+                // The log may still have torn writes, so the next startup must not rely on the page cache.
                 self.health.run.record_unrecovered_log();
             } else if end > offset_of(&last.recovery_points, partition) {
                 self.edit(names::RECOVERY_POINTS, |offsets| offsets.insert(partition.clone(), end) != Some(end))
@@ -214,6 +230,7 @@ impl LogDirectory {
 
         // If a power failure lost a segment, recovery truncates the log before it, which leaves no hole.
         for log in loaded.logs.iter().filter(|log| missing.get(log.partition()) >= Some(&log.log_end_offset())) {
+            // This takes the log off the list of those with missing segments.
             self.accept_missing_segments(log.partition())
                 .map_err(|error| self.write_failed(names::MISSING_SEGMENTS, &error))?;
         }
@@ -222,13 +239,17 @@ impl LogDirectory {
         for log in &loaded.logs {
             log.advance_high_watermark(offset_of(&high_watermarks, log.partition()));
         }
+        // A deletion records that a leader has deleted records on purpose, which distinguishes a log start from a lost
+        // file.
         self.load_deletions(&loaded.logs);
 
+        // These are each log's topic id and latest leader epoch when the high watermarks were checkpointed.
         let epochs = self.committed_epochs();
         let closed = last.closed.as_deref().unwrap_or_default();
         loaded.recorded_topic_ids = recorded_topic_ids(&loaded.logs, closed, &epochs);
 
         // The process may have crashed after it deleted a log, but before it removed the log's checkpoint lines.
+        // Those lines must not make the log count as lost.
         let mut recovery_points = last.recovery_points.clone();
         let listed =
             high_watermarks.keys().chain(recovery_points.keys()).chain(run.iter().flat_map(RunFile::partitions));
@@ -241,17 +262,21 @@ impl LogDirectory {
             }
         }
 
-        let is_short = self
+        // This lists the committed records that the logs lack, before `update_checkpoints` lowers the high watermarks
+        // that show it.
+        let has_new_losses = self
             .record_losses(&loaded, &high_watermarks, &last.log_starts, &epochs)
             .map_err(|error| self.write_failed(names::LOSSES, &error))?;
         if is_copy {
             self.remove_gap_limits(&partitions)?;
         }
-        self.update_checkpoints(&loaded, &partitions, &last, is_short)?;
+        self.update_checkpoints(&loaded, &partitions, &last, has_new_losses)?;
 
         let is_complete = loaded.failed.is_empty() && loaded.missing.is_empty() && loaded.shortened.is_empty();
+        // `planted` is a deliberate bug that only tests turn on.
         loaded.clean_broker_epoch =
             last.marker_epoch.filter(|_| is_complete || types::canary::planted("lost-log-counts-as-clean"));
+        // This decides whether the logs have survived an unclean shutdown, which `previous_run` then reports.
         if let Some(run) = run.filter(|_| is_complete) {
             self.check_run(run, &loaded, &recovery_points, &high_watermarks);
         }
@@ -275,12 +300,16 @@ impl LogDirectory {
         };
         let recovery_points = self.offsets(names::RECOVERY_POINTS)?;
         let log_starts = self.offsets(names::LOG_STARTS)?;
+        // `vltava-boot` shows whether the page cache has survived. Reading it also registers it for removal if the
+        // directory fails.
         let after_crash = self.read_boot();
         let segments = if marker_epoch.is_some() { Segments::Closed } else { after_crash };
         Ok(LastRun { marker_epoch, closed, recovery_points, log_starts, segments })
     }
 
+    /// Removes each log's gap limits, which are the offsets below which it may have gaps.
     /// The gap limits of a copy can be older than its segments. Without them, its gaps count as inherited.
+    /// Such gaps may be losses, which only a comparison with other replicas can show.
     fn remove_gap_limits(&self, partitions: &[TopicPartition]) -> Result<(), DirectoryError> {
         for partition in partitions {
             let path = self.path.join(names::partition_directory(partition));
@@ -311,12 +340,16 @@ impl LogDirectory {
         };
         hints.changes = listing.changes_since(closed);
         hints.clean = hints.changes == Changes::None;
+        // Segments from before the log start were restored. Kafka would serve them, so the checkpointed start is
+        // dropped.
         if listing.restores_deleted_segments(&closed.summary) {
             hints.log_start = 0;
         }
 
         // Kafka's quorum appends to the metadata log without removing the marker, so that log never relies on the
         // summary.
+        // The summary must also agree with the checkpointed log start. Only a tiered log may start before its first
+        // segment.
         let is_current = hints.clean
             && closed.fingerprint.is_some()
             && (hints.log_start.max(first_offset(&closed.summary)) == closed.summary.log_start
@@ -350,10 +383,12 @@ impl LogDirectory {
                 }
             }
         }
+        // The log start of a log with restored segments is stale, and so is the cleaner's offset of any changed log.
         remove(names::LOG_STARTS, &|partition, hints| hints.log_start < offset_of(&last.log_starts, partition))?;
         remove(names::CLEANED_TO, &|_, hints| hints.changes != Changes::None)
     }
 
+    /// Creates a log from its summary, without opening a file.
     fn loaded(
         &self,
         partition: &TopicPartition,
@@ -371,6 +406,8 @@ impl LogDirectory {
         ))
     }
 
+    /// Loads the partitions, and recovers those without a valid summary in parallel. The caller fills in `missing`,
+    /// `recorded_topic_ids` and `clean_broker_epoch`.
     fn load_partitions(
         &self,
         partitions: &[TopicPartition],
@@ -452,8 +489,9 @@ impl LogDirectory {
         loaded: &LoadedLogs,
         partitions: &[TopicPartition],
         last: &LastRun,
-        is_short: bool,
+        has_new_losses: bool,
     ) -> Result<(), DirectoryError> {
+        // Later checkpoints do not know the failed logs, so their lines are preserved.
         if !loaded.failed.is_empty() {
             for name in [names::RECOVERY_POINTS, names::LOG_STARTS, names::HIGH_WATERMARKS] {
                 let mut offsets = self.offsets(name)?;
@@ -479,7 +517,7 @@ impl LogDirectory {
         }
 
         // The old high watermark must not cover records that are appended in place of the lost ones.
-        if is_short || !loaded.shortened.is_empty() {
+        if has_new_losses || !loaded.shortened.is_empty() {
             self.write_high_watermarks(&loaded.logs)
                 .map_err(|error| self.write_failed(names::HIGH_WATERMARKS, &error))?;
         }
@@ -491,6 +529,8 @@ impl LogDirectory {
         DirectoryError::io("write", &self.path.join(name), io::Error::new(kind, error.to_string()))
     }
 
+    /// Loads one log from its files. `closed` has the base offsets and lengths of its segments at a clean shutdown, if
+    /// known.
     fn load_one(
         &self,
         partition: &TopicPartition,
@@ -500,9 +540,11 @@ impl LogDirectory {
     ) -> Result<Summary, StorageError> {
         let path = self.path.join(names::partition_directory(partition));
         let dir = Arc::new(PartitionDirectory::new(self.disk.clone(), partition.clone(), path, self.health.clone()));
+        // The callback keeps a copy of the intact batches that recovery truncates.
         crate::log::load(&dir, options, hints, closed, &|source| self.keep_discarded(source))
     }
 
+    /// The partitions that have a directory, sorted for binary searches.
     fn partitions(&self) -> Result<Vec<TopicPartition>, DirectoryError> {
         let entries = self.disk.list(&self.path).map_err(|error| DirectoryError::io("list", &self.path, error))?;
         let mut partitions: Vec<_> = entries
@@ -532,12 +574,15 @@ impl LogDirectory {
         for entry in entries.iter().filter(|entry| entry.is_dir && !futures.contains(&entry.name)) {
             match names::parse_directory(&entry.name) {
                 DirectoryName::Deleted => {}
+                // A future directory is the incomplete copy of a replica that was moving here.
                 DirectoryName::Future(partition) => moving.extend(partition),
                 DirectoryName::Partition(_) | DirectoryName::Stray | DirectoryName::Other => continue,
             }
             paths.push(self.path.join(&entry.name));
         }
-        let removal = (!paths.is_empty()).then(|| Removal::new(self.disk.clone(), self.health.clone(), paths, 0));
+        let delay_ms = 0;
+        let removal =
+            (!paths.is_empty()).then(|| Removal::new(self.disk.clone(), self.health.clone(), paths, delay_ms));
         Ok(Leftovers { removal, moving })
     }
 

@@ -30,6 +30,8 @@ impl Loss {
     pub fn first_lost(&self, log: &Log, own_epoch: Option<LeaderEpoch>) -> Result<Option<Offset>, StorageError> {
         let first = match self.state {
             LossState::Lost(_) => self.first,
+            // The log ended before these records, whose epoch was at most `last_epoch`. They are lost from where a
+            // later epoch or the log's end takes their place.
             LossState::Short(last_epoch) => {
                 // The leader's own epoch began after startup, so it is later even if the records' epoch is unknown.
                 let is_later = |epoch: LeaderEpoch| epoch > last_epoch || Some(epoch) == own_epoch;
@@ -38,6 +40,8 @@ impl Loss {
                 let later = log.epoch_starts()?.into_iter().find(|start| is_later(start.epoch));
                 later.map_or(log_end, |start| start.start_offset.min(log_end)).max(self.first)
             }
+            // Records that were missing between segments (`Hole`) or at the start (`Start`) are back if the first one
+            // is. `self.end` means that nothing is lost.
             LossState::Hole if has_offset(log, self.first)? => self.end,
             LossState::Hole => self.first,
             LossState::Start if log.log_start_offset() <= self.first => self.end,
@@ -52,10 +56,14 @@ fn has_offset(log: &Log, offset: Offset) -> Result<bool, StorageError> {
     if offset < log.local_start_offset().max(log.log_start_offset()) {
         return Ok(true);
     }
-    let Some(slice) = log.read(offset.min(log.log_end_offset()), 1, true, Isolation::LogEnd)?.slice else {
+    let max_bytes = 1;
+    let min_one_batch = true;
+    let Some(slice) = log.read(offset.min(log.log_end_offset()), max_bytes, min_one_batch, Isolation::LogEnd)?.slice
+    else {
         return Ok(false);
     };
     let bytes = slice.read().map_err(|error| StorageError::io("read", &log.path(), error))?;
+    // A read inside a gap returns the batch after it.
     Ok(Header::parse_stored(&bytes).is_ok_and(|header| header.base_offset() <= offset))
 }
 
@@ -90,6 +98,7 @@ impl LogDirectory {
     /// Records that the replica will lack all records of this log, which is about to be set aside. That includes those
     /// above the high watermark, whose checkpoint can be outdated.
     pub fn record_whole_log_missing(&self, log: &Log) -> Result<(), StorageError> {
+        // `MAX` stands for an unknown epoch: no later record can then prove by its epoch that it has replaced these.
         let state = LossState::Short(log.latest_epoch().unwrap_or(LeaderEpoch::MAX));
         self.record_loss(log, log.log_start_offset()..log.log_end_offset(), state)
     }
@@ -100,6 +109,7 @@ impl LogDirectory {
         self.losses.lock().iter().any(|loss| loss.state == LossState::Start && is_own(loss))
     }
 
+    /// Durably adds a loss, unless its range is empty or negative.
     fn record_loss(&self, log: &Log, offsets: Range<Offset>, state: LossState) -> Result<(), StorageError> {
         let Range { start: first, end } = offsets;
         let loss = Loss { partition: log.partition().clone(), topic_id: log.topic_id(), first, end, state };
@@ -151,6 +161,8 @@ impl LogDirectory {
     ) -> Result<BTreeSet<TopicPartition>, DirectoryError> {
         if !absent.is_empty() {
             let listing = self.disk.list(&self.path).map_err(|error| DirectoryError::io("list", &self.path, error))?;
+            // The renamed directory of a deleted log stays until its files are removed, which distinguishes a deletion
+            // from a loss.
             let deleted = deleted_logs(&self.disk, &self.path, &listing);
             absent.retain(|partition| was_deleted(&deleted, partition, epochs.get(partition).map(|(id, _)| *id)));
         }
@@ -168,6 +180,7 @@ impl LogDirectory {
         let mut losses = self.read_losses()?;
         let mut found = short_logs(loaded, high_watermarks, log_starts, epochs);
         found.extend(self.holes(loaded)?);
+        // `planted` is a deliberate bug that only tests turn on.
         if found.is_empty() || canary::planted("loss-not-recorded") {
             *self.losses.lock() = losses;
             return Ok(false);
@@ -221,6 +234,7 @@ impl LogDirectory {
             return Ok(Vec::new());
         }
         let cleaned_to = self.cleaned_to()?;
+        // A hole that ends within the compacted range is an ordinary gap.
         holes.retain(|(partition, offsets)| cleaned_to.get(partition).is_none_or(|cleaned| *cleaned < offsets.end));
         holes.sort_by_key(|(partition, offsets)| (partition.clone(), offsets.start));
 
@@ -249,16 +263,19 @@ fn short_logs(
     let mut losses = Vec::new();
     for (partition, &end) in high_watermarks {
         let log = find_log(loaded, partition);
+        // An absent log lacks everything from its checkpointed start.
         let first = log.map_or_else(|| log_starts.get(partition).copied().unwrap_or(0), |log| log.log_end_offset());
         if !(0..end).contains(&first) || *partition.topic == *CLUSTER_METADATA || failed.contains(partition) {
             continue;
         }
 
         let own_id = log.map(|log| log.topic_id()).filter(|id| !id.is_zero());
+        // The line of the epoch checkpoint counts only if it is for the same topic id, or the log has none.
         let listed = epochs.get(partition).filter(|(id, _)| own_id.is_none_or(|own| own == *id));
         let topic_id = own_id.or(listed.map(|(id, _)| *id)).unwrap_or(Uuid::ZERO);
         // Apache Kafka may have written the log since, and does not update the file.
         let in_log = log.and_then(|log| log.latest_epoch()).unwrap_or(LeaderEpoch::MIN);
+        // This is the highest epoch that the missing records can have, or `MAX` if it is unknown.
         let epoch = listed.map_or(LeaderEpoch::MAX, |(_, epoch)| in_log.max(*epoch));
         losses.push(Loss { partition: partition.clone(), topic_id, first, end, state: LossState::Short(epoch) });
     }

@@ -74,12 +74,14 @@ impl LogDirectory {
             paths.push(dir.rename_as_deleted(&names::deleted_directory(partition, id))?);
         }
         self.remove_checkpoints(std::slice::from_ref(partition))?;
-        Ok(Removal::new(self.disk.clone(), self.health.clone(), paths, 0))
+        let delay_ms = 0;
+        Ok(Removal::new(self.disk.clone(), self.health.clone(), paths, delay_ms))
     }
 
     /// Returns the base offset of the first `expected` segment that is absent or too short, although a later one
     /// exists. A hole below the recovery point takes priority, so a result before the log start means that there is no
     /// such hole.
+    /// `expected` has the base offsets and lengths that the last process recorded.
     pub(super) fn find_missing_segment(
         &self,
         partition: &TopicPartition,
@@ -87,12 +89,15 @@ impl LogDirectory {
         log_start: Offset,
         recovery_point: Offset,
     ) -> Option<Offset> {
+        // The last segment is the active one, so a list of one has no closed segment.
         if expected.len() < 2 || *partition.topic == *CLUSTER_METADATA {
             return None;
         }
         let path = self.path.join(names::partition_directory(partition));
         let found = Listing::of(&self.disk, &path).ok()?.segments;
         let last = found.last()?.0;
+        // A segment counts if a later one exists on disk, and it reaches beyond the log start. Its end is the next
+        // one's base offset.
         let closed = expected.windows(2).filter(|pair| pair[0].0 < last && pair[1].0 > log_start);
         let is_missing = |(base, length): &(Offset, u64)| {
             found.binary_search_by_key(base, |(base, _)| *base).map_or(true, |index| found[index].1 < *length)
@@ -104,6 +109,8 @@ impl LogDirectory {
     }
 
     /// Returns `max_first` if the log has records, and its first segment starts after that offset and after `log_start`.
+    /// `max_first` is the highest base offset that the first segment can have, by the record of the last process. A
+    /// later start means that another program has removed segments.
     pub(super) fn find_missing_start(
         &self,
         partition: &TopicPartition,

@@ -60,15 +60,18 @@ pub struct LogDirectory {
     id: Uuid,
     clock: Clock,
     health: Arc<Health>,
+    /// The last process that used the directory, if startup has found its records.
     previous_run: OnceLock<Run>,
     may_be_tiered: AtomicBool,
     /// Checksums of the checkpoint files, to skip writes that would change nothing.
     written: Mutex<Written>,
+    /// Checkpoint entries that are preserved although the writer's list may lack their logs.
     kept: Mutex<Kept>,
     /// `None` until `cleaner-offset-checkpoint` is read.
     cleaned: Mutex<Option<cleaned::CleanedOffsets>>,
     /// Names of directories that replicas are copied to.
     futures: Mutex<BTreeSet<String>>,
+    /// The size limit and usage of the copies of truncated records.
     copies: Mutex<copies::CopyBudget>,
     /// The content of `vltava-lost-offsets`.
     losses: Mutex<Vec<Loss>>,
@@ -145,6 +148,7 @@ impl LogDirectory {
             meta_identity: AtomicU64::new(disk.file_identity(&path.join(names::META)).unwrap_or_default()),
             _lock: Some(lock),
         };
+        // The reserve is a file that is deleted to make room on a full disk. An earlier process may have left one.
         directory.find_reserve();
         Ok(directory)
     }
@@ -243,6 +247,7 @@ impl MetaProperties {
     }
 }
 
+/// Reads `meta.properties`. `None` if the directory exists but is not formatted. A missing directory is an error.
 fn read_meta(disk: &Disk, path: &Path) -> Result<Option<MetaProperties>, DirectoryError> {
     let file = path.join(names::META);
     let content = match disk.read(&file) {

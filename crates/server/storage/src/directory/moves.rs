@@ -31,6 +31,7 @@ impl LogDirectory {
             return Err(StorageError::Occupied { path: target });
         }
 
+        // The copy grows in a `-future` directory. Listing its name keeps the search for leftovers from removing it.
         let name = names::future_directory(log.partition(), Uuid::from_bytes(runtime::random_bytes()));
         self.futures.lock().insert(name.clone());
         let moved = self.move_via_future_directory(&name, log, from, options);
@@ -46,6 +47,7 @@ impl LogDirectory {
         moved
     }
 
+    /// A stray is a directory whose records the broker keeps but does not serve.
     /// Renames the directory of an unusable log, so that a new log can take its name. Returns the new path.
     pub fn rename_as_stray(&self, partition: &TopicPartition) -> Result<PathBuf, StorageError> {
         let path = self.path.join(names::partition_directory(partition));
@@ -64,6 +66,8 @@ impl LogDirectory {
     ) -> Result<Result<Option<Removal>, MoveControl>, StorageError> {
         let path = self.path.join(name);
         let future = PartitionDirectory::new(self.disk.clone(), log.partition().clone(), path, self.health.clone());
+        // This runs when the copy is complete, and enters the log in this directory's checkpoint files before it
+        // arrives.
         let prepare = || {
             let cleaned_to = from.cleaned_offset(log.partition())?;
             self.prepare_for(log, cleaned_to)
@@ -99,6 +103,7 @@ pub fn resolve_duplicates(loaded: &mut [(Arc<LogDirectory>, LoadedLogs)]) -> Res
             found.logs.retain(|other| !Arc::ptr_eq(other, &log));
             // A log that was never written has no directory to keep.
             if !directory.disk.exists(&log.path()) {
+                // The result only lists files to remove, and this log has none.
                 drop(log.delete()?);
                 continue;
             }

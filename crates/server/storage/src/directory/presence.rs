@@ -15,6 +15,7 @@ impl LogDirectory {
     /// Takes the directory offline if it is no longer the one that was opened, and returns the reason. Call it every
     /// second.
     pub fn check_presence(&self) -> Option<Arc<str>> {
+        // A replaced file has another identity, so the usual case needs no read.
         let identity = self.disk.file_identity(&self.path.join(names::META)).ok();
         if identity == Some(self.meta_identity.load(Ordering::Relaxed)) || self.failure().is_some() {
             return None;
@@ -31,7 +32,7 @@ impl LogDirectory {
             Err(DirectoryError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
                 "has been deleted, moved or unmounted"
             }
-            // Log I/O detects a failing disk.
+            // Any other error suggests a failing disk, which the I/O of the logs detects.
             Err(_) => return None,
         };
         self.fail(&format_args!("log directory {} {change} while the node was running", self.path.display()));

@@ -49,7 +49,9 @@ impl Run {
 pub(super) struct RunFile {
     header: Header,
     logs: Logs,
+    /// The change time of the file itself.
     changed_ns: i64,
+    /// The page cache of the process that wrote the file has survived.
     is_same_boot: bool,
 }
 
@@ -86,6 +88,7 @@ impl RunFile {
         let segments = self.logs.segments.get(partition).map_or(&[][..], Vec::as_slice);
         let is_durable =
             |index: usize| self.is_same_boot || segments.get(index + 1).is_some_and(|next| next.0 <= recovery_point);
+        // An expected length of 0 only requires the segment to exist.
         segments
             .iter()
             .enumerate()
@@ -110,6 +113,8 @@ impl LogDirectory {
         self.health.check().map_err(|error| io::Error::other(error.to_string()))?;
         let header = Header {
             broker_epoch: run.broker_epoch,
+            // A matching boot id makes the next startup trust the page cache, so it is left out while the logs are in
+            // doubt.
             boot_id: self.cache_id().filter(|_| run.is_intact && !run.has_rebooted),
             is_synced: run.is_synced && run.is_intact,
             meta_changed_ns: self.disk.changed_ns(&self.path.join(names::META))?,
@@ -120,15 +125,18 @@ impl LogDirectory {
             let is_listed = |log: &Arc<Log>| {
                 is_topic(log.partition()) && log.is_in(&self.health) && !log.is_deleted() && log.log_end_offset() > 0
             };
+            // A log's line has its end offset and its segments.
             let lines: String = logs().into_iter().filter(is_listed).map(|log| log.end_line()).collect();
             run_file::encode_header(&header) + &lines
         })?;
         self.health.run.sync();
+        // `failed` is called only to take the directory offline.
         self.disk.sync_dir(&self.path).inspect_err(|error| drop(self.failed("sync", &self.path, error.kind().into())))
     }
 
     /// Records that these logs were deleted or moved to another directory.
     pub(super) fn record_removal(&self, partitions: &[TopicPartition]) {
+        // End offset 0 without segments means that the log is gone.
         self.health.run.append(|| partitions.iter().map(|partition| run_file::encode_log(partition, 0, [])).collect());
         self.health.run.sync();
     }
@@ -152,6 +160,8 @@ impl LogDirectory {
 
     /// Checks the logs that were loaded after an unclean shutdown. The result is written back, so that it survives a
     /// process that ends before it registers.
+    /// `committed` has the checkpointed high watermarks. If files were replaced or flushed records are missing,
+    /// `previous_run` stays `None`.
     pub(super) fn check_run(&self, file: RunFile, loaded: &LoadedLogs, recovery_points: &Offsets, committed: &Offsets) {
         let directory = self.path.display();
         if self.is_restored(&file, loaded) {
@@ -167,8 +177,10 @@ impl LogDirectory {
         let short = first_short_log(loaded, committed).or_else(|| first_short_log(loaded, &file.logs.ends));
         let loss_risk = match short {
             Some(partition) => Some(format!("{partition} is shorter than before")),
+            // Recovery has dropped intact batches behind a corrupt one, or the journal was corrupt.
             None if self.health.run.has_discarded_batches() => Some("a log may be corrupt".to_owned()),
-            // A power failure tears unacknowledged writes. A killed process seldom does.
+            // A power failure tears unacknowledged writes. A killed process seldom does, so within one boot a torn
+            // batch counts as a possible loss.
             None if file.is_same_boot => self.health.run.has_torn_log().then(|| "a log ends inside a batch".to_owned()),
             None => (!is_synced).then(|| "the machine has restarted".to_owned()),
         };
@@ -188,6 +200,7 @@ impl LogDirectory {
         }
     }
 
+    /// Makes `run` the previous run, and writes it to `vltava-run` again.
     fn inherit(&self, run: Run, loaded: &LoadedLogs) {
         if let Err(error) = self.record_run(self.previous_run.get_or_init(|| run), &|| loaded.logs.clone()) {
             tracing::warn!(directory = %self.path.display(), %error, "cannot write vltava-run");
@@ -196,6 +209,7 @@ impl LogDirectory {
 
     /// Returns true if the directory, or a partition in it, was replaced by a copy.
     fn is_restored(&self, file: &RunFile, loaded: &LoadedLogs) -> bool {
+        // A log writes its `partition.metadata` before its line in the run file, so a newer one comes from elsewhere.
         let is_newer = |log: &Arc<Log>| {
             is_topic(log.partition())
                 && log.size() > 0
@@ -209,6 +223,7 @@ impl LogDirectory {
     }
 }
 
+/// False for the metadata log, which `vltava-run` does not cover.
 fn is_topic(partition: &TopicPartition) -> bool {
     *partition.topic != *CLUSTER_METADATA
 }

@@ -47,6 +47,7 @@ pub struct CopyPosition {
 
 impl SavedCopy {
     /// The name of an empty file that marks a copy made by a failback.
+    /// A failback mirrors a standby cluster back to the original one.
     pub const FAILBACK: &str = "vltava-failback";
     /// The name of an empty file that marks a copy that starts with a transaction split by a failover. The cluster
     /// still has the copy's other records.
@@ -58,6 +59,7 @@ impl SavedCopy {
     pub fn open(disk: &Disk, path: &Path) -> io::Result<Option<SavedCopy>> {
         let files = disk.list(path)?;
         let has = |name: &str| files.iter().any(|file| file.name == name);
+        // A marker file names the reason for the copy, and its content is the broker's note.
         let truncation = Truncation::ALL
             .into_iter()
             .find(|truncation| *truncation != Truncation::Refetched && has(truncation.marker_name()));
@@ -84,6 +86,7 @@ impl SavedCopy {
         Ok(Some(SavedCopy {
             path: path.to_owned(),
             partition,
+            // Startup makes these two kinds, before it knows what the other replicas have.
             is_unconfirmed: matches!(truncation, Truncation::Unconfirmed | Truncation::Unapplied),
             is_split: has(SavedCopy::SPLIT),
             note,
@@ -118,6 +121,7 @@ impl SavedCopy {
 
     /// Durably records that the records before `next` have been sent to this topic.
     pub fn mark_sent(&self, topic: &str, next: Offset) -> io::Result<()> {
+        // The name becomes the key of a line, so it must not contain `=` or a line break.
         types::validate_topic_name(topic).map_err(|error| io::Error::other(error.to_string()))?;
         let prefix = format!("{topic}=");
         let others = self.progress.lines().filter(|line| !line.starts_with(&prefix));
@@ -134,6 +138,7 @@ impl LogDirectory {
     /// Opens a copy in this directory. Returns `None` for any other path, so `path` may safely come from a client.
     pub fn saved_copy(&self, path: &Path) -> io::Result<Option<SavedCopy>> {
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+        // The path must name a direct child of this directory, with the suffix `-stray` that all copies have.
         if path != self.path.join(name) || names::parse_directory(name) != DirectoryName::Stray {
             return Ok(None);
         }

@@ -14,12 +14,15 @@ use crate::names;
 impl LogDirectory {
     /// Makes the log start offsets of these logs durable, and leaves the lines of all others as they are.
     pub fn store_log_starts(&self, logs: &[Arc<Log>]) -> Result<(), StorageError> {
+        // `has` is false for a log that was deleted or moved to another directory since the caller listed it.
         self.store_deletions(logs.iter().map(Arc::as_ref).filter(|log| self.has(log)))?;
         self.edit(names::LOG_STARTS, |offsets| {
             let mut kept = self.kept.lock();
             let mut has_changed = false;
             for log in logs.iter().filter(|log| self.has(log)) {
                 let start = log.log_start_offset();
+                // `kept` preserves the entry if a later checkpoint does not list this log. In the file, a missing line
+                // means offset 0.
                 kept.entry(names::LOG_STARTS).or_default().insert(log.partition().clone(), start);
                 has_changed |= offsets.insert(log.partition().clone(), start).unwrap_or(0) != start;
             }
@@ -27,6 +30,8 @@ impl LogDirectory {
         })
     }
 
+    /// Stores the deletion of each log that has one: the offset and leader epoch up to which a leader has deleted
+    /// records that retention would keep.
     pub(super) fn store_deletions<'l>(&self, logs: impl Iterator<Item = &'l Log>) -> Result<(), StorageError> {
         let mut logs = logs.filter(|log| log.deletion().is_some()).peekable();
         if logs.peek().is_none() {
@@ -49,6 +54,7 @@ impl LogDirectory {
     pub(super) fn load_deletions(&self, logs: &[Arc<Log>]) {
         let all = self.read_deletions().unwrap_or_default();
         for log in logs {
+            // A line with another topic id belongs to an earlier topic of the same name.
             if let Some((_, deletion)) = all.get(log.partition()).filter(|(id, _)| *id == log.topic_id()) {
                 log.record_deletion(*deletion);
             }
@@ -57,6 +63,7 @@ impl LogDirectory {
 
     fn edit_deletions(&self, change: impl FnOnce(&mut Deletions)) -> Result<(), StorageError> {
         self.health.check()?;
+        // The lock of the checkpoint files keeps concurrent edits from overwriting each other.
         let _written = self.written.lock();
         let before = self.read_deletions()?;
         let mut all = before.clone();

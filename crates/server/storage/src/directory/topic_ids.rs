@@ -13,6 +13,7 @@ use crate::format::losses::CommittedEpochs;
 use crate::log::Log;
 
 /// For each log without a topic id, the id that the last process recorded for its name, if any.
+/// `closed` is the summary of a clean shutdown, which takes precedence. `epochs` is the epoch checkpoint.
 pub(super) fn recorded_topic_ids(
     logs: &[Arc<Log>],
     closed: &[ClosedLog],
@@ -38,18 +39,21 @@ impl LogDirectory {
         // The stored deletion names the topic by its id, so it did not match before.
         self.load_deletions(std::slice::from_ref(log));
         // A `partition.metadata` that is newer than `vltava-run` would look like a restored copy at the next start.
+        // Appending the log's line makes `vltava-run` the newer file again.
         self.health.run.append(|| log.end_line());
         Ok(())
     }
 
     /// Turns a loaded log into a stray, because its topic is unknown. Returns the new path. The log may have held
     /// committed records, so it is listed among the [`LogDirectory::replaced_logs`].
+    /// A stray is a renamed directory whose records the broker keeps but does not serve.
     pub fn set_unidentified_aside(&self, log: &Log) -> Result<PathBuf, StorageError> {
         let end = log.log_end_offset();
         self.set_replaced(log.partition(), Some(end))?;
         let kept = log.rename_as_stray()?;
         self.remove_checkpoints(std::slice::from_ref(log.partition()))?;
 
+        // The mark lets the broker remove the stray once the replica has the same batches again.
         if let Err(error) = self.mark_replaced(&kept, end) {
             tracing::warn!(partition = %log.partition(), %error, "the old files stay until an operator deletes them");
         }

@@ -17,6 +17,7 @@ use crate::log::Deletion;
 const VERSION: &str = "1";
 
 /// The topic id and the deletion of each partition.
+/// A deletion is the offset and leader epoch up to which a leader has deleted records that retention would keep.
 pub(crate) type Deletions = BTreeMap<TopicPartition, (Uuid, Deletion)>;
 
 pub(crate) fn encode(deletions: &Deletions) -> Vec<u8> {
@@ -28,6 +29,7 @@ pub(crate) fn encode(deletions: &Deletions) -> Vec<u8> {
     text.into_bytes()
 }
 
+/// Returns the valid lines. A file of another version has none.
 pub(crate) fn decode(content: &[u8]) -> Deletions {
     let text = String::from_utf8_lossy(content);
     let mut lines = text.lines();

@@ -66,6 +66,7 @@ impl IndexEntry for TimeEntry {
     }
 
     fn decode(bytes: &[u8]) -> TimeEntry {
+        // The timestamp is read as a signed high half and an unsigned low half.
         let timestamp = i64::from(u32_at(bytes, 0) as i32) << 32 | i64::from(u32_at(bytes, 4));
         TimeEntry { timestamp, relative_offset: u32_at(bytes, 8) }
     }

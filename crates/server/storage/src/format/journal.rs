@@ -139,6 +139,8 @@ impl<'a> Fields<'a> {
         Some(bytes)
     }
 
+    /// Parses the next entry, with the token that names its segment. `None` at the end of the frame, or if the entry is
+    /// invalid.
     fn entry(&mut self, version: u8) -> Option<(u64, Entry<'a>)> {
         let [kind] = if version == FIRST_VERSION { [BATCHES] } else { self.take()? };
         let token = u64::from_be_bytes(self.take()?);
@@ -209,6 +211,7 @@ impl Frame {
     }
 
     /// Adds batches whose bytes `read` supplies. After an error the frame is unchanged.
+    /// They belong at `position` of the token's segment, right after the batch `previous`.
     pub(crate) fn add_batches<E>(
         &mut self,
         (token, position, length): (u64, u64, usize),
@@ -241,6 +244,8 @@ impl Frame {
     /// The bytes to write.
     pub(crate) fn finish(mut self, pass: u64) -> Vec<u8> {
         let length = (self.0.len() - FRAME_HEADER) as u32;
+        // The header was reserved as zeros: one byte for the version, eight for the pass, four for the length and four
+        // for the CRC.
         self.0[0] = VERSION;
         self.0[1..9].copy_from_slice(&pass.to_be_bytes());
         self.0[9..CRC_AT].copy_from_slice(&length.to_be_bytes());
@@ -257,6 +262,7 @@ impl Frame {
     }
 }
 
+/// Covers the whole frame except its CRC field.
 fn checksum(frame: &[u8]) -> u32 {
     crc_fast::crc32_iscsi(&frame[..CRC_AT]) ^ crc_fast::crc32_iscsi(&frame[FRAME_HEADER..])
 }
@@ -275,6 +281,7 @@ impl Header {
         (FIRST_VERSION..=VERSION).contains(&self.version)
     }
 
+    /// `None` if the bytes are too short, or the length is impossible. The version and the CRC are not checked.
     fn parse(bytes: &[u8]) -> Option<Header> {
         let (version, rest) = bytes.split_first()?;
         let (pass, rest) = rest.split_first_chunk()?;
@@ -305,6 +312,7 @@ impl Frames {
         Ok(frames)
     }
 
+    /// Returns the next valid frame, and skips invalid ones.
     /// Fails with `Unsupported` at a valid frame of a later format.
     pub(crate) fn next(&mut self) -> io::Result<Option<Frame>> {
         let expected = self.position;
@@ -312,6 +320,7 @@ impl Frames {
             if let Some(header) = self.header_at(self.position)?.filter(|header| header.pass == self.pass)
                 && let Some(frame) = self.frame_at(self.position, header)?
             {
+                // A valid frame beyond the expected position means that an invalid one was skipped.
                 self.hole = self.hole.or((self.position > expected).then_some(expected));
                 self.position += frame.size();
                 return Ok(Some(frame));
@@ -332,6 +341,7 @@ impl Frames {
         let later = self.pass_of_later_frame()?;
         let Some(first) = first.filter(Header::is_known) else { return Ok(later) };
         // A torn first frame has an intact header, and the frames after it belong to the previous pass.
+        // If the first frame is valid with the later frames' pass, only its pass field is corrupt.
         let has_corrupt_pass = self.frame_at(0, Header { pass: later, ..first })?.is_some();
         Ok(if has_corrupt_pass { later } else { first.pass })
     }
@@ -362,10 +372,12 @@ impl Frames {
         }
         let mut bytes = vec![0; header.size as usize];
         self.file.read_exact_at(&mut bytes, position)?;
+        // The CRC is checked with the header's pass, so that `current_pass` can try another one than the stored.
         bytes[1..9].copy_from_slice(&header.pass.to_be_bytes());
         if checksum(&bytes) != header.crc {
             return Ok(None);
         }
+        // The CRC is right, so this is a frame of a later format and not corruption.
         if !header.is_known() {
             let reason = format!("the journal has format version {}; start the version that wrote it", header.version);
             return Err(io::Error::new(io::ErrorKind::Unsupported, reason));

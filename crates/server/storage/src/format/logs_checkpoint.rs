@@ -83,6 +83,7 @@ pub(crate) fn decode(content: &[u8], broker_epoch: i64) -> Option<Vec<ClosedLog>
         return None;
     }
     let logs: Vec<_> = lines.lines().map(decode_line).collect::<Option<_>>()?;
+    // Every line of version 1 has a fingerprint, and no line of version 0 does.
     let matches_version = logs.iter().all(|log| log.fingerprint.is_some() == (version == VERSION));
     (logs.len() == count && matches_version).then_some(logs)
 }
@@ -96,6 +97,7 @@ fn decode_line(line: &str) -> Option<ClosedLog> {
     let log_start = number()?;
     let log_end = number()?;
     let recovery_point = number()?;
+    // The file has -1 for an absent value.
     let first_open_transaction = Some(number()?).filter(|&offset| offset >= 0);
     let latest_epoch = Some(number()? as LeaderEpoch).filter(|&epoch| epoch >= 0);
 

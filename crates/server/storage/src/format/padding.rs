@@ -18,6 +18,7 @@ pub(crate) fn zeros<'a>(count: u64) -> impl Iterator<Item = IoSlice<'a>> {
 }
 
 /// Returns true if padding can start at `position` in a file of this length.
+/// Padding follows at least one batch, so it never starts at position 0.
 pub(crate) fn may_begin_at(position: u64, length: u64) -> bool {
     length.is_multiple_of(UNIT) && (1..length).contains(&position) && length - position <= MAX_BYTES
 }

@@ -57,8 +57,8 @@ pub(crate) fn decode_lenient(content: &[u8]) -> (Vec<SnapshotEntry>, Option<Stri
     let (Some(prefix), Some(rest)) = (content.first_chunk::<PREFIX_LENGTH>(), content.get(PREFIX_LENGTH..)) else {
         return unreadable("it is too short".to_owned());
     };
-    let [a, b, crc @ ..] = *prefix;
-    let version = i16::from_be_bytes([a, b]);
+    let [version_high, version_low, crc @ ..] = *prefix;
+    let version = i16::from_be_bytes([version_high, version_low]);
     if version != VERSION {
         return unreadable(format!("unsupported version {version}"));
     }

@@ -19,10 +19,12 @@ pub(crate) fn encode(meta: &MetaProperties) -> Vec<u8> {
     pairs.extend(meta.directory_id.map(|id| ("directory.id", id.to_string())));
     pairs.extend([("node.id", meta.node_id.to_string()), ("version", VERSION.to_owned())]);
     let pairs: Vec<(String, String)> = pairs.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
+    // Java starts a properties file with a comment line.
     format!("#\n{}", Properties::write(&pairs)).into_bytes()
 }
 
 pub(crate) fn decode(content: &[u8]) -> Result<MetaProperties, String> {
+    // The last value of a duplicate key counts, and the warnings about duplicates are ignored.
     let (pairs, _) = Properties::parse("the file", content).map_err(|error| error.to_string())?.effective();
     let field = |name: &str| pairs.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str());
     match field("version").map(str::trim) {

@@ -35,9 +35,12 @@ const MORE: &str = "more=";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
     pub broker_epoch: i64,
+    /// Identifies the page cache. `None` if the logs must not count as intact even within the same boot.
     pub boot_id: Option<String>,
+    /// Every acknowledged record was fsynced.
     pub is_synced: bool,
     pub meta_changed_ns: i64,
+    /// Fenced brokers, with their epochs, that hold no committed record above this directory's recovery points.
     pub covered: Vec<(NodeId, i64)>,
 }
 
@@ -84,6 +87,7 @@ fn with_segments(mut line: String, segments: impl IntoIterator<Item = (Offset, u
     line + "\n"
 }
 
+/// The two lines that precede the removal of a segment.
 pub(crate) fn encode_changing_segments(partition: &TopicPartition, max_first_segment: Offset) -> String {
     let TopicPartition { topic, partition } = partition;
     format!("{topic} {partition}\n{topic} {partition} {FIRST}{max_first_segment}\n")
@@ -92,6 +96,7 @@ pub(crate) fn encode_changing_segments(partition: &TopicPartition, max_first_seg
 /// Returns `None` if the header is invalid. Lines torn by a power failure are skipped.
 pub(crate) fn decode(content: &[u8]) -> Option<(Header, Logs)> {
     let text = String::from_utf8_lossy(content);
+    // A last line without a line break is torn.
     let mut lines = text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
     lines.next().filter(|version| [VERSION, SYNCED_VERSION].contains(version))?;
     let mut words = lines.next()?.split(' ');
@@ -109,8 +114,10 @@ pub(crate) fn decode(content: &[u8]) -> Option<(Header, Logs)> {
     Some((header, logs))
 }
 
+/// Applies one line to `logs`. `None` if it is invalid, or could be applied only in part.
 fn apply_line(line: &str, logs: &mut Logs) -> Option<()> {
     let mut words = line.split(' ');
+    // A power failure can leave zeros in place of earlier bytes.
     let topic = words.next().filter(|topic| topic.bytes().all(|byte| byte.is_ascii_graphic()))?;
     let partition = TopicPartition::new(topic, words.next()?.parse().ok()?);
     let third = words.next();
@@ -126,6 +133,7 @@ fn apply_line(line: &str, logs: &mut Logs) -> Option<()> {
         // After a torn line, the list stays as it was: incomplete, but correct.
         let segments = logs.segments.get_mut(&partition)?;
         let first = more.first()?.0;
+        // The line repeats a listed segment, whose length may have grown, and replaces the list from there on.
         segments.truncate(segments.binary_search_by_key(&first, |(base, _)| *base).ok()?);
         segments.extend(more);
         return Some(());
@@ -133,6 +141,8 @@ fn apply_line(line: &str, logs: &mut Logs) -> Option<()> {
 
     let end: Option<Offset> = third.map(str::parse).transpose().ok()?;
     let segments: Vec<(Offset, u64)> = words.map(pair).collect::<Option<_>>()?;
+    // Without segments, the first one cannot start after the end offset. Without that too, any base offset is possible
+    // until a `first=` line follows.
     let first = segments.first().map(|(base, _)| *base).or(end);
     logs.max_first_segments.insert(partition.clone(), first.unwrap_or(Offset::MAX));
     logs.ends.extend(end.map(|end| (partition.clone(), end)));

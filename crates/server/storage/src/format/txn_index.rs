@@ -40,6 +40,8 @@ pub(crate) fn decode(content: &[u8], base_offset: i64) -> Result<Vec<AbortedTran
 }
 
 /// Like [`decode`], for a remote segment. The entries of a `GapFiller` can share their last offset.
+/// That is a segment which stands in for lost ones. Each entry is therefore decoded alone, and only must not end before
+/// the previous one.
 pub(crate) fn decode_remote(content: &[u8], mut base_offset: i64) -> Result<Vec<AbortedTransaction>, String> {
     let mut entries = Vec::with_capacity(content.len() / ENTRY_LENGTH);
     for bytes in content.chunks_exact(ENTRY_LENGTH) {

@@ -83,11 +83,13 @@ impl BatchFile {
         let left = self.length - position;
         let mut head = [0; HEADER_LENGTH];
         let read = self.read(position, &mut head)?;
+        // Padding is zeros after the last batch, so the file's batches end here.
         if self.may_be_padded && head == [0; HEADER_LENGTH] && self.is_padding(position)? {
             return Ok(None);
         }
 
         let corrupt = |reason: String| Found::Corruption(Corruption { position, reason });
+        // A batch starts with an offset of 8 bytes and a length of 4, which does not count these 12.
         let size = match head[..read].get(8..12).and_then(|bytes| bytes.first_chunk::<4>()) {
             Some(length) => u64::from(u32::from_be_bytes(*length)) + 12,
             None => {
@@ -116,9 +118,11 @@ impl BatchFile {
         if padding::begins_at(&self.file, position, self.length)? {
             return Ok(true);
         }
+        // If the header is not zero on this second read, a running node has just appended here, which is no corruption.
         Ok(padding::may_begin_at(position, self.length) && !self.are_zeros(position, HEADER_LENGTH as u64)?)
     }
 
+    /// Fills the buffer as far as the file reaches, and returns the number of bytes read.
     fn read(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let mut done = 0;
         while done < buffer.len() {
@@ -131,6 +135,7 @@ impl BatchFile {
     }
 
     /// Skips to the next intact batch, or to the end of the file.
+    /// `left` is the rest of the file, and `size` the implausible size at `position`. Returns the corruption to report.
     fn skip_to_next(&mut self, position: u64, left: u64, size: u64) -> io::Result<Found> {
         let next = self.find_intact(position + 1)?;
         self.position = next.unwrap_or(self.length);
@@ -149,6 +154,7 @@ impl BatchFile {
         Ok(Found::Corruption(Corruption { position, reason }))
     }
 
+    /// The first position at or after `from` at which a batch with a valid CRC starts.
     pub(crate) fn find_intact(&self, from: u64) -> io::Result<Option<u64>> {
         let mut window = vec![0; SEARCH_WINDOW];
         let mut begin = from;
@@ -163,6 +169,7 @@ impl BatchFile {
                     return Ok(Some(position));
                 }
             }
+            // The windows overlap, so that a header across their border is tried too.
             begin += (read - HEADER_LENGTH + 1) as u64;
         }
         Ok(None)
@@ -181,6 +188,7 @@ impl BatchFile {
         Ok(whole && BatchView::parse_stored(&bytes).is_ok_and(|batch| batch.crc_is_valid()))
     }
 
+    /// True if the range is not empty, is inside the file, and has only zeros.
     fn are_zeros(&self, position: u64, count: u64) -> io::Result<bool> {
         let mut window = vec![0; SEARCH_WINDOW];
         let mut at = position;
@@ -201,6 +209,7 @@ fn is_last_segment(disk: &Disk, path: &Path) -> bool {
     let directory = path.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
     let Ok(siblings) = disk.list(directory) else { return false };
     let is_segment = |name: &str| matches!(names::parse_file_name(name), Some((_, names::LOG)));
+    // The names have a fixed width, so they sort like their base offsets.
     !siblings.iter().any(|entry| is_segment(&entry.name) && Some(entry.name.as_ref()) > path.file_name())
 }
 

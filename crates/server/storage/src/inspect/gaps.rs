@@ -28,6 +28,7 @@ pub struct Gap {
 pub struct LogOutline {
     /// In ascending order.
     base_offsets: Vec<Offset>,
+    /// The offsets below which compaction or an earlier broker may have left gaps.
     limits: GapLimits,
     log_start: Offset,
     /// The segments reach at least this offset.
@@ -46,11 +47,14 @@ impl LogOutline {
             |file: &str| read_checkpoint(disk, directory, file, partition.as_ref()).map(|offset| offset.unwrap_or(0));
 
         // A running broker only adds to the log, so the high watermark is read before the names.
+        // Committed records may be only in the journal, so the segments of a log that uses it need not reach the high
+        // watermark.
         let committed_end = if relies_on_journal(disk, directory) { 0 } else { checkpoint(names::HIGH_WATERMARKS)? };
         let entries = disk.list(directory)?;
         let mut base_offsets: Vec<Offset> = entries.iter().filter_map(|entry| segment_base(&entry.name)).collect();
         base_offsets.sort_unstable();
 
+        // The limits are in the name of an empty file. Without it, no gap counts as a certain loss.
         let mut limits = GapLimits::in_files(&entries).unwrap_or(GapLimits::UNRECORDED);
         let mut log_start = checkpoint(names::LOG_STARTS)?;
         if partition.as_ref().is_some_and(|partition| *partition.topic == *CLUSTER_METADATA) {
@@ -58,6 +62,8 @@ impl LogOutline {
             limits = GapLimits::default();
             log_start = entries.iter().filter_map(|entry| snapshot_end(&entry.name)).fold(log_start, Offset::max);
         } else if checkpoint(names::CLEANED_TO)? > 0 || entries.iter().any(|entry| entry.name == names::PURGED) {
+            // A cleaner checkpoint or a record of removed tombstones shows that the log was compacted, which explains
+            // its gaps.
             limits = limits.after_compaction();
         }
 
@@ -78,6 +84,7 @@ impl LogOutline {
     pub fn gaps(&self, segment: &Path, report: &SegmentReport) -> Vec<Gap> {
         let name = segment.file_name().and_then(|name| name.to_str());
         let Some(base_offset) = name.and_then(segment_base) else { return Vec::new() };
+        // `planted` is a deliberate bug that only tests turn on.
         if report.corruptions.iter().any(|(path, _)| path == segment) || canary::planted("verify-ignores-gaps") {
             return Vec::new();
         }
@@ -91,6 +98,7 @@ impl LogOutline {
         };
         // Not even compaction removes a first segment without a record of it.
         if let Some(offsets) = self.missing_start.clone().filter(|offsets| offsets.end == base_offset) {
+            // The default limits allow no gap after the log start.
             add(0, offsets, GapLimits::default());
         }
         for (position, offsets) in &report.gaps {
@@ -112,6 +120,7 @@ fn segment_base(name: &str) -> Option<Offset> {
     names::parse_file_name(name).filter(|(_, kind)| *kind == names::LOG).map(|(offset, _)| offset)
 }
 
+/// The end offset in the name of a metadata snapshot, `OFFSET-EPOCH.checkpoint`.
 fn snapshot_end(name: &str) -> Option<Offset> {
     name.strip_suffix(".checkpoint")?.split_once('-')?.0.parse().ok()
 }
@@ -125,6 +134,8 @@ fn max_first_segment(disk: &Disk, directory: &Path, partition: &TopicPartition) 
         return Ok(None);
     }
     let read = |file: &str| read_beside(disk, directory, file);
+    // After a clean shutdown, its summary lists the segments. Otherwise `vltava-run` does, or the file that replaces it
+    // when the directory fails.
     let recorded = match read(names::CLEAN_SHUTDOWN)?.and_then(|content| clean_shutdown::decode(&content)) {
         Some(broker_epoch) => read(names::LOGS)?.and_then(|content| {
             let logs = logs_checkpoint::decode(&content, broker_epoch)?;
@@ -143,7 +154,7 @@ fn max_first_segment(disk: &Disk, directory: &Path, partition: &TopicPartition) 
         }
     };
 
-    // A start replaces those files, and lists what it has missed.
+    // A startup replaces those files, so it lists the segments that it has found missing in a file of their own.
     let missed = read_checkpoint(disk, directory, names::MISSING_SEGMENTS, Some(partition))?;
     Ok(recorded.into_iter().chain(missed).min())
 }

@@ -26,6 +26,7 @@ pub struct JournalReport {
 /// The result of one read of a file.
 #[derive(Default)]
 struct Findings {
+    /// The position of the first invalid frame that precedes valid ones.
     hole: Option<u64>,
     segments: BTreeSet<PathBuf>,
     /// The segments that lack data that is in the journal.
@@ -36,6 +37,7 @@ struct Findings {
 /// failure.
 pub fn relies_on_journal(disk: &Disk, partition: &Path) -> bool {
     let has_journal = || names::JOURNALS.iter().any(|name| disk.exists(&partition.join("..").join(name)));
+    // A marker is an empty file beside a segment whose new batches go to the journal.
     let is_marker = |entry: &Entry| parse_marker(&entry.name).is_some();
     has_journal() && disk.list(partition).is_ok_and(|entries| entries.iter().any(is_marker))
 }
@@ -86,7 +88,9 @@ fn verify(disk: &Disk, directory: &Path, path: PathBuf) -> JournalReport {
     report
 }
 
+/// Compares one journal file with the segments of `directory`.
 fn read(disk: &Disk, directory: &Path, path: &Path) -> io::Result<Findings> {
+    // A target is a segment that has batches to replay. The entries name it by a token.
     let targets = Contents::read(disk, directory).map_err(io::Error::other)?.targets;
     let by_token: BTreeMap<u64, PathBuf> =
         targets.into_iter().filter_map(|target| Some((target.token, target.path?))).collect();

@@ -85,6 +85,7 @@ impl FileKind {
         match name.rsplit_once('.')?.1 {
             "checkpoint" => Some(FileKind::Checkpoint),
             kind => {
+                // The remaining kinds belong to a segment, so their names must start with an offset.
                 base_offset(Path::new(name))?;
                 match kind {
                     names::LOG => Some(FileKind::Log),

@@ -70,6 +70,7 @@ pub struct ProducerEntry {
 /// Reads a file. Returns the content that can be decoded, and the corruption found.
 pub fn read_small(disk: &Disk, path: &Path, kind: FileKind) -> io::Result<(SmallFile, Vec<Corruption>)> {
     let content = disk.read(path)?;
+    // Index entries are relative to the base offset in the file's name. The other kinds do not use it.
     let base = base_offset(path).unwrap_or(0);
     let file_error = |reason: String| vec![Corruption { position: 0, reason }];
     Ok(match kind {
@@ -137,6 +138,7 @@ fn index<E: IndexEntry>(content: &[u8]) -> (Vec<E>, Vec<Corruption>) {
     for (number, bytes) in content.chunks(E::LENGTH).enumerate() {
         let start = number * E::LENGTH;
         let position = start as u64;
+        // A first entry of zeros can be a real one.
         if number > 0 && content[start..].iter().all(|byte| *byte == 0) {
             break;
         }
@@ -148,6 +150,7 @@ fn index<E: IndexEntry>(content: &[u8]) -> (Vec<E>, Vec<Corruption>) {
 
         let entry = E::decode(bytes);
         entries.push(entry);
+        // Entries are compared with the highest so far, so a run ends only when that is exceeded.
         let was_increasing = std::mem::replace(&mut is_increasing, highest.is_none_or(|before| entry.follows(before)));
         if is_increasing {
             highest = Some(entry);

@@ -44,7 +44,8 @@ pub fn verify_segment(disk: &Disk, log: &Path, mut progress: impl FnMut(u64, u64
     let mut by_last_offset: BTreeMap<i64, IndexedBatch> = BTreeMap::new();
     let mut file = BatchFile::open(disk, log)?;
     let length = file.len();
-    let mut next = base_offset(log).unwrap_or(0);
+    let mut next_offset = base_offset(log).unwrap_or(0);
+    // The scan derives the aborted transactions from the batches, for the comparison with `.txnindex` at the end.
     let mut transactions = AbortReplay::default();
 
     while let Some(found) = file.next_found()? {
@@ -56,6 +57,7 @@ pub fn verify_segment(disk: &Disk, log: &Path, mut progress: impl FnMut(u64, u64
                 continue;
             }
         };
+        // `BatchFile` has parsed the batch already, so this cannot fail.
         let Ok(batch) = BatchView::parse_stored(&bytes) else { continue };
         let mut report_error =
             |reason: String| report.corruptions.push((log.to_owned(), Corruption { position, reason }));
@@ -66,21 +68,22 @@ pub fn verify_segment(disk: &Disk, log: &Path, mut progress: impl FnMut(u64, u64
 
         let is_legacy = batch.is_legacy();
         // The header of a compressed message of format 0 or 1 has neither the first offset nor the count.
+        // So it is converted to format 2 for the checks below.
         let upgraded = batch.upgraded(DecompressionLimit::for_stored(bytes.len())).ok().flatten();
         let max_timestamp = batch.max_timestamp();
         let batch = upgraded.as_deref().and_then(|upgraded| BatchView::parse(upgraded).ok()).unwrap_or(batch);
-        if batch.base_offset() < next {
-            report_error(format!("offset {} comes after {}", batch.base_offset(), next - 1));
+        if batch.base_offset() < next_offset {
+            report_error(format!("offset {} comes after {}", batch.base_offset(), next_offset - 1));
             continue;
         }
         if let Err(error) = transactions.apply(&batch) {
             report_error(error.to_string());
         }
 
-        if batch.base_offset() > next && !is_legacy {
-            report.gaps.push((position, next..batch.base_offset()));
+        if batch.base_offset() > next_offset && !is_legacy {
+            report.gaps.push((position, next_offset..batch.base_offset()));
         }
-        next = batch.next_offset();
+        next_offset = batch.next_offset();
         report.end_position = position + bytes.len() as u64;
         let first = report.offsets.map_or(batch.base_offset(), |(first, _)| first);
         report.offsets = Some((first, batch.last_offset()));
@@ -105,7 +108,9 @@ pub fn verify_segment(disk: &Disk, log: &Path, mut progress: impl FnMut(u64, u64
     let content = if disk.exists(&path) { disk.read(&path)? } else { Vec::new() };
     if let Ok(mut entries) = txn_index::decode(&content, base_offset(log).unwrap_or(0)) {
         // A running broker may have appended more.
-        entries.retain(|entry| entry.last_offset < next);
+        entries.retain(|entry| entry.last_offset < next_offset);
+        // Skipped batches would make the derived transactions wrong, so the index is compared only if nothing else is
+        // corrupt.
         if report.corruptions.is_empty() && !transactions.allows(&entries) {
             let reason = "the index does not list the aborted transactions of the segment".to_owned();
             report.corruptions.push((path, Corruption { position: 0, reason }));
@@ -114,6 +119,8 @@ pub fn verify_segment(disk: &Disk, log: &Path, mut progress: impl FnMut(u64, u64
     Ok(report)
 }
 
+/// Checks that each entry of an offset or time index matches a batch. `batches` is keyed by last offset. A transaction
+/// index is only decoded.
 fn verify_index(
     disk: &Disk,
     path: &Path,
@@ -122,6 +129,7 @@ fn verify_index(
     report: &mut SegmentReport,
 ) -> io::Result<()> {
     let (content, corruptions) = read_small(disk, path, kind)?;
+    // An error before this position is an entry out of order, and one after it is an incomplete entry.
     let entries_end = match &content {
         SmallFile::OffsetIndex(entries) => entries.len() * OFFSET_ENTRY_LENGTH,
         SmallFile::TimeIndex(entries) => entries.len() * TIME_ENTRY_LENGTH,
@@ -186,6 +194,7 @@ fn verify_index(
 pub fn trusted_end(disk: &Disk, log_dir: &Path, partition: &TopicPartition) -> io::Result<Offset> {
     // Vltava's clean shutdown stores the end as the recovery point, which remains correct if the marker is restored
     // from a backup.
+    // A marker without Vltava's summary is Apache Kafka's, and covers the whole log.
     if disk.exists(&log_dir.join(names::CLEAN_SHUTDOWN)) && !disk.exists(&log_dir.join(names::LOGS)) {
         return Ok(Offset::MAX);
     }
@@ -214,6 +223,7 @@ pub fn first_corruption(
     segments.sort_unstable();
 
     for (index, &first) in segments.iter().enumerate() {
+        // The segment ends before `from`.
         if segments.get(index + 1).is_some_and(|&next_base| next_base <= from) {
             continue;
         }
@@ -225,6 +235,7 @@ pub fn first_corruption(
         {
             match found {
                 Found::Corruption(corruption) if next >= from => return Ok(Some((path, corruption))),
+                // `next` is the offset after the last batch that was read, so this corruption starts before the range.
                 Found::Corruption(_) => {}
                 Found::Batch { position, bytes } => {
                     let Ok(batch) = BatchView::parse_stored(&bytes) else { continue };

@@ -63,6 +63,7 @@ impl Contents {
                 files.push(file.map_err(|error| DirectoryError::io("read", &path, error))?);
             }
         }
+        // Files are removed in this order, and a withdrawal must outlive the entries that it cancels.
         if let [first, second] = &files[..]
             && first.withdrawn.iter().any(|token| second.tokens.contains_key(token))
         {
@@ -78,11 +79,13 @@ impl Contents {
 
         // Version 1 names no segments, and a name can be lost in a corrupt frame.
         if tokens.iter().any(|token| !segments.contains_key(token)) {
+            // A marker, which is an empty file beside the segment, has the token in its name too.
             add_marked_segments(disk, directory, &listing, &mut segments)?;
         }
         for file in &mut files {
             let is_nameless = |token: &u64| tokens.contains(token) && !segments.contains_key(token);
             // In version 1, a log withdrew its entries by removing the marker.
+            // So only a version 2 entry whose segment is unknown means that batches are lost.
             file.has_unapplied_batches = file.tokens.iter().any(|(token, is_named)| *is_named && is_nameless(token));
         }
 
@@ -90,6 +93,8 @@ impl Contents {
         let mut targets = Vec::new();
         for (token, name) in segments.into_iter().filter(|(token, _)| tokens.contains(token)) {
             let target = Target::find(disk, directory, token, name)?;
+            // The entries of a log that was deleted on purpose are dropped. Any other missing segment stays a target,
+            // so that its batches are kept in a copy.
             if target.path.is_some() || !was_deleted(&deleted, &target.name.partition, Some(target.name.topic_id)) {
                 targets.push(target);
             }
@@ -100,6 +105,7 @@ impl Contents {
 }
 
 impl JournalFile {
+    /// Reads the tokens of a file, and adds the segments that it names to `segments`.
     fn read(
         disk: &Disk,
         path: &Path,
@@ -116,6 +122,7 @@ impl JournalFile {
                         segments.insert(token, name);
                     }
                     Entry::Batches(appended) => {
+                        // Only version 2 names the previous batch, and only version 2 has segment entries.
                         tokens.insert(token, appended.previous.is_some());
                     }
                     Entry::Withdrawn => {
@@ -160,9 +167,11 @@ impl JournalFile {
 }
 
 impl Target {
+    /// Looks for the named segment in the log directory.
     fn find(disk: &Disk, directory: &Path, token: u64, name: SegmentName) -> Result<Target, DirectoryError> {
         let partition_path = directory.join(names::partition_directory(&name.partition));
         let topic_id = topic_id_in(disk, &partition_path);
+        // A zero id is unknown, and matches any topic.
         let is_same_topic = topic_id == name.topic_id || topic_id.is_zero() || name.topic_id.is_zero();
         let files =
             if is_same_topic && disk.exists(&partition_path) { list(disk, &partition_path)? } else { Vec::new() };
@@ -183,6 +192,7 @@ impl Target {
 }
 
 /// Returns the logs that were deleted or moved to another directory, but still have files that await removal.
+/// Each is the partition number, the topic id and the topic's name as the directory has it.
 pub(crate) fn deleted_logs(disk: &Disk, directory: &Path, listing: &[runtime::Entry]) -> BTreeSet<(i32, Uuid, String)> {
     let deleted =
         listing.iter().filter(|entry| entry.is_dir && names::parse_directory(&entry.name) == DirectoryName::Deleted);
@@ -200,6 +210,8 @@ pub(crate) fn was_deleted(
     partition: &TopicPartition,
     topic_id: Option<Uuid>,
 ) -> bool {
+    // The set is sorted by number and then by id, so the candidates are adjacent. A zero id identifies no topic, so the
+    // name must match too.
     let from = (partition.partition, topic_id.unwrap_or(Uuid::ZERO), String::new());
     let mut candidates = deleted.range(from..).take_while(|(number, ..)| *number == partition.partition);
     match topic_id {
@@ -216,6 +228,7 @@ pub(crate) fn topic_id_in(disk: &Disk, partition_path: &Path) -> Uuid {
     partition_metadata::decode(&content).unwrap_or(Uuid::ZERO)
 }
 
+/// Adds the segment of each marker file to `segments`, unless its token is already there.
 fn add_marked_segments(
     disk: &Disk,
     directory: &Path,

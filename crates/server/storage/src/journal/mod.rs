@@ -137,6 +137,7 @@ impl Drop for JournalFlush {
 /// only logs with little new data.
 pub fn sync_through_journal(logs: &[Arc<Log>]) -> JournalRound {
     let mut round = JournalRound { is_durable: vec![false; logs.len()], flush: None };
+    // `health` is the state that the logs share with their directory, including its journal.
     let Some(health) = logs.first().map(|log| log.health()) else { return round };
     let mut files = health.journal.files.lock();
     let Some(files) = files.as_mut().filter(|file| !file.is_draining && !file.is_stopped) else { return round };
@@ -149,6 +150,7 @@ pub fn sync_through_journal(logs: &[Arc<Log>]) -> JournalRound {
     // A file that a checkpoint has retired is often nearly empty, and the next checkpoint frees it at no cost.
     let used = files.current.position() + files.spare.position();
     let is_flush_due = files.is_spare_in_use && used >= files.max_length / 2;
+    // Only one flush is outstanding at a time. Dropping it clears the flag.
     if is_flush_due && !health.journal.is_flush_requested.swap(true, Ordering::AcqRel) {
         round.flush = Some(JournalFlush(health.clone()));
     }
@@ -166,6 +168,7 @@ impl Journal {
         (directory, clock.now_ms(), secret).hash(&mut hasher);
         self.next_token.store(hasher.finish(), Ordering::Relaxed);
         let [current, spare] = names::JOURNALS.map(|name| Pass::new(directory.join(name)));
+        // Each of the two files gets half of the bytes, in whole sectors.
         let max_length = max_bytes / 2 / ALIGNMENT * ALIGNMENT;
         *self.files.lock() = (max_length > 0).then(|| Files {
             disk: disk.clone(),
@@ -215,6 +218,7 @@ impl Journal {
         let Some(files) = self.files.try_lock_for(CHECK_TIMEOUT) else { return Ok(()) };
         let lost = files.as_ref().and_then(Files::lost_file);
         drop(files);
+        // `planted` is a deliberate bug that only tests turn on.
         let Some(file) = lost.filter(|_| !canary::planted("removed-journal-unnoticed")) else { return Ok(()) };
 
         health.check()?;
@@ -236,6 +240,7 @@ impl Journal {
         }
     }
 
+    /// The number of drains that have begun.
     pub(crate) fn drains(&self) -> u64 {
         self.drains.load(Ordering::Acquire)
     }
@@ -272,6 +277,8 @@ impl Journal {
             return Ok(());
         }
         self.free_spare(health)?;
+        // Freeing cuts a file to the length that its last pass has used, so both are empty after some time without
+        // rounds.
         if let Some(files) = self.files.lock().as_mut().filter(|files| !files.is_spare_in_use) {
             if files.current.is_empty() && files.spare.is_empty() {
                 return files.remove(health);
@@ -281,8 +288,10 @@ impl Journal {
         Ok(())
     }
 
+    /// Fsyncs the logs that depend on the spare file, and frees it.
     /// The caller holds `freeing`. Rounds continue meanwhile, and do not touch a spare file that is in use.
     fn free_spare(&self, health: &Arc<Health>) -> Result<(), StorageError> {
+        // The work is done on a clone, so that the lock is not held during the fsyncs.
         let in_use = |files: &Files| files.is_spare_in_use.then(|| (files.spare.clone(), files.disk.clone()));
         let Some((mut spare, disk)) = self.files.lock().as_ref().and_then(in_use) else { return Ok(()) };
         sync_dependents(&disk, health, spare.dependents())?;
@@ -301,6 +310,7 @@ fn parts_of_round(health: &Arc<Health>, logs: &[Arc<Log>]) -> Vec<(usize, Unsync
     let mut parts = Vec::with_capacity(logs.len());
     let mut bytes = 0;
     for (index, log) in logs.iter().enumerate() {
+        // A log without a part needs an fsync of its own.
         let Some(part) = log.unsynced_part(health) else { continue };
         if part.length < LARGE_PART_BYTES || bytes + part.length <= MAX_FRAME_BYTES {
             bytes += part.length;
@@ -312,6 +322,7 @@ fn parts_of_round(health: &Arc<Health>, logs: &[Arc<Log>]) -> Vec<(usize, Unsync
 
 /// Fsyncs each log up to its offset.
 fn sync_dependents(disk: &Disk, health: &Arc<Health>, mut logs: Vec<(Arc<Log>, Offset)>) -> Result<(), StorageError> {
+    // A log that has moved, was deleted or is fsynced far enough does not depend on the file.
     logs.retain(|(log, end)| log.is_in(health) && !log.is_deleted() && log.flushed_offset() < *end);
     // A simulated disk needs a repeatable order.
     let threads = if disk.is_memory() { 1 } else { (logs.len() / LOGS_PER_THREAD).min(MAX_FLUSH_THREADS) };
@@ -334,6 +345,7 @@ impl Files {
         health.journal.bytes.store(self.current.length() + self.spare.length(), Ordering::Relaxed);
     }
 
+    /// The path of a file that another program has removed, replaced or truncated.
     fn lost_file(&self) -> Option<PathBuf> {
         [&self.current, &self.spare]
             .into_iter()
@@ -343,6 +355,7 @@ impl Files {
 
     /// Removes the files. No log may depend on them any more.
     fn remove(&mut self, health: &Health) -> Result<(), StorageError> {
+        // The spare file is the older one, so it is removed first.
         let paths = [self.directory.join(names::JOURNAL_GUARD), self.spare.path().into(), self.current.path().into()];
         if paths.iter().any(|path| self.disk.exists(path)) {
             health.check()?;
@@ -391,6 +404,8 @@ impl Files {
         self.started = self.clock.monotonic();
     }
 
+    /// Writes the unsynced parts of `logs` in as many frames as needed, and sets `is_durable` for each log that it
+    /// covers. It stops without an error if the journal is full or cannot be opened.
     fn write_round(
         &mut self,
         health: &Arc<Health>,
@@ -415,10 +430,12 @@ impl Files {
                 rest = before;
                 continue;
             }
+            // The last file descriptors are kept for more essential files.
             if !self.current.is_open() && self.disk.descriptors() >= Descriptors::Scarce {
                 return Ok(());
             }
 
+            // The segments are registered first, because a frame can be valid although its write has failed.
             for (index, part) in &included {
                 if !self.current.has_segment_entry(part.token) {
                     self.current.add_segment(logs[*index].partition(), part);
@@ -432,6 +449,7 @@ impl Files {
 
             for (index, part) in included {
                 self.current.add_dependent(&logs[*index], part);
+                // This is false if the log has left the journal meanwhile.
                 is_durable[*index] = logs[*index].record_journaled(part);
             }
         }
@@ -447,6 +465,7 @@ impl Files {
         let mut frame = Frame::with_capacity(parts.len(), parts.iter().map(|(_, part)| part.length).sum());
         let mut included = Vec::with_capacity(parts.len());
         while let Some((next @ (index, part), rest)) = parts.split_first() {
+            // A file names each segment once, before its first batches.
             let name = (!self.current.has_segment_entry(part.token)).then(|| logs[*index].segment_name(part));
             let length = part.length + name.as_ref().map_or(0, SegmentName::entry_size);
             let fits = frame.fits(length, self.max_length as usize);
@@ -454,6 +473,7 @@ impl Files {
                 break;
             }
             *parts = rest;
+            // The part is too large even for an empty frame, so its log is fsynced directly.
             if !fits {
                 continue;
             }
@@ -461,7 +481,9 @@ impl Files {
             if let Some(name) = &name {
                 frame.add_segment(part.token, name);
             }
+            // `after` is the batch that the part continues, and its location is where that batch ends.
             let location = (part.token, part.after.location.position, part.length);
+            // A part that cannot be read is left out, and its log is fsynced directly.
             if frame.add_batches(location, part.after.batch, |bytes| part.read(bytes)).is_ok() {
                 included.push(next);
             }

@@ -97,6 +97,7 @@ impl Pass {
     }
 
     /// Registers a segment. Call it before the write, because a frame can be valid although its write has failed.
+    /// `part` is the log's bytes that the frame has, and its token is the number by which the entries name the segment.
     pub(super) fn add_segment(&mut self, partition: &TopicPartition, part: &Unsynced) {
         self.segments.insert((partition.clone(), part.token), part.after.location.segment);
     }
@@ -111,6 +112,7 @@ impl Pass {
         self.segments.remove(&(partition.clone(), token));
     }
 
+    /// Records that the file has the log's records up to the end of `part`.
     pub(super) fn add_dependent(&mut self, log: &Arc<Log>, part: &Unsynced) {
         self.dependents.entry(part.token).or_insert_with(|| (Arc::downgrade(log), 0)).1 = part.end_offset;
     }
@@ -129,14 +131,17 @@ impl Pass {
     ) -> Result<(), StorageError> {
         health.check()?;
         let file = self.open(disk, health)?;
+        // The first frame starts a new pass. The number 0 is reserved for a free file.
         if self.position == 0 {
             self.number = u64::from_be_bytes(runtime::random_bytes()).max(1);
         }
 
         let bytes = frame.finish(self.number);
         let end = self.position + bytes.len() as u64;
+        // Padding is written only where the file grows, and never beyond `max_length`.
         let is_padded = end > self.length && bytes.len() as u64 <= MAX_PADDED_FRAME;
         let padded_end = if is_padded { end.next_multiple_of(STEP_BYTES).min(max_length).max(end) } else { end };
+        // The length is raised first, because a failed write may have extended the file too.
         self.length = self.length.max(padded_end);
 
         let mut pieces = vec![IoSlice::new(&bytes)];
@@ -156,9 +161,11 @@ impl Pass {
         if let Some(file) = self.file.as_ref().filter(|_| self.length > 0) {
             health.check()?;
             // Otherwise a torn first frame of the next pass would look like a hole in this one.
+            // So the first sector is overwritten with an empty frame that marks the file as free.
             if self.position > 0
                 && let Err(error) = file.write_all_at(&[IoSlice::new(&free_sector())], 0)
             {
+                // Any error other than a full disk takes the directory offline, which the next check reports.
                 self.failed(health, "write", error);
                 health.check()?;
                 // The disk is full, and truncating the file to zero needs no space.
@@ -174,12 +181,14 @@ impl Pass {
         Ok(())
     }
 
+    /// Returns the file, and creates it durably on first use.
     fn open(&mut self, disk: &Disk, health: &Health) -> Result<File, StorageError> {
         if let Some(file) = &self.file {
             return Ok(file.clone());
         }
         let file = disk.open(&self.path, Open::Create).map_err(|error| self.failed(health, "create", error))?;
         self.identity = disk.file_identity(&self.path).unwrap_or_default();
+        // The guard is an empty directory that keeps Apache Kafka, which cannot replay the journal, from starting.
         // The guard is created second and removed first, so a guard without a journal shows that the journal was
         // removed.
         let created = disk.create_dir_all(&self.path.with_file_name(names::JOURNAL_GUARD));
@@ -193,6 +202,7 @@ impl Pass {
         result.map_err(|error| StorageError::io("sync", &self.path, error)).inspect_err(|error| health.fail(error))
     }
 
+    /// Converts an I/O error, and takes the directory offline unless the disk is merely full.
     fn failed(&self, health: &Health, operation: &'static str, error: io::Error) -> StorageError {
         let error = StorageError::io(operation, &self.path, error);
         if !error.is_full() {

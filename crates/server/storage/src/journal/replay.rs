@@ -37,11 +37,13 @@ impl Replay {
 
     /// Returns true if this entry may be written.
     pub(crate) fn accepts(&mut self, entry: &Appended<'_>) -> io::Result<bool> {
+        // `planted` is a deliberate bug that only tests turn on.
         if canary::planted("replay-trusts-entry") {
             return Ok(true);
         }
         let Some(offsets) = offsets_of(entry.bytes) else { return Ok(false) };
         let length = self.file.len()?;
+        // These are conditions 3 and 1. The loop below checks condition 2.
         if offsets.end > self.next_offset || entry.position > length || !self.is_continued_by(entry, offsets.start)? {
             return Ok(false);
         }
@@ -56,6 +58,7 @@ impl Replay {
         Ok(true)
     }
 
+    /// Returns true if the batch that the entry continues ends at the entry's position in the segment.
     fn is_continued_by(&mut self, entry: &Appended<'_>, first_offset: Offset) -> io::Result<bool> {
         if self.applied_end == Some(entry.position) {
             return Ok(true);
@@ -71,6 +74,7 @@ impl Replay {
     /// Returns true if the segment's batches end at this position and precede this offset. Version 1 needs this check,
     /// because it does not name the previous batch.
     fn has_boundary(&mut self, position: u64, offset: Offset) -> io::Result<bool> {
+        // The scan continues where the last one has ended, unless that is beyond the position.
         if self.scanned.0 > position {
             self.scanned = (0, 0);
         }
@@ -88,6 +92,7 @@ impl Replay {
 
         // The CRC does not cover the base offset. A torn write can leave zeros or garbage there, but no later offset.
         let distance = found.base_offset().saturating_sub(batch.base_offset());
+        // An offset more than `i32::MAX` ahead cannot be in this segment, so it is garbage.
         let is_later = (1..=Offset::from(i32::MAX)).contains(&distance);
         let differs = found.bytes()[size_of::<Offset>()..] != batch.bytes()[size_of::<Offset>()..];
         Ok((is_later || differs) && found.crc_is_valid())

@@ -31,6 +31,7 @@ struct ProducerHistory {
 #[derive(Debug)]
 struct Abort {
     producer_id: i64,
+    /// The producer's history just before this marker.
     before: ProducerHistory,
     /// `None` if no transaction was open.
     entry: Option<AbortedTransaction>,
@@ -61,6 +62,8 @@ impl AbortReplay {
             let before = self.producers.insert(producer_id, seen).unwrap_or_default();
             let first_offset = self.open.remove(&producer_id).filter(|first| *first < offset);
             if !marker.committed {
+                // The last stable offset is the start of the oldest transaction that is still open, or else the offset
+                // after the marker.
                 let last_stable_offset = self.open.values().copied().min().unwrap_or(offset + 1);
                 let entry = first_offset.map(|first_offset| AbortedTransaction {
                     producer_id,
@@ -72,6 +75,7 @@ impl AbortReplay {
             }
         } else if batch.is_transactional() && !batch.is_control() {
             self.open.entry(producer_id).or_insert(offset);
+            // Compaction can leave an empty batch, which has no record that the index must cover.
             if batch.count() > 0 {
                 self.producers.entry(producer_id).or_default().first_record.get_or_insert(offset);
             }
@@ -87,6 +91,8 @@ impl AbortReplay {
     /// Returns true if the index covers exactly the aborted records of the segment. A valid index does so even after
     /// compaction, which keeps the first offsets of transactions, and drops an entry before its marker.
     pub(crate) fn allows(&self, index: &[AbortedTransaction]) -> bool {
+        // An entry must end at an abort marker of its producer, start after that producer's previous marker, and
+        // include the transaction's first record.
         let has_marker = |entry: &AbortedTransaction| {
             self.aborts.get(&entry.last_offset).is_some_and(|abort| {
                 abort.producer_id == entry.producer_id
@@ -96,6 +102,7 @@ impl AbortReplay {
         };
 
         let is_listed = |marker: &Offset| index.binary_search_by_key(marker, |entry| entry.last_offset).is_ok();
+        // An abort needs an entry only if it has records in this segment.
         index.iter().all(has_marker)
             && self.aborts.iter().all(|(marker, abort)| abort.before.first_record.is_none() || is_listed(marker))
     }

@@ -52,19 +52,23 @@ impl Log {
         sequence: i32,
     ) -> Result<(), StorageError> {
         let memory_check = memory.check_producers();
+        // The log is at its own limit on producers, so a new one evicts idle ones, which is recorded.
         if memory_check.is_ok() && open.producers.is_full() && !open.producers.contains(producer_id) {
             memory.record_producer_eviction(self.clock.monotonic());
         }
 
+        // A batch with sequence number 0 has no predecessor.
         let may_follow_rejected_batch = sequence > 0 && self.may_follow_rejected_batch(producer_id, sequence);
         if (memory_check.is_ok() && !may_follow_rejected_batch) || open.producers.contains(producer_id) {
             return Ok(());
         }
+        // A lack of memory takes precedence as the error.
         memory_check.and(Err(StorageError::PossibleReordering { producer_id, sequence }))
     }
 
     /// Returns true if an earlier batch of this producer may have been rejected recently.
     pub fn may_follow_rejected_batch(&self, producer_id: i64, sequence: i32) -> bool {
+        // `until` is when the last rejection expires, so the usual case takes no lock.
         if !self.is_before(&self.rejections.until) {
             return false;
         }
@@ -72,6 +76,7 @@ impl Log {
         let now = self.clock.monotonic();
         let recent = self.rejections.recent.lock();
         let own = recent.tracked.iter().find(|tracked| tracked.producer_id == producer_id && now < tracked.until);
+        // A producer without an entry may be one of the untracked ones.
         own.map_or(now < recent.untracked_until, |rejected| sequence > rejected.sequence)
     }
 
@@ -82,6 +87,7 @@ impl Log {
 
     /// Like `record_failed_batch`, given the producer id and sequence number.
     pub(super) fn record_rejection(&self, producer_id: i64, sequence: i32, error: &StorageError) {
+        // Such an error can end at any moment, so the next batch could succeed before this one is retried.
         if error.is_resource_exhausted() {
             self.record_rejected_batch(producer_id, sequence);
         }
@@ -90,6 +96,7 @@ impl Log {
     /// Records that a batch was rejected with a retriable error. If the log does not know the producer, it rejects the
     /// later batches until this one arrives again.
     pub fn record_rejected_batch(&self, producer_id: i64, sequence: i32) {
+        // The batch is not idempotent.
         if producer_id < 0 || sequence < 0 {
             return;
         }

@@ -17,6 +17,7 @@ use crate::error::StorageError;
 pub struct Queued {
     info: AppendInfo,
     /// `None` for a duplicate of a batch that is already written.
+    /// The ticket gives the outcome of the write that includes the batch.
     ticket: Option<WriteTicket<StorageError>>,
 }
 
@@ -27,6 +28,7 @@ impl Queued {
         if self.ticket.as_ref().is_none_or(WriteTicket::is_written) { Ok(self.info) } else { self.unwritten() }
     }
 
+    /// The result of a batch whose write has failed or has not happened.
     #[cold]
     fn unwritten(&self) -> Result<AppendInfo, StorageError> {
         let reason = match self.ticket.as_ref().map(WriteTicket::outcome) {
@@ -44,6 +46,8 @@ impl Log {
     /// together with all other batches that are queued by then.
     pub fn queue(&self, append: &Append) -> Result<Queued, StorageError> {
         let mut writer = self.lock_writer();
+        // The origin, such as a client or a coordinator, decides how much disk space and how many file descriptors must
+        // be left.
         let opened = self.opened_for(&mut writer, append.origin);
         let queued = opened.and_then(|(open, options)| self.queue_batch(open, append, options));
 
@@ -97,17 +101,20 @@ impl Log {
         results.into_iter().map(|queued| queued.and_then(Queued::written)).collect()
     }
 
+    /// Checks a batch, assigns its offsets and adds it to the write queue. A duplicate gets the offsets of its
+    /// original.
     fn queue_batch(&self, open: &mut OpenLog, append: &Append, options: &LogOptions) -> Result<Queued, StorageError> {
         let size = append.batch.size();
         if size > options.segment_bytes as usize {
             return Err(StorageError::BatchTooLarge { size, segment_bytes: options.segment_bytes });
         }
         if let Some(info) = self.find_duplicate(open, append) {
-            // The original may itself be queued.
+            // The original may itself be queued, and the duplicate then shares the outcome of that write.
             let ticket = (!open.queue.is_empty()).then(|| open.queue.ticket());
             return Ok(Queued { info, ticket });
         }
 
+        // The log's end offset and epoch do not include the queued batches yet.
         let (next_offset, latest_epoch) = match open.queue.batches().last() {
             Some(last) => (last.header.next_offset(), Some(last.header.leader_epoch())),
             None => (self.log_end_offset(), self.latest_epoch()),
@@ -160,6 +167,7 @@ impl Log {
             self.admit_producer(open, &options.memory, header.producer_id(), header.base_sequence())?;
         }
         if options.transaction_verification && matches!(append.origin, Origin::Client | Origin::Coordinator { .. }) {
+            // The guard is the proof of the verification, which the transaction's first batch needs.
             open.producers.check_verified(header, append.guard)?;
         }
         Ok(())
@@ -173,7 +181,9 @@ impl Log {
         // A failed write has freed its offsets, and may have left the segment empty.
         let next_offset = self.log_end_offset();
         let header = assign_offsets(append, next_offset)?;
+        // An empty segment is reused, unless the offsets are too far from its base for its indexes.
         if open.active.size > 0 || open.active.overflows_relative_offset(&header) {
+            // That write may have taken the directory offline.
             self.dir.check()?;
             self.roll_at(open, next_offset)?;
         }
@@ -196,6 +206,7 @@ impl Log {
 }
 
 /// The leader may have changed between accepting the batch and taking the writer's lock.
+/// The metadata log is exempt, because `assign_offsets` checks the epoch that the quorum has put into its batches.
 #[inline]
 fn check_epoch_not_stale(append: &Append, latest: Option<LeaderEpoch>) -> Result<(), StorageError> {
     let epoch = append.leader_epoch;

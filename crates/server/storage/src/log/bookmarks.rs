@@ -26,10 +26,12 @@ struct Bookmark {
 impl Bookmarks {
     /// Records a read. Calls `check` first, unless the read continues another one or repeats a checked one, as a
     /// delayed fetch does. `check` returns whether it was able to check the batch.
+    /// `from` is the read's offset, and `to` the offset at which its client will fetch next.
     pub(super) fn record<E>(&self, from: Offset, to: Offset, check: impl FnOnce() -> Result<bool, E>) -> Result<(), E> {
         let continues = self.take(|mark| mark.to == from).is_some();
         let is_checked = !continues && (self.take(|mark| mark.from == from && mark.is_checked).is_some() || check()?);
         let mut marks = self.0.lock();
+        // The newest read is at the front, so the oldest is forgotten.
         marks.truncate(MAX_READERS - 1);
         marks.push_front(Bookmark { from, to, is_checked });
         Ok(())

@@ -39,7 +39,9 @@ impl Log {
     pub fn checkpoint(&self) -> Result<Checkpoint, StorageError> {
         let log_start = self.log_start_offset();
         let high_watermark = self.high_watermark();
-        self.raise_recovery_point(false)?;
+        // The checkpoint must be a full one.
+        let may_be_light = false;
+        self.raise_recovery_point(may_be_light)?;
         Ok(Checkpoint { recovery_point: self.recovery_point(), log_start, high_watermark })
     }
 
@@ -51,12 +53,16 @@ impl Log {
     pub(crate) fn raise_recovery_point(&self, may_be_light: bool) -> Result<(), StorageError> {
         let mut count = self.checkpoints.lock();
         if !self.needs_checkpoint() {
+            // The tail is the cache of recently written batches.
             self.release_tail();
             return self.release_idle_preallocation();
         }
+        // The marker is a file beside a segment whose batches go to the journal. If another program has removed it, the
+        // segment is fsynced.
         self.check_journal_marker()?;
         *count = count.wrapping_add(1);
         // The logs of a node take their full checkpoints in different rounds.
+        // The last byte of the topic id and the partition number give each log its own position in the interval.
         let phase = self.topic_id().to_bytes()[15].wrapping_add(self.dir.partition.partition as u8);
         let is_due = count.wrapping_add(phase).is_multiple_of(FULL_INTERVAL);
         if may_be_light && self.light_checkpoint(if is_due { MIN_REPLAY_BYTES } else { MAX_REPLAY_BYTES })? {
@@ -70,15 +76,20 @@ impl Log {
         let (truncations, segment, end, start) = self.with_writer(|open| {
             Ok((self.truncation_count(), open.active.segment.clone(), self.log_end_offset(), open.replay_start()))
         })?;
+        // A light checkpoint must not pass a snapshot or a segment boundary, because the indexes must be durable up to
+        // those. Nor may it leave recovery too much to replay.
         if start > self.recovery_point()
             || segment.size().saturating_sub(segment.position_before(start)?) >= max_replay_bytes
         {
             return Ok(false);
         }
         self.sync_up_to(end)?;
+        // This fsyncs the transaction index.
         segment.sync_aborted()?;
-        self.write_epochs(true)?;
+        let durably = true;
+        self.write_epochs(durably)?;
         self.dir.sync_directory()?;
+        // The fsyncs ran without the writer's lock. A truncation, a roll or a new snapshot meanwhile voids them.
         self.with_writer(|open| {
             let is_valid = self.truncation_count() == truncations && open.replay_start() == start;
             if is_valid {
@@ -88,8 +99,11 @@ impl Log {
         })
     }
 
+    /// Fsyncs the log and its indexes, writes a producer snapshot, and raises the recovery point to that snapshot. A
+    /// truncation or a move meanwhile leaves the recovery point as it is.
     fn full_checkpoint(&self) -> Result<(), StorageError> {
         let (truncations, active, end, snapshot) = self.with_writer(|open| {
+            // Recovery expects a complete time index at a snapshot.
             open.active.index_largest_timestamp();
             let producers = &open.producers;
             Ok((self.truncation_count(), open.active.segment.clone(), producers.end(), producers.to_snapshot()))
@@ -99,6 +113,8 @@ impl Log {
         self.unless_truncated(truncations, || active.write_index())?;
         let state = self.state.load();
         let recovery_point = self.recovery_point();
+        // The segments from the one that contains the old recovery point on may have unsynced indexes, and a snapshot
+        // at their base offset.
         for segment in state.segments.iter().skip(state.floor(recovery_point).unwrap_or(0)) {
             segment.sync_index_files()?;
             if segment.base_offset > recovery_point {
@@ -106,7 +122,8 @@ impl Log {
             }
         }
 
-        self.write_epochs(true)?;
+        let durably = true;
+        self.write_epochs(durably)?;
         let is_valid = || self.truncation_count() == truncations;
         if !self.install_snapshot(end, &snapshot, &is_valid)? {
             return Ok(());
@@ -115,6 +132,7 @@ impl Log {
         let stray = self.with_writer(|open| {
             if is_valid() {
                 // These two calls do I/O only if the log has just rolled or been compacted.
+                // If a segment starts at `end`, this fsyncs the previous one, whose last truncation may not be durable.
                 self.seal_before(end)?;
                 self.dir.sync_directory()?;
                 self.raise_max_recovery_point(end);
@@ -122,6 +140,7 @@ impl Log {
             Ok(self.stray_snapshots(open))
         })?;
 
+        // The new snapshot supersedes the others within segments. Their files are removed without the writer's lock.
         self.unless_truncated(truncations, || self.remove_snapshots(&stray))?;
         self.with_writer(|open| {
             if is_valid() {
@@ -158,7 +177,8 @@ impl Log {
         let name = names::file_name(end, names::SNAPSHOT);
         // Recovery removes a file with this name.
         let temporary = format!("{name}.new{}", names::TEMPORARY);
-        self.dir.write(&temporary, snapshot, false)?;
+        let durably = false;
+        self.dir.write(&temporary, snapshot, durably)?;
         self.dir.sync_file(&temporary)?;
         let is_installed = self.with_writer(|open| {
             // The log may have moved to another directory meanwhile, without the file.
@@ -197,7 +217,8 @@ impl Log {
     ) -> Result<(), StorageError> {
         active.write_index()?;
         active.sync_index_files()?;
-        self.dir.write(name, snapshot, false)?;
+        let durably = false;
+        self.dir.write(name, snapshot, durably)?;
         self.dir.sync_file(name)
     }
 }

@@ -34,6 +34,7 @@ impl From<ErrorCode> for Failure {
 }
 
 /// Checks the feature, the ids and the permission for the group. Returns the key of the session.
+/// The key is the group id and the member id.
 pub(super) fn member(context: &Context, group: Option<Str>, member: Option<Str>) -> Result<(Str, Str), Failure> {
     if context.node.cluster.image().feature_level(SHARE_VERSION) < 1 {
         return Err(Failure::new(ErrorCode::UnsupportedVersion, "share groups are disabled; upgrade share.version"));
@@ -53,7 +54,9 @@ pub(super) fn leader(context: &Context, (topic_id, number): PartitionId) -> Resu
     if !context.allows(Operation::Read, Resource::topic(topic.name())) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
+    // Without a local replica, the metadata or a corrupt log decides which error the client gets.
     let partition = topic.partition(number).ok_or_else(|| context.node.why_unreadable(topic.name(), number))?;
+    // Share requests carry no leader epoch.
     partition.check_leader(NO_EPOCH)?;
     Ok(partition)
 }
@@ -65,11 +68,13 @@ pub(super) struct LeaderHints(BTreeSet<NodeId>);
 impl LeaderHints {
     /// The `CurrentLeader` of a partition with these errors.
     pub(super) fn of(&mut self, context: &Context, id: PartitionId, codes: &[ErrorCode]) -> (NodeId, LeaderEpoch) {
+        // Only this error calls for a hint at another leader.
         if !codes.contains(&ErrorCode::NotLeaderOrFollower) {
             return (NO_NODE, NO_EPOCH);
         }
         let local = context.node.broker().partitions.topic_by_id(id.0).and_then(|topic| topic.partition(id.1));
         let local = local.map_or((NO_NODE, NO_EPOCH), |partition| partition.current_leader());
+        // The local replica and the metadata can each be behind the other, so the hint is the newer leader of the two.
         let hint = leader_hints::newest(local, context.node.cluster.newest_image().topic_by_id(id.0), id.1);
         self.0.insert(hint.0);
         hint

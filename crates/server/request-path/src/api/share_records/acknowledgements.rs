@@ -31,15 +31,22 @@ impl From<AcknowledgeError> for Failure {
 }
 
 /// Applies the acknowledgements of the partitions that have some.
+/// `may_renew` is the request's `IsRenewAck`, which allows acknowledgements that extend a lock.
 pub(super) fn apply(context: &Context, session: &ShareSession, batches: Batches<'_>, may_renew: bool) -> Applied {
     let apply = |id: PartitionId, batches| -> Result<Write, Failure> {
+        // Only the checks matter here: the client may read the partition, and this broker leads it.
         access::leader(context, id)?;
+        // This lists the client among the topic's readers, without any bytes.
         context.count_empty_fetch(id.0);
         let batches = Acknowledgements::new(batches, may_renew)?;
         let not_loaded = || {
             Failure::new(ErrorCode::UnknownTopicOrPartition, "this leader has not delivered the records; fetch again")
         };
+        // `led` is the group's delivery state for this partition. It is absent unless a fetch has loaded it on this
+        // broker.
         let led = session.led(id).ok_or_else(not_loaded)?;
+        // The owner is the holder of the acquisition locks. The outer error means that the state is not loaded, and the
+        // inner one that it has rejected the acknowledgements.
         let write = led.acknowledge(session.owner, &batches).ok_or_else(not_loaded)??;
         Ok((led, write))
     };

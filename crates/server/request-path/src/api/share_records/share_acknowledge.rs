@@ -21,6 +21,8 @@ pub(crate) async fn handle(context: Context, request: ShareAcknowledgeRequest) -
         }
     };
     let mut failures = applied.failures(&context).await;
+    // The hints name the current leader of each partition that has moved. Their addresses follow at the end of the
+    // response.
     let mut hints = LeaderHints::default();
     let mut partition = |id: &PartitionId| {
         let Failure(code, error_message) = failures.remove(id).unwrap_or(Failure::NONE);
@@ -34,6 +36,7 @@ pub(crate) async fn handle(context: Context, request: ShareAcknowledgeRequest) -
             ..Default::default()
         }
     };
+    // An id is the topic id and the partition number. The ids are sorted, so those of a topic are adjacent.
     let topics = named.chunk_by(|one, next| one.0 == next.0).map(|ids| Response {
         topic_id: ids[0].0,
         partitions: ids.iter().map(&mut partition).collect(),
@@ -46,7 +49,9 @@ pub(crate) async fn handle(context: Context, request: ShareAcknowledgeRequest) -
 }
 
 /// Returns the request's partitions, their acknowledgements and the lock duration.
+/// Applies the acknowledgements, without waiting for the share coordinator to store them.
 fn begin(context: &Context, request: ShareAcknowledgeRequest) -> Result<(Vec<PartitionId>, Applied, i32), Failure> {
+    // This also checks the permission for the group. The key is the group id and the member id.
     let key = access::member(context, request.group_id, request.member_id)?;
     let epoch = request.share_session_epoch;
     if epoch == 0 {
@@ -64,6 +69,7 @@ fn begin(context: &Context, request: ShareAcknowledgeRequest) -> Result<(Vec<Par
         }
     }
 
+    // The response omits a partition without acknowledgements.
     batches.retain(|_, listed| !listed.is_empty());
     let named = batches.keys().copied().collect();
     let applied = acknowledgements::apply(context, &session, batches, request.is_renew_ack);

@@ -29,6 +29,7 @@ use crate::request::{Context, Outcome};
 const COORDINATOR_WAIT: Duration = Duration::from_millis(500);
 
 /// The partitions of the response.
+/// `Ok(None)` is one that the request names, and that has no records.
 type Results = BTreeMap<PartitionId, Result<Option<Delivery>, ErrorCode>>;
 
 /// A request that has taken effect in its session.
@@ -40,18 +41,20 @@ struct Fetch {
     /// `MaxBytes` is positive. A quota can lower `limits.max_bytes` to 0, which still allows one batch.
     takes_records: bool,
     /// The partitions to read, rotated so that none starves.
+    /// An attachment keeps the group's delivery state of its partition loaded.
     sources: Vec<(PartitionId, Arc<Attachment>)>,
 }
 
 pub(crate) async fn handle(context: Context, request: ShareFetchRequest) -> Outcome<ShareFetchResponse> {
     let node = &*context.node;
+    // A later request on the connection raises this count, and so ends the waits below.
     let arrivals = context.session.arrivals();
     let deadline = tasks::now() + tasks::millis(request.max_wait_ms).min(LONGEST_WAIT);
     let (mut fetch, applied, mut results) = match begin(&context, request) {
         Ok(begun) => begun,
         Err(Failure(code, error_message)) => {
             if code == ErrorCode::ShareSessionLimitReached {
-                // Clients retry at once.
+                // Clients retry at once, so the response is delayed to keep them from spinning.
                 tasks::timeout_at(deadline, context.session.another_after(arrivals)).await;
             }
             return ShareFetchResponse { error_code: code.code(), error_message, ..Default::default() }.into();
@@ -59,9 +62,11 @@ pub(crate) async fn handle(context: Context, request: ShareFetchRequest) -> Outc
     };
     let quotas = context.quotas();
     let quota = quotas.as_ref().and_then(|quotas| quotas.fetch_bytes.as_ref());
+    // The quota limits how much is acquired, because acquired records cannot be withheld afterwards.
     let max_bytes = quota.map_or(u32::MAX, |quota| node.quotas.fetch_room(quota)).min(fetch.limits.max_bytes);
     (fetch.limits.max_bytes, fetch.min_bytes) = (max_bytes, fetch.min_bytes.min(max_bytes));
 
+    // This waits until the share coordinator has stored the acknowledgements.
     let failures = applied.failures(&context).await;
     // A client must learn of a moved partition at once. For a lasting error it would only repeat the request.
     let has_moved = results.values().any(|result| matches!(result, Err(ErrorCode::NotLeaderOrFollower)));
@@ -74,6 +79,7 @@ pub(crate) async fn handle(context: Context, request: ShareFetchRequest) -> Outc
         }
     }
     let bytes: f64 = results.values().flatten().flatten().map(|delivery| f64::from(delivery.data.length())).sum();
+    // The bytes are charged to the quota, which returns the throttle time.
     let pause = quota.map(|quota| node.quotas.use_up(quota, bytes, node.clock.monotonic()));
     respond(&context, &fetch.session, results, failures).and_pause(pause.unwrap_or_default())
 }
@@ -93,7 +99,9 @@ fn validate(request: &ShareFetchRequest, batches: &Batches<'_>) -> Result<(), Fa
 }
 
 /// Everything that happens before the first wait. It consumes the request, whose buffer a parked fetch must not hold.
+/// Returns the fetch, the applied acknowledgements, and the results that are known so far.
 fn begin(context: &Context, mut request: ShareFetchRequest) -> Result<(Fetch, Applied, Results), Failure> {
+    // This also checks the permission for the group. The key is the group id and the member id.
     let key = access::member(context, request.group_id.take(), request.member_id.take())?;
     let mut batches = Batches::new();
     for topic in &request.topics {
@@ -112,6 +120,7 @@ fn begin(context: &Context, mut request: ShareFetchRequest) -> Result<(Fetch, Ap
         let message = "the broker has reached group.share.max.share.sessions or vltava.share.memory.bytes";
         Failure::new(ErrorCode::ShareSessionLimitReached, message)
     };
+    // Epoch 0 opens a session, which ends at the latest with this connection.
     let session = match epoch {
         0 => broker.share_partitions.open_session(&key, context.session.share_sessions()).ok_or_else(full)?,
         _ => broker.share_partitions.continue_session(&key, epoch)?,
@@ -121,6 +130,8 @@ fn begin(context: &Context, mut request: ShareFetchRequest) -> Result<(Fetch, Ap
     let applied = acknowledgements::apply(context, &session, batches, request.is_renew_ack);
     let forgotten = request.forgotten_topics_data.iter();
     let forgotten = forgotten.flat_map(|topic| topic.partitions.iter().map(|number| (topic.topic_id, *number)));
+    // `ids` has all partitions of the session, also those of earlier requests. `None` means that there is no memory for
+    // the new ones.
     let Some(mut ids) = session.update(results.keys().copied(), forgotten) else {
         session.end();
         return Err(full());
@@ -129,6 +140,7 @@ fn begin(context: &Context, mut request: ShareFetchRequest) -> Result<(Fetch, Ap
     if epoch == ShareSession::FINAL_EPOCH {
         session.end();
     }
+    // A request that closes the session or wants no records only acknowledges.
     if epoch == ShareSession::FINAL_EPOCH || request.max_records <= 0 {
         ids.clear();
     }
@@ -136,6 +148,7 @@ fn begin(context: &Context, mut request: ShareFetchRequest) -> Result<(Fetch, Ap
         broker.share_partitions.count(id.0, |counts| &counts.fetches);
     }
 
+    // The epoch grows with each request, so the partitions take turns at being read first.
     let rotation = epoch as usize % ids.len().max(1);
     let mut sources = Vec::new();
     ids.rotate_left(rotation);
@@ -146,7 +159,7 @@ fn begin(context: &Context, mut request: ShareFetchRequest) -> Result<(Fetch, Ap
         }
     }
 
-    // The response omits the partitions without records.
+    // The response omits the partitions without records, so the client is counted as a reader of each topic here.
     for partitions in sources.chunk_by(|(one, _), (next, _)| one.0 == next.0) {
         let ((topic, _), _) = partitions[0];
         context.count_empty_fetch(topic);
@@ -155,6 +168,7 @@ fn begin(context: &Context, mut request: ShareFetchRequest) -> Result<(Fetch, Ap
     let limits = FetchLimits {
         max_records: request.max_records.into(),
         batch_size: request.batch_size.into(),
+        // Mode 1 is `record_limit`, in which `MaxRecords` is a strict limit.
         is_exact: request.share_acquire_mode == 1,
         max_bytes: request.max_bytes.min(broker.max_fetch_bytes).max(0) as u32,
         at_least_one: true,
@@ -168,14 +182,18 @@ fn begin(context: &Context, mut request: ShareFetchRequest) -> Result<(Fetch, Ap
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Pass {
     Nothing,
+    /// A partition may have records in a moment, and wakes the fetch then.
     Pending,
+    /// A partition has records or an error, so the response is due.
     Complete,
 }
 
 impl Fetch {
+    /// Waits until records are acquired, a partition fails, the deadline passes, or the session has a later request.
     async fn acquire_or_wait(&self, context: &Context, deadline: Instant, results: &mut Results) {
         let waiter = Waiter::default();
         let delayed = &context.node.broker().share_partitions.metrics.parked;
+        // A change of a partition's delivery state (`led`), of its log or of the session wakes the fetch.
         let lists = self
             .sources
             .iter()
@@ -188,6 +206,7 @@ impl Fetch {
         let began = now;
         let mut is_counted = false;
 
+        // `is_at` is false once the session has ended or has received its next request.
         while self.session.is_at(self.epoch) {
             is_counted = is_counted || self.count(context, now - began, now >= deadline);
             let is_due = self.takes_records && (now >= deadline || self.has_min_bytes());
@@ -199,12 +218,14 @@ impl Fetch {
             };
 
             if now >= until {
+                // The metric counts a fetch that has timed out.
                 return delayed.expire();
             }
             tasks::timeout_at(until, waiter.changed()).await;
-            // Skipping a long run of aborted batches wakes the fetch again and again.
+            // Skipping a long run of aborted batches wakes the fetch again and again, so it must yield to other tasks.
             tokio::task::coop::consume_budget().await;
             now = tasks::now();
+            // `arrived` is when the request arrived, or last woke up after it had found no records.
             if pass == Pass::Nothing {
                 limits.arrived = context.node.clock.monotonic();
             }
@@ -212,6 +233,7 @@ impl Fetch {
     }
 
     /// Enters the fetch in its group's histograms once a partition can deliver, or at its deadline.
+    /// Returns true if it did. The histograms get the wait, and the percentage of the partitions that can deliver.
     fn count(&self, context: &Context, waited: Duration, is_due: bool) -> bool {
         let ready = self.sources.iter().filter(|(_, attachment)| attachment.led.can_deliver()).count();
         let is_counted = ready > 0 || is_due;
@@ -228,6 +250,7 @@ impl Fetch {
         self.min_bytes <= 1 || available.sum::<u64>() >= self.min_bytes.into()
     }
 
+    /// Acquires records from one partition after another. `limits` shrinks by what each delivers.
     fn acquire(&self, mut limits: FetchLimits, results: &mut Results) -> Pass {
         let mut pass = Pass::Nothing;
         for (id, attachment) in &self.sources {
@@ -239,10 +262,12 @@ impl Fetch {
                 }
                 Ok(Fetched::Records(delivery)) => {
                     limits.max_records -= delivery.acquired.iter().map(|range| range.end - range.first).sum::<i64>();
+                    // Records from the object store have a lower limit for the whole response.
                     if matches!(delivery.data, ReadData::Remote(_)) {
                         limits.max_bytes = limits.max_bytes.min(MAX_REMOTE_BYTES as u32);
                     }
                     limits.max_bytes = limits.max_bytes.saturating_sub(delivery.data.length());
+                    // Only the response's first batch may exceed `max_bytes`.
                     limits.at_least_one = false;
                     Ok(Some(delivery))
                 }
@@ -258,12 +283,14 @@ impl Fetch {
     }
 }
 
+/// Builds the response from the fetch results and the failed acknowledgements, and counts the bytes in the metrics.
 fn respond(
     context: &Context,
     session: &ShareSession,
     results: Results,
     mut failures: BTreeMap<PartitionId, Failure>,
 ) -> Outcome<ShareFetchResponse> {
+    // `slices` collects the records that are sent from their files instead of being copied into the response.
     let mut slices = Slices::of(&context.node);
     let mut hints = LeaderHints::default();
     let broker = context.node.broker();
@@ -280,11 +307,13 @@ fn respond(
             broker.share_partitions.count(id.0, |counts| &counts.failed_fetches);
         } else if let Some(topic) = broker.partitions.topic_by_id(id.0) {
             topic.counts().bytes_out.add(records.len() as u64);
+            // The first call counts the bytes for the client, and the second for the partition.
             context.count_fetched(&topic, records.len() as u64);
             context.count_served(&topic, [(id.1, records.len())].into_iter());
         }
 
         let Failure(acknowledge_code, acknowledge_error_message) = failures.remove(&id).unwrap_or(Failure::NONE);
+        // The hint names the current leader if either error says that the partition has moved.
         let (leader_id, leader_epoch) = hints.of(context, id, &[code, acknowledge_code]);
         let acquired = acquired.into_iter().map(|range| AcquiredRecord {
             first_offset: range.first,
@@ -302,6 +331,7 @@ fn respond(
             acquired_records: acquired.collect(),
             ..Default::default()
         };
+        // The results are sorted by topic id, so a topic's partitions are adjacent.
         match responses.last_mut().filter(|topic| topic.topic_id == id.0) {
             Some(topic) => topic.partitions.push(partition),
             None => responses.push(Response { topic_id: id.0, partitions: vec![partition], ..Default::default() }),

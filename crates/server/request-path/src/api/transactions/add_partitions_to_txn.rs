@@ -65,6 +65,7 @@ pub(crate) async fn handle(context: Context, request: AddPartitionsToTxnRequest)
     AddPartitionsToTxnResponse { results_by_transaction, ..AddPartitionsToTxnResponse::default() }
 }
 
+/// Checks one transaction of the request, and submits it to the coordinator on this broker.
 async fn transaction(context: &Context, asked: Asked) -> Results {
     let from_client = context.version() < 4;
     let id = &asked.transactional_id;
@@ -72,12 +73,14 @@ async fn transaction(context: &Context, asked: Asked) -> Results {
         return results(&asked.topics, |_, _| ErrorCode::TransactionalIdAuthorizationFailed);
     }
 
+    // A broker needs no permission for the topics, because it has authorized its client's write itself.
     let topics = asked.topics.iter().filter(|(name, numbers)| from_client && !may_write(context, name, numbers.len()));
     let denied: HashSet<&str> = topics.map(|(name, _)| name.as_str()).collect();
     let check = |topic: &str, number: i32| match denied.contains(topic) {
         true => ErrorCode::TopicAuthorizationFailed,
         false => exists(context, topic, number),
     };
+    // The partitions are added all or not at all.
     if asked.topics.iter().any(|(name, numbers)| numbers.iter().any(|&number| !check(name, number).is_none())) {
         return results(&asked.topics, |topic, number| match check(topic, number) {
             ErrorCode::None => ErrorCode::OperationNotAttempted,
@@ -94,6 +97,8 @@ async fn transaction(context: &Context, asked: Asked) -> Results {
     let command = match asked.verify_only {
         true => Command::VerifyPartitions(VerifyPartitions { transactional_id, producer, partitions }),
         false => {
+            // This is the client's version of transactions. A broker adds partitions only for clients that use version
+            // 2.
             let client_version = if from_client { 0 } else { 2 };
             Command::AddPartitions(AddPartitions { transactional_id, producer, client_version, partitions })
         }
@@ -104,7 +109,9 @@ async fn transaction(context: &Context, asked: Asked) -> Results {
             let found = verified.iter().find(|result| result.topic.as_str() == topic && result.partition == number);
             found.map_or(ask::UNEXPECTED, |found| found.error)
         }),
+        // The coordinator has added all partitions.
         Ok(_) => results(&asked.topics, |_, _| ErrorCode::None),
+        // Before version 2, PRODUCER_FENCED becomes INVALID_PRODUCER_EPOCH.
         Err(code) => results(&asked.topics, |_, _| ask::known_since(code, context.version(), 2)),
     }
 }
@@ -123,6 +130,7 @@ fn exists(context: &Context, topic: &str, number: i32) -> ErrorCode {
     }
 }
 
+/// Gives each partition of the request the error code that `code` returns for its topic and number.
 fn results(topics: &[(Str, Vec<i32>)], code: impl Fn(&str, i32) -> ErrorCode) -> Results {
     let each = |name: &Str, numbers: &[i32]| numbers.iter().map(|&number| (number, code(name, number))).collect();
     topics.iter().map(|(name, numbers)| (name.clone(), each(name, numbers))).collect()

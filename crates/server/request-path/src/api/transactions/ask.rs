@@ -6,7 +6,9 @@ use types::{ErrorCode, TRANSACTION_STATE};
 
 /// Submits a command to the coordinator of a transactional id, and waits for the result. The coordinator handles it
 /// before the first wait.
+/// A result that is only an error code becomes `Err`.
 pub async fn ask(node: &Node, transactional_id: &str, command: Command) -> Result<Answer, ErrorCode> {
+    // The partition count maps the id to its coordinator. It is `None` while the topic does not exist.
     let partitions = node.cluster.image().topic(TRANSACTION_STATE).map(|topic| topic.partitions.len());
     match node.broker().transactions.ask(transactional_id, partitions, command)?.answer().await {
         Answer::Done(code) if !code.is_none() => Err(code),
@@ -15,6 +17,8 @@ pub async fn ask(node: &Node, transactional_id: &str, command: Command) -> Resul
 }
 
 /// Submits a command that may need an unused producer id.
+/// `command` builds it without one first, and again with one if the coordinator needs it. Returns the producer's id and
+/// epoch.
 pub async fn ask_producer(
     node: &Node,
     transactional_id: &str,

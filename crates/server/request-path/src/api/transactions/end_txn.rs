@@ -21,14 +21,18 @@ use crate::request::Context;
 const MARKER_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) async fn handle(context: Context, request: EndTxnRequest) -> EndTxnResponse {
+    // AddOffsetsToTxn gives a librdkafka connection a short idle timeout, because that client can hang before EndTxn.
+    // This ends it.
     context.session.set_may_hang(false);
     let version = context.version();
     let result = if context.allows(Operation::Write, Resource::transactional_id(&request.transactional_id)) {
+        // The coordinator may need an unused producer id. It then gets the command again, with one.
         let command = |fresh_producer_id| {
             Command::End(EndTransaction {
                 transactional_id: request.transactional_id.clone(),
                 producer: Producer { id: request.producer_id, epoch: request.producer_epoch },
                 committed: request.committed,
+                // This is the client's version of transactions, not that of the request.
                 client_version: if version >= 5 { 2 } else { 0 },
                 fresh_producer_id,
             })
@@ -47,17 +51,24 @@ pub(crate) async fn handle(context: Context, request: EndTxnRequest) -> EndTxnRe
             EndTxnResponse { producer_id: producer.id, producer_epoch: producer.epoch, ..EndTxnResponse::default() }
         }
         Err(code) => {
+            // Before version 2, PRODUCER_FENCED becomes INVALID_PRODUCER_EPOCH.
             EndTxnResponse { error_code: ask::known_since(code, version, 2).code(), ..EndTxnResponse::default() }
         }
     }
 }
 
+/// Waits for the commit markers, if the transaction has a topic whose acknowledgements promise that the records are in
+/// the object store.
 async fn markers_stored(node: &Node, transactional_id: &str) -> Result<(), ErrorCode> {
+    // Without the write-ahead log in the object store, no topic is diskless.
     let Some(wal) = &node.broker().wal else { return Ok(()) };
     let partitions = node.cluster.image().topic(TRANSACTION_STATE).map_or(1, |topic| topic.partitions.len());
     let deadline = tasks::now() + MARKER_TIMEOUT;
     loop {
+        // The subscription precedes the check, so that markers which finish in between are not missed.
         let finished = node.broker().markers.finished.notified();
+        // The ledger is the coordinator's state. A transaction stays in PrepareCommit until its markers are written.
+        // The result is `None` unless the coordinator is loaded on this broker.
         let waits = node.broker().transactions.look_at(transactional_id, partitions, |ledger, _| {
             let prepared = ledger
                 .transaction(transactional_id)
@@ -67,6 +78,7 @@ async fn markers_stored(node: &Node, transactional_id: &str) -> Result<(), Error
         if !waits.ok_or(ErrorCode::NotCoordinator)? {
             return Ok(());
         }
+        // The decision is durable already, so the client gets an error that makes it retry.
         tasks::timeout_at(deadline, finished).await.ok_or(ErrorCode::CoordinatorNotAvailable)?;
     }
 }

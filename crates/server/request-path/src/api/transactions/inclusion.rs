@@ -88,6 +88,7 @@ pub(crate) async fn include(
 ) -> Included {
     let began = node.clock.monotonic();
     let count: usize = partitions.values().map(BTreeSet::len).sum();
+    // Without a known leader, the local call supplies the error code.
     let included = match coordinator_of(node, transactional_id).filter(|&leader| leader != node.id) {
         Some(leader) => ask_remote(node, leader, transactional_id, producer, partitions, inclusion).await,
         None => ask_local(node, transactional_id, producer, partitions, inclusion).await,
@@ -97,12 +98,14 @@ pub(crate) async fn include(
     included
 }
 
+/// The leader of the id's partition of the transaction state topic. `None` if the topic or the leader is missing.
 fn coordinator_of(node: &Node, transactional_id: &str) -> Option<NodeId> {
     let image = node.cluster.image();
     let partitions = image.topic(TRANSACTION_STATE)?.partitions.len();
     image.leader_of(TRANSACTION_STATE, partition_of(transactional_id, partitions)).filter(|&leader| leader >= 0)
 }
 
+/// Submits the command to the coordinator on this broker.
 async fn ask_local(
     node: &Node,
     id: &Str,
@@ -112,6 +115,7 @@ async fn ask_local(
 ) -> Included {
     let transactional_id = id.clone();
     let command = match inclusion {
+        // Only clients with version 2 of transactions let the broker add partitions.
         Inclusion::Added => {
             Command::AddPartitions(AddPartitions { transactional_id, producer, client_version: 2, partitions })
         }
@@ -124,12 +128,14 @@ async fn ask_local(
                 .map(|result| ((result.topic, result.partition), for_producer(result.error, inclusion)))
                 .collect(),
         ),
+        // The coordinator has added all partitions. An error code would have arrived as `Err`.
         Ok(Answer::Done(_)) => Included::All(ErrorCode::None),
         Ok(_) => Included::All(ask::UNEXPECTED),
         Err(code) => Included::All(for_producer(code, inclusion)),
     }
 }
 
+/// Sends AddPartitionsToTxn to the coordinator on the broker `leader`.
 async fn ask_remote(
     node: &Node,
     leader: NodeId,
@@ -162,6 +168,7 @@ async fn ask_remote(
     for topic in response.results_by_transaction.iter().flat_map(|transaction| &transaction.topic_results) {
         for result in &topic.results_by_partition {
             let code = for_producer(ErrorCode::from_code(result.partition_error_code), inclusion);
+            // `detached` copies the name, so that it does not keep the response's buffer allocated.
             codes.insert((topic.name.detached(), result.partition_index), code);
         }
     }
@@ -175,7 +182,7 @@ fn for_producer(code: ErrorCode, inclusion: Inclusion) -> ErrorCode {
         ErrorCode::TransactionAbortable if inclusion == Inclusion::VerifiedOld => ErrorCode::InvalidTxnState,
         // This broker's principal lacks ClusterAction, which is no error of the producer's principal.
         ErrorCode::ClusterAuthorizationFailed => ErrorCode::InvalidTxnState,
-        // The coordinator's metadata is behind this broker's.
+        // The coordinator's metadata is behind this broker's, so the producer gets an error that makes it retry.
         ErrorCode::UnknownTopicOrPartition | ErrorCode::OperationNotAttempted => ErrorCode::CoordinatorNotAvailable,
         code => code,
     }

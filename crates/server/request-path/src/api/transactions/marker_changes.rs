@@ -10,6 +10,7 @@ use crate::request::{Context, PendingChanges, partition_key};
 const KAFKA_COORDINATOR: &str = "-txn-marker-sender";
 
 /// The changes of a request, unless a coordinator has sent it.
+/// The history is the cluster's record of administrative changes. Each marker adds one change per topic.
 pub(super) fn begin(context: &Context, request: &WriteTxnMarkersRequest) -> Option<Box<PendingChanges>> {
     let is_of_kafka = || {
         context.client_id().ends_with(KAFKA_COORDINATOR)
@@ -23,10 +24,12 @@ pub(super) fn begin(context: &Context, request: &WriteTxnMarkersRequest) -> Opti
     for (index, marker) in request.markers.iter().enumerate() {
         let action = if marker.transaction_result { "commit-transaction" } else { "abort-transaction" };
         for topic in &marker.topics {
+            // `None` means that the request has reached the limit on recorded changes.
             let Some(change) = pending.change(&key(index, &topic.name), action, kind::TOPIC, &topic.name) else {
                 break;
             };
             for partition in &topic.partition_indexes {
+                // The value has no "before". Its "after" names the producer.
                 change.set(&partition_key(*partition), None, Some(format!("producer {}", marker.producer_id)));
             }
         }
@@ -35,6 +38,7 @@ pub(super) fn begin(context: &Context, request: &WriteTxnMarkersRequest) -> Opti
 }
 
 /// The response has the markers in the order of the request.
+/// Records each change with the error codes of its partitions.
 #[cold]
 pub(super) fn settle(pending: &mut PendingChanges, response: &WriteTxnMarkersResponse) {
     for (index, marker) in response.markers.iter().enumerate() {

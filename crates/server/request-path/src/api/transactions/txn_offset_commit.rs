@@ -32,9 +32,11 @@ type Codes = BTreeMap<Str, BTreeMap<i32, ErrorCode>>;
 
 pub(crate) async fn handle(context: Context, request: TxnOffsetCommitRequest) -> TxnOffsetCommitResponse {
     let is_member = request.generation_id >= 0;
+    // A commit from outside the group may be an operator's offset reset, so it goes into the history of changes.
     let pending = if is_member { None } else { offset_changes::begin_transactional(&context, &request) };
 
     let response = authorize_and_commit(&context, request).await;
+    // The response's error codes decide which of those changes are recorded.
     if let Some(mut pending) = pending {
         offset_changes::settle_transactional(&mut pending, &response);
     }
@@ -58,6 +60,7 @@ async fn authorize_and_commit(context: &Context, mut request: TxnOffsetCommitReq
     let outcome = match topics.is_empty() {
         true => Ok(Codes::new()),
         false => commit(context, &request, topics).await,
+        // A partition that was rejected here keeps its own error. The others get the coordinator's result.
     };
     respond(context, &request, |topic, number| {
         let among = |codes: &Codes| codes.get(topic)?.get(&number).copied();
@@ -101,10 +104,13 @@ fn commits(context: &Context, request: &mut TxnOffsetCommitRequest, rejected: &m
                 rejected.insert(number, code);
                 continue;
             }
+            // On a mirrored topic, a missing epoch is stored as a flag, so that the offset does not look like a copied
+            // one.
+            let is_member = true;
             partitions.push(CommitPartition {
                 partition: number,
                 offset: partition.committed_offset,
-                leader_epoch: epoch_to_commit(&image, &asked.name, partition.committed_leader_epoch, true),
+                leader_epoch: epoch_to_commit(&image, &asked.name, partition.committed_leader_epoch, is_member),
                 metadata: partition.committed_metadata.clone(),
             });
         }
@@ -116,6 +122,7 @@ fn commits(context: &Context, request: &mut TxnOffsetCommitRequest, rejected: &m
     commits
 }
 
+/// Submits the offsets to the group's coordinator on this broker. An error applies to all partitions.
 async fn commit(
     context: &Context,
     request: &TxnOffsetCommitRequest,
@@ -131,11 +138,14 @@ async fn commit(
         generation: request.generation_id,
         member_id: request.member_id.clone(),
         instance_id: request.group_instance_id.clone(),
+        // The request has no retention time of its own.
         retention_ms: None,
+        // The version with topic ids also introduces GROUP_ID_NOT_FOUND.
         reports_missing_group: context.version() >= TOPIC_IDS_SINCE,
         transaction: Some(groups::Producer { id: producer.id, epoch: producer.epoch }),
         topics,
     });
+    // `Terms` are the parameters of the append to the offsets topic. The transaction version matters only for markers.
     let asked = node.broker().groups.ask_at(number, command, &Terms { guard, transaction_version: 0 })?;
     match asked.answer().await {
         Answer::CommitOffsets(topics) => {
@@ -154,6 +164,7 @@ async fn commit(
 }
 
 /// Makes sure that the partition of the offsets topic is part of the transaction.
+/// Returns the guard that the log requires for the transaction's first batch, or `None` if it needs none.
 async fn open(
     context: &Context,
     transactional_id: &Str,
@@ -165,6 +176,7 @@ async fn open(
     let partition = found.ok_or(ErrorCode::NotCoordinator)?;
     let begin = || {
         let begun = partition.begin_verification((producer.id, producer.epoch), NO_SEQUENCE, inclusion.adds());
+        // The partition's leader is the group's coordinator, so the client must look for the coordinator again.
         begun.map_err(|code| match code {
             ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError => ErrorCode::NotCoordinator,
             code => code,
@@ -174,8 +186,8 @@ async fn open(
     if guard.is_none() {
         return Ok(None);
     }
-    let places = Partitions::from([(Str::from_static(CONSUMER_OFFSETS), [number].into())]);
-    let included = include(&context.node, transactional_id, producer, places, inclusion).await;
+    let partitions = Partitions::from([(Str::from_static(CONSUMER_OFFSETS), [number].into())]);
+    let included = include(&context.node, transactional_id, producer, partitions, inclusion).await;
     match included.code(CONSUMER_OFFSETS, number) {
         // The verification may have waited for the markers of the previous transaction, and a marker invalidates every
         // guard.

@@ -22,8 +22,10 @@ use crate::request::Context;
 const TIMEOUT_MS: i32 = 30_000;
 
 pub(crate) async fn handle(context: Context, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
+    // `would_allow` logs no denial, which suits the first check because the second permission suffices too.
     let allowed = context.would_allow(Operation::Alter, Resource::CLUSTER)
         || context.allows(Operation::ClusterAction, Resource::CLUSTER);
+    // An administrator's markers go into the history of changes, with the error codes that `settle` adds below.
     let pending = marker_changes::begin(&context, &request);
     let deadline = context.node.deadline_in(TIMEOUT_MS);
     let begun: Vec<(Asked, Begun)> = request.markers.into_iter().map(|asked| begin(&context, asked, allowed)).collect();
@@ -31,6 +33,7 @@ pub(crate) async fn handle(context: Context, request: WriteTxnMarkersRequest) ->
     for (asked, begun) in begun {
         let codes = match begun {
             Begun::Refused(code) => vec![code; asked.topics.iter().map(|topic| topic.partition_indexes.len()).sum()],
+            // This waits until the markers are durable, and returns a code for each partition in the request's order.
             Begun::Written(written) => context.node.broker().markers.finish(written, deadline).await,
         };
         markers.push(respond(asked, codes));
@@ -49,6 +52,7 @@ enum Begun {
     Written(Vec<Written>),
 }
 
+/// Appends one marker to all its partitions, without waiting. Returns the request's entry too, for the response.
 fn begin(context: &Context, asked: Asked, allowed: bool) -> (Asked, Begun) {
     let marker = Marker {
         producer: Producer { id: asked.producer_id, epoch: asked.producer_epoch },
@@ -57,19 +61,21 @@ fn begin(context: &Context, asked: Asked, allowed: bool) -> (Asked, Begun) {
         transaction_version: asked.transaction_version.into(),
     };
     let topics = asked.topics.iter();
-    let places = topics.flat_map(|topic| topic.partition_indexes.iter().map(|&number| (topic.name.clone(), number)));
-    let places: Vec<_> = places.collect();
+    let partitions =
+        topics.flat_map(|topic| topic.partition_indexes.iter().map(|&number| (topic.name.clone(), number)));
+    let partitions: Vec<_> = partitions.collect();
     let begun = if !allowed {
         Begun::Refused(ErrorCode::ClusterAuthorizationFailed)
-    } else if places.iter().any(|(topic, _)| is_internal(topic) && topic.as_str() != CONSUMER_OFFSETS) {
+    } else if partitions.iter().any(|(topic, _)| is_internal(topic) && topic.as_str() != CONSUMER_OFFSETS) {
         // No transaction ever includes the other internal topics.
         Begun::Refused(ErrorCode::InvalidTopicException)
     } else {
-        Begun::Written(context.node.broker().markers.begin(&marker, &places))
+        Begun::Written(context.node.broker().markers.begin(&marker, &partitions))
     };
     (asked, begun)
 }
 
+/// `codes` has one error code for each partition of `asked`, in the same order.
 fn respond(asked: Asked, codes: Vec<ErrorCode>) -> MarkerResult {
     let mut codes = codes.into_iter();
     let topics = asked.topics.into_iter().map(|topic| {

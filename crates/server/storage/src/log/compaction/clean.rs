@@ -79,6 +79,7 @@ enum Group {
 struct Copied {
     /// The copy differs from the group.
     changed: bool,
+    /// The whole copy has fitted on the disk.
     is_complete: bool,
 }
 
@@ -113,7 +114,8 @@ impl Log {
         throttle: &dyn Fn(u64) -> bool,
         replaced: &dyn Fn(Removal),
     ) -> Result<Option<Cleaned>, StorageError> {
-        self.clean_replica(cleanable, None, options, now_ms, throttle, replaced)
+        let replicated = None;
+        self.clean_replica(cleanable, replicated, options, now_ms, throttle, replaced)
     }
 
     /// Like [`Log::clean`]. `replicated` is the offset up to which all other replicas have the log, if there are any.
@@ -127,7 +129,9 @@ impl Log {
         throttle: &dyn Fn(u64) -> bool,
         replaced: &dyn Fn(Removal),
     ) -> Result<Option<Cleaned>, StorageError> {
+        // A tiered log may be cleaned only below `cleanable_end`, which a plan that was made earlier can exceed.
         let is_allowed = || cleanable.first_uncleanable <= self.cleanable_end();
+        // A move to another directory holds the same lock.
         let Some(_maintenance_guard) = self.maintenance.try_lock().filter(|_| is_allowed()) else { return Ok(None) };
         match (Run { log: self, cleanable, options, now_ms, throttle, replaced, stats: CleanStats::default() })
             .execute(replicated)
@@ -150,6 +154,8 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
+    /// Builds the offset map, which has the last offset of each key, and then rewrites each group of segments below its
+    /// end.
     fn execute(mut self, replicated: Option<Offset>) -> Result<Cleaned, EarlyExit> {
         let state = self.log.state.load();
         // Without its index entry, an aborted record would permanently replace the committed records of its key.
@@ -163,11 +169,15 @@ impl Run<'_> {
         self.stats.map_utilization = map.utilization();
         let end = map.latest() + 1;
         if self.options.fsyncs_first {
-            // A full offset map also contains some keys of the batch after its end.
+            // A full offset map also contains some keys of the batch after its end, so the fsync covers the whole
+            // range.
             self.log.sync_up_to(self.cleanable.first_uncleanable)?;
         }
 
+        // The rules need each producer's last record, because its batch carries the producer's state.
         let producers = self.log.with_writer(|open| Ok(open.producers.last_records()))?;
+        // Tombstones and markers from `keeps_from` on are retained, and `last_kept` notes the last such one. `purged`
+        // is the offset after the last one that was removed.
         let mut rules = Rules {
             map: &map,
             producers: &producers,
@@ -186,6 +196,7 @@ impl Run<'_> {
             last_kept: None.into(),
         };
 
+        // This tracks which transactions still have batches, and so still need their markers.
         let mut transactions = SeenTransactions::new(aborted(&state, Offset::MIN)?);
         let mut clean_end = end.max(self.cleanable.first_dirty);
         for group in self.groups(&state, end)? {
@@ -234,6 +245,7 @@ impl Run<'_> {
             Some(batch) => batch.base_offset(),
             None => self.offsets_of(segment)?.end,
         };
+        // The log's gap limits are the offsets below which it may have gaps. They explain those of earlier runs.
         if found > expected && !self.log.allows_gap_before(found)? {
             return Err(segment.corrupt(position, format!("offsets {expected} to {} are missing", found - 1)).into());
         }
@@ -316,16 +328,19 @@ impl Run<'_> {
         let index_limit = u64::from(options.segment_index_bytes);
 
         let mut groups: Vec<Vec<Arc<Segment>>> = Vec::new();
+        // These are the bytes of the current group's batches, offset indexes and time indexes.
         let mut sizes = [0; 3];
         for (index, segment) in state.segments.iter().enumerate().take_while(|(_, segment)| segment.base_offset < end) {
-            let next = state.segments.get(index + 1).map_or(end, |next| next.base_offset);
+            let next_base = state.segments.get(index + 1).map_or(end, |next| next.base_offset);
             let (offsets, times) = segment.index_bytes()?;
             let more = [segment.size(), offsets, times];
             let limits = [size_limit, index_limit, index_limit];
             let fits = (0..3).all(|at| sizes[at] + more[at] <= limits[at]);
             match groups.last_mut() {
+                // An index stores offsets relative to the group's base as 32-bit numbers. An empty segment adds no
+                // offset.
                 Some(group)
-                    if fits && (segment.size() == 0 || next - 1 - group[0].base_offset <= i64::from(i32::MAX)) =>
+                    if fits && (segment.size() == 0 || next_base - 1 - group[0].base_offset <= i64::from(i32::MAX)) =>
                 {
                     group.push(segment.clone());
                     for at in 0..3 {
@@ -341,15 +356,18 @@ impl Run<'_> {
         Ok(groups)
     }
 
+    /// Copies the retained records of adjacent segments into one segment, which replaces them.
     fn clean_group(
         &mut self,
         group: &[Arc<Segment>],
         rules: &Rules<'_>,
         transactions: &mut SeenTransactions,
     ) -> Result<Group, EarlyExit> {
+        // Recovery from the snapshot at the group's base needs the markers of the transactions that are open in it.
         let snapshot = self.log.dir.read_if_exists(&group[0].name(names::SNAPSHOT))?;
+        let no_producer_limit = usize::MAX;
         if let Some(Ok(producers)) =
-            snapshot.map(|bytes| Producers::from_snapshot(&bytes, group[0].base_offset, usize::MAX))
+            snapshot.map(|bytes| Producers::from_snapshot(&bytes, group[0].base_offset, no_producer_limit))
         {
             transactions.observe_snapshot(&producers);
         }
@@ -359,6 +377,7 @@ impl Run<'_> {
         let purged_before = rules.purged.get();
         let copied = self.copy_group(group, rules, transactions, &mut output);
         let copied = copied.and_then(|copy| Ok((copy, self.offsets_of(&group[group.len() - 1])?.end)));
+        // These are the entries for the new segment's transaction index.
         let aborted = transactions.take_retained();
         let (Copied { changed, is_complete }, end) = match copied {
             Ok(copied) => copied,
@@ -368,17 +387,20 @@ impl Run<'_> {
             }
         };
 
-        // Keep the original if the copy is identical.
+        // Keep the original if the copy is identical. Several unchanged segments are still merged, if the copy fits.
         if !changed && (group.len() == 1 || !is_complete) {
             output.discard()?;
             return Ok(Group::Clean);
         }
         if !is_complete {
+            // The group stays as it is, so none of its tombstones was removed after all.
             rules.purged.set(purged_before);
             output.discard()?;
             return Ok(Group::TooLarge);
         }
 
+        // The removed tombstones and the new gaps are recorded durably before the replacement, so that neither looks
+        // like a loss. `inherited` is for gaps from other brokers, and 0 leaves a limit unchanged.
         let recorded = self.log.update_purged(|purged| purged.offset = purged.offset.max(rules.purged.get()));
         let limits = GapLimits { known: if changed { end } else { 0 }, inherited: 0 };
         let recorded = recorded.and_then(|()| self.log.allow_gaps(limits));
@@ -389,6 +411,7 @@ impl Run<'_> {
                 return Err(error.into());
             }
         };
+        // `replace` returns the old files, or `None` if the log was truncated or deleted meanwhile.
         (self.replaced)(self.log.replace(group, finished)?.ok_or(EarlyExit::Interrupted)?);
         Ok(Group::Clean)
     }
@@ -408,6 +431,7 @@ impl Run<'_> {
 
         for segment in group {
             let mut batches = WholeBatches::new(segment.file()?, 0, segment.size()).reading(self.options.io_bytes);
+            // This is the position up to which `throttle` has been told of the bytes read.
             let mut reported = 0;
             let mut offsets = self.offsets_of(segment)?;
             loop {
@@ -423,6 +447,7 @@ impl Run<'_> {
                 let upgraded = upgrade(&batch)?;
                 let current = upgraded.as_deref().map_or(Ok(batch), BatchView::parse)?;
                 self.stats.records_read += current.count().max(0) as u64;
+                // An untouched batch keeps its stored bytes, even in an old format.
                 let kept: &[u8] = match rules.apply(&current, transactions, &mut scratch)? {
                     Kept::Untouched => {
                         self.stats.records_written += current.count().max(0) as u64;
@@ -467,7 +492,10 @@ pub(super) fn map_keys(
     transactions: &mut SeenTransactions,
     scratch: &mut Scratch,
 ) -> Result<bool, StorageError> {
+    // `observe` is true if the transaction state allows removing the whole batch, as for an aborted one, whose keys
+    // must not supersede others.
     if transactions.observe(&batch)? || batch.is_control() || batch.last_offset() < start {
+        // The map's end advances without new keys. -1 leaves it unchanged.
         map.covers(if batch.last_offset() >= start { batch.last_offset() } else { -1 });
         return Ok(true);
     }
@@ -475,12 +503,14 @@ pub(super) fn map_keys(
     let upgraded = upgrade(&batch)?;
     let batch = upgraded.as_deref().map_or(Ok(batch), BatchView::parse)?;
     let records = scratch.unpacked.of(&batch, DecompressionLimit::for_stored(batch.bytes().len()))?;
+    // A probe is a key's hash with its offset. The keys of a batch are inserted together.
     scratch.probes.clear();
     walk_keys(&batch, records, |record, _| {
         let key = record.key.filter(|_| record.offset >= start);
         scratch.probes.extend(key.map(|key| map.probe(key, record.offset)));
     })?;
 
+    // `full` is the index of the first key that did not fit.
     if let Err(full) = map.put_all(&scratch.probes) {
         // A batch with more keys than the map can hold would block compaction forever, so this run ends inside it.
         if let Some(last) = scratch.probes[..full].last().filter(|_| map.latest() < start) {

@@ -34,19 +34,23 @@ pub(super) struct Deferred {
     batches: Vec<DeferredBatch>,
     /// Retries that have arrived before the batches which they must follow.
     early: Vec<DeferredBatch>,
+    /// The producer retries in the wrong order, so the response waits for `REORDERED_RETRY_DELAY`.
     delays_response: bool,
 }
 
 pub(super) struct DeferredBatch {
+    /// The place of the batch's result in the response.
     pub(super) slot: Slot,
     pub(super) partition: Arc<Partition>,
     pub(super) records: Bytes,
+    /// The proof that the producer's transaction includes the partition, if the log needs one.
     pub(super) guard: Option<VerificationGuard>,
     /// `None` if the batch only follows another one of its partition.
     pub(super) unknown: Option<UnknownSchemas>,
 }
 
 impl Deferred {
+    /// Whether a batch of this partition waits for a lookup. The partition's later batches must then wait too.
     pub(super) fn has(&self, partition: &Arc<Partition>) -> bool {
         self.batches.iter().any(|batch| Arc::ptr_eq(&batch.partition, partition))
     }
@@ -64,15 +68,20 @@ impl Queued {
         let DeferredBatch { slot, partition, records, guard, .. } = &batch;
         let key = (partition.topic_id(), partition.number());
         let now = context.node.clock.monotonic();
+        // The connection remembers its failed batches by their fingerprints, and admits the retries in the first order.
         match context.session.retry_order().admit(key, || fingerprint(context, records), now) {
             Admission::Now => return self.add_batch(context, topic, partition, *slot, records, *guard),
+            // The earlier batches are passing again, so this one waits for them instead of failing.
             Admission::Soon => return self.deferred.get_or_insert_default().early.push(batch),
             Admission::Later => {}
             Admission::LaterAndReordered => self.deferred.get_or_insert_default().delays_response = true,
         }
+        // The producer retries this batch after the earlier one.
         self.reject(context, topic, partition, *slot, records, &SchemaError::BehindRetry.into());
     }
 
+    /// Queues or rejects every deferred batch. `order` controls whether the connection starts its later requests
+    /// meanwhile.
     pub(super) async fn wait_for_schemas(&mut self, context: &Context, order: &mut RequestOrder<'_>) {
         order.block_later_requests();
         let began = tasks::now();
@@ -84,6 +93,7 @@ impl Queued {
         while let Some(deferred) = self.deferred.take() {
             // These have their offsets, so other producers' batches must not wait behind them.
             for entry in &self.batches {
+                // `readers` counts the fetches that the write wakes, which run before this connection's responses.
                 entry.partition.write_queued(context.session.readers());
             }
             let Deferred { batches, early, delays_response } = *deferred;
@@ -105,6 +115,8 @@ impl Queued {
                     None => Ok(()),
                 });
             }
+            // A controlled shutdown may have begun during the lookups. The broker appends nothing while it hands over
+            // its leaderships, so that its followers catch up.
             order.wait_for_leader_handover(context).await;
 
             self.options.now_ms = context.node.clock.now_ms();
@@ -117,6 +129,8 @@ impl Queued {
         }
     }
 
+    /// Offers the early retries again, or rejects them once their time is up. A batch whose turn has not come is
+    /// deferred again.
     /// Unless this request `is_alone`, another one can have an admitted batch that is not queued yet.
     fn retry_early(&mut self, context: &Context, early: Vec<DeferredBatch>, is_alone: bool, has_time: bool) {
         self.options.now_ms = context.node.clock.now_ms();
@@ -133,11 +147,13 @@ impl Queued {
         }
     }
 
+    /// Queues a deferred batch, or rejects it if its lookup has failed.
     fn resume(&mut self, context: &Context, batch: DeferredBatch, looked_up: Result<(), SchemaError>) {
         let topic = self.topic_of(&batch);
         let DeferredBatch { slot, partition, records, guard, .. } = batch;
+        let is_unverified = false;
         // During the wait, the log may have forgotten that it has rejected an earlier batch of this producer.
-        sequences::keep_order(context, &self.results, slot, &partition, false);
+        sequences::keep_order(context, &self.results, slot, &partition, is_unverified);
         let Err(error) = looked_up else { return self.add_batch(context, &topic, &partition, slot, &records, guard) };
 
         if error.code().is_retriable() {
@@ -153,6 +169,8 @@ impl Queued {
 
 /// Keeps the producer's later batches from overtaking this one, which it will retry.
 fn keep_position(context: &Context, partition: &Partition, records: &Bytes) {
+    // Only an idempotent batch has a sequence number, by which the log keeps the order. For any other batch, the
+    // connection does that.
     if let Some(sequence) = Sequence::of(records) {
         partition.log().record_rejected_batch(sequence.producer_id, sequence.base);
     } else if let Some(batch) = fingerprint(context, records) {
@@ -161,7 +179,9 @@ fn keep_position(context: &Context, partition: &Partition, records: &Bytes) {
     }
 }
 
+/// The hashes by which a retry of this batch is recognized. `None` if the batch is idempotent or malformed.
 fn fingerprint(context: &Context, records: &Bytes) -> Option<Fingerprint> {
+    // The first record may have to be decompressed, within the memory that any thread may take at any time.
     Fingerprint::of(records, context.node.memory.work.small_limit().decompressed_bytes())
 }
 

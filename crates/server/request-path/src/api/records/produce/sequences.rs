@@ -23,15 +23,19 @@ pub(super) fn keep_order(context: &Context, results: &Results, slot: Slot, parti
     if rejected.is_empty() && !is_unverified {
         return;
     }
+    // `slot` identifies the batch in the request. A batch without a sequence number cannot be out of order.
     let Some(batch) = results.idempotent_batch(slot) else { return };
 
     let log = partition.log();
     let Sequence { producer_id, base, .. } = batch.sequence;
+    // The connection knows of an earlier rejected batch, but the log does not. The record makes the log reject an
+    // unknown producer's later batches until that one arrives again.
     if let Some(earlier) = rejected.predecessor(batch, context.node.clock.monotonic())
         && !log.may_follow_rejected_batch(producer_id, base)
     {
         log.record_rejected_batch(producer_id, earlier);
     }
+    // The caller is about to reject this batch, so the producer's next one must not overtake it.
     if is_unverified {
         log.record_rejected_batch(producer_id, base);
     }
@@ -58,6 +62,7 @@ pub(super) fn error_code(context: &Context, results: &Results, slot: Slot, error
 }
 
 /// Remembers a batch's retriable error, and repeats it for the later batches that it has put out of order.
+/// `timeout` is the request's timeout, which bounds how long the producer may take to read the error.
 pub(super) fn note_error(
     context: &Context,
     batch: SentBatch,
@@ -73,6 +78,7 @@ pub(super) fn note_error(
             let Sequence { producer_id, base, .. } = batch.sequence;
             let log_has_rejected =
                 partition.is_some_and(|partition| partition.log().may_follow_rejected_batch(producer_id, base));
+            // Without an earlier rejection that explains it, the batch is really out of order and keeps its code.
             if let Some(code) = rejected.explain(batch, log_has_rejected, now) {
                 result.error_code = code.code();
                 result.error_message = Some("an earlier batch of this producer must be retried first".into());

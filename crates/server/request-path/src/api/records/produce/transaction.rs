@@ -55,6 +55,7 @@ struct Unverified {
     guard: VerificationGuard,
 }
 
+/// Verifies the request's transaction, if it has one. An error of the whole request replaces the result of every topic.
 pub(super) async fn verify_transaction(
     context: &Context,
     request: &ProduceRequest,
@@ -65,6 +66,7 @@ pub(super) async fn verify_transaction(
         return Verified { topics, guards: Guards::default() };
     }
 
+    // The box keeps the state of this wait out of the future of every Produce request.
     let result = Box::pin(verify(context, request, &topics, order)).await;
     match result {
         Ok(guards) => Verified { topics, guards },
@@ -80,12 +82,14 @@ fn is_transactional(request: &ProduceRequest) -> bool {
     request.topic_data.iter().any(|topic| topic.partition_data.iter().any(has_transactional_batch))
 }
 
+/// The partition's first batch, if it is transactional.
 #[inline]
 fn transactional_batch(data: &PartitionData) -> Option<BatchView<'_>> {
     let Some(Records::Bytes(records)) = &data.records else { return None };
     BatchView::parse(records).ok().filter(|batch| batch.is_transactional())
 }
 
+/// Queries the coordinator once for all partitions that need a verification.
 /// An error applies to all partitions of the request.
 async fn verify(
     context: &Context,
@@ -100,6 +104,8 @@ async fn verify(
         return Err(ErrorCode::TransactionalIdAuthorizationFailed);
     }
 
+    // The request's version decides whether the coordinator adds the partitions, or only checks that the client has
+    // added them.
     let inclusion = Inclusion::of_produce(context.version());
     let mut guards = Guards::default();
     let (producer, unverified) = begin_verifications(request, topics, inclusion, &mut guards)?;
@@ -109,11 +115,13 @@ async fn verify(
     for entry in &unverified {
         asked.entry(entry.topic.clone()).or_default().insert(entry.partition.number());
     }
+    // The connection's later requests must not overtake this one while it waits.
     order.block_later_requests();
     let included = include(&context.node, transactional_id, producer, asked, inclusion).await;
 
     for entry in unverified {
         let code = included.code(&entry.topic, entry.partition.number());
+        // A partition that needs no guard after all gets no entry.
         if let Some(result) = entry.finish(code, producer, inclusion).transpose() {
             guards.0.push((entry.position, result));
         }
@@ -137,17 +145,20 @@ fn begin_verifications(
         for (partition_index, data) in topic_data.partition_data.iter().enumerate() {
             let Some(batch) = transactional_batch(data) else { continue };
             let writer = Producer { id: batch.producer_id(), epoch: batch.producer_epoch() };
+            // All transactional batches of a request must come from one producer.
             if *producer.get_or_insert(writer) != writer {
                 return Err(ErrorCode::InvalidProducerIdMapping);
             }
 
-            // The next step rejects these two.
+            // The next step rejects the batches of a topic with an error, and those of a partition that is not on this
+            // broker.
             let Ok(topic) = topic else { continue };
             let Some(partition) = topic.partition(data.index) else { continue };
 
             let position = Position { topic: topic_index, partition: partition_index };
             let base_sequence = batch.base_sequence();
             match partition.begin_verification((writer.id, writer.epoch), base_sequence, inclusion.adds()) {
+                // The transaction is already open in this partition, or the verification is turned off.
                 Ok(None) => {}
                 Ok(Some(guard)) => {
                     let topic = Str::from(topic.name());
@@ -173,7 +184,8 @@ impl Unverified {
             // every guard. A new guard is safe, because this transaction has an epoch of its own, which fences whatever
             // came in between.
             ErrorCode::None if inclusion.adds() => {
-                self.partition.begin_verification((producer.id, producer.epoch), self.base_sequence, true)
+                let adds_partition = true;
+                self.partition.begin_verification((producer.id, producer.epoch), self.base_sequence, adds_partition)
             }
             ErrorCode::None => Ok(Some(self.guard)),
             code => Err(partition_error(code, inclusion)),
@@ -185,6 +197,7 @@ impl Unverified {
 /// request.
 fn partition_error(code: ErrorCode, inclusion: Inclusion) -> ErrorCode {
     match code {
+        // A client that relies on the broker to add its partitions expects this error from Produce.
         ErrorCode::ConcurrentTransactions if inclusion.adds() => code,
         ErrorCode::ConcurrentTransactions
         | ErrorCode::CoordinatorLoadInProgress

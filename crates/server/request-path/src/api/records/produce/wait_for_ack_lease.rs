@@ -25,6 +25,7 @@ const MAX_REJECTING_CHECKS: u32 = 12;
 
 /// Returns true if no batch must wait. Batches that fail get their error, and leave the list.
 pub(super) fn check_ack_lease(context: &Context, batches: &mut Vec<Pending>, results: &mut Results) -> bool {
+    // This first check gives up on no batch.
     batches.is_empty() || first_undecided(context, batches, results, |_| None).is_none()
 }
 
@@ -36,8 +37,11 @@ pub(super) async fn wait_for_ack_lease(context: &Context, batches: &mut Vec<Pend
     let mut rejecting_checks = 0;
 
     loop {
+        // The pauses must have grown to their maximum too, so that a batch gets several checks even if the deadline has
+        // passed at once.
         let is_late = tasks::now() >= deadline && backoff.is_at_max();
         let give_up = |batch: &Pending| {
+            // Another broker may be the leader by now, and this error sends the producer to fresh metadata.
             if rejecting_checks >= MAX_REJECTING_CHECKS && is_rejecting_writes(batch) {
                 return Some(ErrorCode::NotLeaderOrFollower);
             }
@@ -48,12 +52,18 @@ pub(super) async fn wait_for_ack_lease(context: &Context, batches: &mut Vec<Pend
         let undecided = &batches[index];
         rejecting_checks = if is_rejecting_writes(undecided) { rejecting_checks + 1 } else { 0 };
         let pause = backoff.next_delay(context.node.random.next_u64());
+        // Nothing signals a renewal of the lease, so the wait ends after the pause. The next check decides in both
+        // cases.
         tasks::timeout(pause, undecided.partition.wait_for_ack_lease_state(undecided.records)).await;
     }
 }
 
+/// Whether the partition would reject a new `acks=1` write, because this broker does not lead it or may have been
+/// replaced.
 fn is_rejecting_writes(batch: &Pending) -> bool {
-    batch.partition.term_to_append(None, false).is_err()
+    let any_term = None;
+    let needs_isr = false;
+    batch.partition.term_to_append(any_term, needs_isr).is_err()
 }
 
 /// Removes the batches that fail, and returns the index of one that must wait. `give_up` may end a batch's wait with an
@@ -69,12 +79,16 @@ fn first_undecided(
     let mut undecided = None;
 
     batches.retain(|batch| {
+        // `Some` is the batch's final error code, and `None` means that it must wait.
         match batch.partition.ack_lease_state(batch.records, now).or_else(|| give_up(batch)) {
+            // A batch that passes stays in the list, so that the final check covers all batches at one moment.
             Some(ErrorCode::None) => {}
             Some(code) => {
+                // The batch stays in the log, but the error replaces its result.
                 results.revoke(context, batch.slot, &batch.partition, code);
                 return false;
             }
+            // `kept` is the batch's index after the removals.
             None => undecided = undecided.or(Some(kept)),
         }
         kept += 1;

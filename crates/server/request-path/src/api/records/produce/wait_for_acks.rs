@@ -38,8 +38,10 @@ pub(super) struct AppendedRequest {
 
 /// A batch that may not be acknowledged yet.
 pub(super) struct Pending {
+    /// The place of the batch's result in the response.
     pub(super) slot: Slot,
     pub(super) partition: Arc<Partition>,
+    /// The batch's end offset, its term (an unbroken period in which this broker leads), and what it waits for.
     pub(super) records: Unacknowledged,
     pub(super) needs_lease: bool,
 }
@@ -60,12 +62,15 @@ impl AppendedRequest {
         self.pending.push(pending);
     }
 
+    /// Waits until every batch may be acknowledged or has failed.
     pub(super) async fn wait_for_replicas_and_disk(mut self, context: &mut Context) -> Acknowledged {
         if !self.is_ready(context) {
-            // These names share the request's buffer, which must not stay allocated while a disk or a follower is slow.
+            // The client id and the topic names share the request's buffer, which must not stay allocated while a disk
+            // or a follower is slow. `detach` copies them.
             context.detach();
             self.results.detach();
 
+            // The box keeps the state of the wait out of the future of requests that do not wait.
             Box::pin(self.wait(context)).await;
         }
         Acknowledged(self.results)
@@ -77,9 +82,11 @@ impl AppendedRequest {
             && check_ack_lease(context, &mut self.pending, &mut self.results)
     }
 
+    /// Runs the three waits, and replaces the result of each batch that fails one.
     async fn wait(&mut self, context: &Context) {
         let timeout_ms = self.results.timeout_ms();
         let deadline = context.node.deadline_in(timeout_ms);
+        // The purgatory is only a metric here: it counts the requests that wait, and the waits that time out.
         let purgatory = &context.node.metrics.produces;
         let _in_purgatory = purgatory.hold();
 
@@ -120,6 +127,7 @@ impl Pending {
     async fn replicated_and_synced(&self, context: &Context, deadline: Instant) -> ErrorCode {
         // The last call waits for the ISR too, but with a new timer. Waiting here first reuses the connection's timer.
         if self.records.needs_isr {
+            // The last call reports the outcome, whichever branch ends this wait.
             tokio::select! {
                 biased;
                 () = self.partition.wait_for_commit_or_term_end(self.records.term, self.records.end) => {}
@@ -131,6 +139,7 @@ impl Pending {
 
     /// In Kafka, the timeout limits only the wait for followers. So a client that has set none must get its fsync.
     async fn synced_without_timeout(&self, began: Instant) -> ErrorCode {
+        // `began` serves as a deadline that has passed, so the ISR must have the batch already.
         if self.records.needs_isr
             && let Err(code) = self.partition.wait_for_commit(self.records.term, self.records.end, began).await
         {

@@ -16,10 +16,14 @@ use crate::api::records::leader_hints::is_failure;
 use crate::request::Context;
 
 impl Queued {
+    /// Returns once the request's batches are written. `order` knows whether the request has waited before, which
+    /// decides whether the connection or the request writes them.
     pub(super) async fn write(self, context: &Context, order: RequestOrder<'_>) -> AppendedRequest {
         let session = &context.session;
         match order.into_progress() {
             Progress::FirstPoll(_) if self.batches.is_empty() => {}
+            // The request has never waited, so the connection writes its batches with those of the requests that
+            // arrived with it.
             Progress::FirstPoll(first_poll) => {
                 let written = first_poll.join_shared_write(session, self.batches.iter().map(|entry| &entry.partition));
                 written.await;
@@ -29,6 +33,8 @@ impl Queued {
                 for entry in &self.batches {
                     entry.partition.write_queued(session.readers());
                 }
+                // This guard has kept the connection from starting later requests, which could have overtaken the
+                // batches.
                 drop(postponed);
             }
         }
@@ -39,12 +45,14 @@ impl Queued {
         self.into_appended(context)
     }
 
+    /// Enters the outcome of each batch's write in the response and the metrics.
     fn into_appended(self, context: &Context) -> AppendedRequest {
         let Queued { topics, batches, results, options, .. } = self;
         let mut appended = AppendedRequest::new(results, batches.len());
         let mut totals = TopicTotals::default();
 
         for QueuedEntry { slot, partition, batch, bytes } in batches {
+            // The batches are in the request's order, so those of a topic are usually adjacent.
             if slot.position.topic != totals.topic {
                 totals.add_to_metrics(context, &topics);
                 totals = TopicTotals { topic: slot.position.topic, ..TopicTotals::default() };
@@ -58,6 +66,7 @@ impl Queued {
                 }
                 Err(error) => {
                     let counts = counts_of(context, &topics[slot.position.topic]);
+                    // As in Kafka, an error that only sends the client to fresh metadata does not count.
                     counts.failed_produce.add(is_failure(error.code()).into());
                     appended.results.reject_batch(context, slot, &partition, &error);
                 }
@@ -76,13 +85,17 @@ fn note_requirements(
     batch: &AppendedBatch,
     options: &ProduceFrom,
 ) {
+    // The producer gets no response.
     if options.acks == 0 {
         return;
     }
 
+    // -1 is `acks=all`.
     let needs_isr = options.acks == -1;
     let needs_disk = partition.awaits_disk(needs_isr, options.now_ms);
+    // The term identifies the unbroken period of leadership in which the batch was appended.
     let records = Unacknowledged { term: batch.term, end: batch.end_offset, needs_isr, needs_disk };
+    // The acknowledgement lease shows that the controller cannot have elected another leader.
     let needs_lease = partition.needs_ack_lease(records);
 
     if needs_isr || needs_disk || needs_lease {
@@ -110,6 +123,7 @@ impl TopicTotals {
     }
 
     fn add_to_metrics(&self, context: &Context, topics: &[AuthorizedTopic]) {
+        // The totals are empty if no batch of the topic was written.
         let Some(Ok(topic)) = topics.get(self.topic).filter(|_| self.bytes > 0) else { return };
 
         let counts = topic.counts();
