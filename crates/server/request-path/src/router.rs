@@ -68,8 +68,8 @@ impl Service for Router {
     fn is_authenticated(&self, session: &Session) -> bool {
         session.authentication().principal().is_some()
     }
-    /// Returns the memory budgets for connections from other nodes, or `None` for a client.
 
+    /// Returns the memory budgets for connections from other nodes, or `None` for a client.
     /// A Vltava node is recognized before its first large request, and an Apache Kafka node by its first request that
     /// needs ClusterAction.
     fn peer_budgets(&self, session: &Session) -> Option<&PeerBudgets> {
