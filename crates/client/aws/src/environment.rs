@@ -26,6 +26,7 @@ impl Environment {
         all.filter(|(name, _)| name.starts_with("AWS_") || name == "HOME").collect()
     }
 
+    /// The trimmed value of a variable. A blank variable counts as unset.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(|value| value.trim()).filter(|value| !value.is_empty())
     }
@@ -41,6 +42,7 @@ impl<K: Into<String>, V: Into<String>> FromIterator<(K, V)> for Environment {
     }
 }
 
+/// Runs `work` on Tokio's blocking threads. Fails only if that task panics or is cancelled.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
     tokio::task::spawn_blocking(work).await.map_err(|error| Error::retriable(error.to_string()))
 }
@@ -51,11 +53,12 @@ pub(crate) async fn read_file(path: &str) -> Result<Option<String>, Error> {
     match blocking(move || Disk::os().read_bounded(Path::new(&owned), MAX_BYTES)).await? {
         Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).trim().to_owned())),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        // A user may have set the secret itself instead of its path, so `shown_location` masks such a text.
         Err(error) => Err(Error::permanent(format!("cannot read {}: {error}", tls::store::shown_location(path)))),
     }
 }
 
-/// It is read for each request, because Kubernetes rotates it.
+/// Reads a token file. Callers read it for each request, because Kubernetes rotates it. A missing file is retriable.
 pub(crate) async fn read_token(path: &str) -> Result<String, Error> {
     let shown = tls::store::shown_location(path);
     read_file(path).await?.ok_or_else(|| Error::retriable(format!("the token file {shown} does not exist")))
@@ -63,14 +66,18 @@ pub(crate) async fn read_token(path: &str) -> Result<String, Error> {
 
 /// A client that trusts the system's CAs, if the URL needs TLS.
 pub(crate) async fn client_for(url: &str) -> Result<Client, Error> {
-    let trust = || {
+    let tls_config = || {
+        // `ClientKeys` supplies a Kafka client's `ssl.*` keys. The only key that is set here turns on host name
+        // verification. No key names a file, so `read` is never called.
         let keys = ClientKeys {
             value: |name: &str| (name == "ssl.endpoint.identification.algorithm").then_some("https"),
             read: |_: &str| Err(String::new()),
         };
+        // `Choice::all()` enables all supported TLS versions and cipher suites.
         keys.client_config(Choice::all(), http_client::system_roots)
     };
-    let tls = if url.starts_with("http://") { None } else { Some(blocking(trust).await?) };
+
+    let tls = if url.starts_with("http://") { None } else { Some(blocking(tls_config).await?) };
     let tls = tls.transpose().map_err(|_| Error::permanent("the system trusts no CA: install ca-certificates"))?;
     let builder = http_client::Builder::new(tls).connect_timeout(CONNECT_TIMEOUT).timeout(REQUEST_TIMEOUT);
     builder.build().map_err(|error| Error::permanent(error.to_string()))

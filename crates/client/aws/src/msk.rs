@@ -13,6 +13,7 @@ use crate::signature::{ALGORITHM, Signer, encode};
 use crate::sts::Role;
 use crate::{Credentials, Environment, Error, sources};
 
+/// The version of the `AWS_MSK_IAM` payload, which the broker's response must repeat.
 const VERSION: &str = "2020_10_22";
 const USER_AGENT: &str = concat!("vltava/", env!("CARGO_PKG_VERSION"));
 /// A longer response of a broker is rejected before it is parsed.
@@ -54,7 +55,9 @@ impl Form {
             Form::Json => broker_host.to_owned(),
             Form::Bearer => format!("kafka.{region}.amazonaws.com"),
         };
+
         let signer = Signer::new(credentials, "kafka-cluster", region, now_ms);
+        // The signature covers these parameters, which must be sorted by name. It expires after 900 seconds.
         let mut parameters = vec![
             ("Action", "kafka-cluster:Connect".to_owned()),
             ("X-Amz-Algorithm", ALGORITHM.to_owned()),
@@ -64,11 +67,16 @@ impl Form {
         ];
         parameters.extend(credentials.token.clone().map(|token| ("X-Amz-Security-Token", token)));
         parameters.push(("X-Amz-SignedHeaders", "host".to_owned()));
+
+        // The signed request is a GET with only the `host` header and an empty body. It is never sent as HTTP.
         let signature = signer.sign("GET", &encode(&parameters), &[("host", &host)], "");
         parameters.extend([("X-Amz-Signature", signature), ("User-Agent", USER_AGENT.to_owned())]);
+
         if self == Form::Bearer {
             return URL_SAFE_NO_PAD.encode(format!("https://{host}/?{}", encode(&parameters)));
         }
+
+        // The JSON form has the same parameters as the URL, with lower-case names.
         parameters.extend([("version", VERSION.to_owned()), ("host", host)]);
         let fields = parameters.into_iter().map(|(name, value)| (name.to_ascii_lowercase(), Value::String(value)));
         Value::Object(fields.collect::<Map<_, _>>()).to_string()
@@ -95,7 +103,8 @@ fn option<'a>(options: &'a Options, name: &str) -> Option<&'a str> {
     options.get(name).map(|value| value.trim()).filter(|value| !value.is_empty())
 }
 
-/// Ignoring a misspelled role or profile would authenticate the client as another identity.
+/// Rejects an unknown option that starts with `aws` or `role`. Ignoring a misspelled role or profile would
+/// authenticate the client as another identity.
 fn check_names(options: &Options) -> Result<(), String> {
     let is_for_iam = |name: &str| ["aws", "role"].iter().any(|start| name.to_ascii_lowercase().starts_with(start));
     let unknown = options.keys().find(|name| is_for_iam(name) && !OPTIONS.contains(&name.as_str()));
@@ -106,6 +115,7 @@ fn check_names(options: &Options) -> Result<(), String> {
     })
 }
 
+/// The access key in the options themselves. It serves only to assume a role, so this is `None` without `awsRoleArn`.
 fn own_keys(options: &Options) -> Option<Credentials> {
     let get = |name| option(options, name);
     get("awsRoleArn")?;
@@ -130,14 +140,17 @@ impl MskLogin {
     pub fn new(form: Form, options: &Options, environment: Environment, clock: Clock) -> Result<MskLogin, String> {
         check_names(options)?;
         let get = |name| option(options, name).map(str::to_owned);
+        // `aws-global` names the global STS endpoint, for which a `Role` has no region.
         let region = get("awsStsRegion").filter(|region| region != "aws-global");
-        // It becomes part of a host name, to which this process sends its credentials.
+        // The value must be exactly a region's name, because it becomes part of a host name to which this process sends
+        // its credentials.
         if let Some(region) = region.as_deref().filter(|name| region_in(name).as_deref() != Some(name)) {
             return Err(format!("awsStsRegion is {region}: use a region, such as eu-central-1"));
         }
         if get("awsMskRegionProvider").is_some() {
             return Err("awsMskRegionProvider names a Java class: remove it, and set AWS_REGION".to_owned());
         }
+
         let role = get("awsRoleArn").map(|arn| Role {
             arn,
             session_name: get("awsRoleSessionName").unwrap_or_else(|| "aws-msk-iam-auth".to_owned()),
@@ -145,14 +158,18 @@ impl MskLogin {
             region,
             uses_fips: option(options, "awsShouldUseFips") == Some("true"),
         });
+
         let own_keys = own_keys(options);
         if own_keys.is_none() && get("awsRoleAccessKeyId").or(get("awsRoleSecretAccessKey")).is_some() {
             return Err("awsRoleAccessKeyId, awsRoleSecretAccessKey and awsRoleArn must be set together".to_owned());
         }
+
         let profile = get("awsProfileName");
+        // This option turns off the default sources of credentials, so another option must name the identity.
         if role.is_none() && profile.is_none() && get("awsAddDefaultProviders").is_some_and(|value| value != "true") {
             return Err("awsAddDefaultProviders=false needs awsRoleArn or awsProfileName".to_owned());
         }
+
         let default_region = OnceCell::new();
         Ok(MskLogin { form, own_keys, profile, role, environment, clock, cache: Cache::default(), default_region })
     }
@@ -164,11 +181,12 @@ impl MskLogin {
 
     /// A new token for a broker. This renews the credentials if they are due.
     pub async fn token(&self, host: &str) -> Result<String, Error> {
+        // The future `fetch()` is lazy, and the cache awaits it only for a renewal.
         let credentials = self.cache.get(&self.clock, self.fetch()).await?;
-        let default = || sources::region(self.profile.as_deref(), &self.environment);
+        let look_up_region = || sources::region(self.profile.as_deref(), &self.environment);
         let region = match region_in(host) {
             Some(region) => region,
-            None => self.default_region.get_or_try_init(default).await?.clone(),
+            None => self.default_region.get_or_try_init(look_up_region).await?.clone(),
         };
         Ok(self.form.token(&credentials, host, &region, self.clock.now_ms()))
     }
@@ -176,11 +194,13 @@ impl MskLogin {
     /// Takes a broker's error message. Returns true if a new connection may succeed.
     pub fn note_rejection(&self, message: &str) -> bool {
         let message = message.to_ascii_lowercase();
+        // MSK reports these when the credentials have expired or are about to.
         let needs_new_credentials = ["session too short", "token included in the request is expired"];
         if needs_new_credentials.iter().any(|text| message.contains(text)) {
             self.cache.mark_stale();
             return true;
         }
+        // The broker limits the rate of new connections, so a later one may succeed with the same credentials.
         message.contains("too many connects")
     }
 
@@ -193,6 +213,8 @@ impl MskLogin {
         }
     }
 
+    /// Gets new credentials, bypassing the cache. With a role, the first credentials only sign the request to assume
+    /// it.
     async fn fetch(&self) -> Result<Credentials, Error> {
         let credentials = match &self.own_keys {
             Some(keys) => keys.clone(),
@@ -206,6 +228,8 @@ impl MskLogin {
 }
 
 /// The last name of a region in a host name. AWS's library has a list of regions; this knows their form.
+/// A region is `area-direction-number`, as in `eu-central-1`. One outside AWS's standard partition has a fourth word
+/// after the area, as in `us-gov-west-1`.
 fn region_in(host: &str) -> Option<String> {
     const AREAS: [&str; 11] = ["af", "ap", "ca", "cn", "eu", "eusc", "il", "me", "mx", "sa", "us"];
     const PARTITIONS: [&str; 6] = ["gov", "iso", "isob", "isoe", "isof", "de"];
@@ -213,6 +237,7 @@ fn region_in(host: &str) -> Option<String> {
         ["central", "north", "south", "east", "west", "northeast", "northwest", "southeast", "southwest"];
     host.rsplit('.').find_map(|label| {
         let words: Vec<&str> = label.split('-').collect();
+        // A label may have other words around the region, so each word is tried as the region's first.
         (0..words.len()).rev().find_map(|start| {
             let length = if words.get(start + 1).is_some_and(|word| PARTITIONS.contains(word)) { 4 } else { 3 };
             let region @ [area, .., direction, number] = words.get(start..start + length)? else { return None };

@@ -18,6 +18,7 @@ impl Profile {
     pub(crate) async fn read(name: Option<&str>, environment: &Environment) -> Result<Profile, Error> {
         let name = name.or_else(|| environment.get("AWS_PROFILE")).unwrap_or("default");
         let mut profile = Profile { name: name.to_owned(), values: BTreeMap::new() };
+        // The credentials file is read last, so its values override those of the config file.
         for (variable, file) in [("AWS_CONFIG_FILE", "config"), ("AWS_SHARED_CREDENTIALS_FILE", "credentials")] {
             let default = || environment.get("HOME").map(|home| format!("{home}/.aws/{file}"));
             if let Some(path) = environment.get(variable).map(str::to_owned).or_else(default) {
@@ -27,11 +28,15 @@ impl Profile {
         Ok(profile)
     }
 
+    /// Adds the values of this profile's section in the text of an INI file.
     fn add(&mut self, text: &str) {
         let mut is_selected = false;
+        // U+FEFF is a byte order mark.
         for line in text.trim_start_matches('\u{feff}').lines() {
+            // A comment after a value starts with a space and `#` or `;`.
             let line = [" #", " ;"].iter().fold(line, |line, comment| line.split(comment).next().unwrap_or(line));
             if let Some((section, _)) = line.trim().strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+                // The config file writes `[profile name]`, and the credentials file `[name]`.
                 is_selected = section.trim().strip_prefix("profile ").unwrap_or(section).trim() == self.name;
             } else if let Some((key, value)) = line.split_once('=').filter(|_| is_selected) {
                 self.values.insert(key.trim().to_ascii_lowercase(), value.trim().to_owned());
@@ -43,6 +48,8 @@ impl Profile {
         self.values.get(key).map(String::as_str).filter(|value| !value.is_empty())
     }
 
+    /// The profile's access key, or `None` if it has none. Fails if the profile selects an unsupported source of
+    /// credentials.
     pub(crate) fn credentials(&self) -> Result<Option<Credentials>, Error> {
         if let Some(key) = UNSUPPORTED.iter().find(|key| self.get(key).is_some()) {
             return Err(Error::permanent(format!(

@@ -22,6 +22,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) struct Cache {
     /// The credentials, and the monotonic time at which to renew them.
     current: Mutex<Option<(Credentials, Duration)>>,
+    /// Whether the next login must renew the credentials even if they are not due.
     is_stale: AtomicBool,
 }
 
@@ -32,19 +33,23 @@ impl Cache {
     }
 
     /// Awaits `fetch` only if the credentials are due for renewal.
+    /// While the old credentials are valid, a failed or slow renewal returns them instead of an error.
     pub(crate) async fn get(
         &self,
         clock: &Clock,
         fetch: impl Future<Output = Result<Credentials, Error>>,
     ) -> Result<Credentials, Error> {
+        // The lock is held during the renewal, so that concurrent logins share one request.
         let mut current = self.current.lock().await;
         let is_stale = self.is_stale.swap(false, Ordering::Relaxed);
         let is_valid = |credentials: &Credentials| credentials.expires_ms.is_none_or(|end| clock.now_ms() < end);
+
         let renewed = match current.as_mut().filter(|(old, _)| is_valid(old)) {
+            // There are no valid credentials to fall back on, so the login waits for the fetch and fails with it.
             None => fetch.await?,
             Some((old, renew_at)) if clock.monotonic() < *renew_at && !is_stale => return Ok(old.clone()),
             Some((old, renew_at)) => {
-                // Set first, because the caller may give up.
+                // The next attempt is scheduled before the fetch, because the caller may drop this future during it.
                 *renew_at = clock.monotonic() + RETRY_INTERVAL;
                 let timed_out = |_| Err(Error::retriable(format!("no response within {RENEWAL_TIMEOUT:?}")));
                 match tokio::time::timeout(RENEWAL_TIMEOUT, fetch).await.unwrap_or_else(timed_out) {
@@ -56,11 +61,17 @@ impl Cache {
                 }
             }
         };
+
         if !is_valid(&renewed) {
             return Err(Error::retriable("the new AWS credentials have expired already: check this machine's clock"));
         }
-        let half = |end: i64| Duration::from_millis(end.saturating_sub(clock.now_ms()).max(0).unsigned_abs() / 2);
-        *current = Some((renewed.clone(), clock.monotonic() + renewed.expires_ms.map_or(RELOAD_INTERVAL, half)));
+
+        let half_of_remaining_life =
+            |end: i64| Duration::from_millis(end.saturating_sub(clock.now_ms()).max(0).unsigned_abs() / 2);
+        *current = Some((
+            renewed.clone(),
+            clock.monotonic() + renewed.expires_ms.map_or(RELOAD_INTERVAL, half_of_remaining_life),
+        ));
         Ok(renewed)
     }
 }

@@ -5,6 +5,7 @@ use jiff::Timestamp;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 pub(crate) const ALGORITHM: &str = "AWS4-HMAC-SHA256";
+/// Signature Version 4 percent-encodes every character except letters, digits and these four.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 /// An access key. It has no `Debug`.
@@ -25,6 +26,8 @@ impl Credentials {
     }
 
     /// Temporary credentials from the fields of a response.
+    /// `field` looks a field up by its name. `token_field` names the session token, which differs between services.
+    /// Returns `None` if a key is missing or the expiry is malformed.
     pub(crate) fn temporary<'a>(field: impl Fn(&str) -> Option<&'a str>, token_field: &str) -> Option<Credentials> {
         let expires_ms =
             field("Expiration").map(str::parse::<Timestamp>).transpose().ok()?.map(|time| time.as_millisecond());
@@ -40,6 +43,7 @@ pub(crate) struct Signer<'a> {
     credentials: &'a Credentials,
     /// The value of `X-Amz-Date`.
     pub(crate) date: String,
+    /// The credential scope: `date/region/service/aws4_request`.
     scope: String,
 }
 
@@ -55,19 +59,25 @@ impl<'a> Signer<'a> {
         format!("{}/{}", self.credentials.key_id, self.scope)
     }
 
-    /// The parameters of the query and the lower-case headers must be sorted by name.
+    /// Returns the signature of a request in hex. The query's parameters and the lower-case headers must be sorted by
+    /// name.
     pub(crate) fn sign(&self, method: &str, query: &str, headers: &[(&str, &str)], body: &str) -> String {
-        let lines: String = headers.iter().map(|(name, value)| format!("{name}:{value}\n")).collect();
-        let request = format!("{method}\n/\n{query}\n{lines}\n{}\n{}", header_names(headers), sha256(body));
-        let text = format!("{ALGORITHM}\n{}\n{}\n{}", self.date, self.scope, sha256(&request));
+        let header_lines: String = headers.iter().map(|(name, value)| format!("{name}:{value}\n")).collect();
+        let canonical_request =
+            format!("{method}\n/\n{query}\n{header_lines}\n{}\n{}", header_names(headers), sha256(body));
+        let string_to_sign = format!("{ALGORITHM}\n{}\n{}\n{}", self.date, self.scope, sha256(&canonical_request));
+
+        // An HMAC of each part of the scope in turn derives the signing key. One more HMAC signs the string, so `key`
+        // ends as the signature.
         let mut key = format!("AWS4{}", self.credentials.secret).into_bytes();
-        for part in self.scope.split('/').chain([text.as_str()]) {
+        for part in self.scope.split('/').chain([string_to_sign.as_str()]) {
             key = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), part.as_bytes()).as_ref().to_vec();
         }
         hex(&key)
     }
 }
 
+/// The value of `SignedHeaders`.
 pub(crate) fn header_names(headers: &[(&str, &str)]) -> String {
     headers.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(";")
 }

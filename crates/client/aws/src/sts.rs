@@ -31,21 +31,27 @@ impl Role {
     ) -> Result<Credentials, Error> {
         let url = self.endpoint(environment)?;
         let body = self.form("AssumeRole", self.external_id.as_deref().map(|id| ("ExternalId", id)));
+
+        // Requests to the global endpoint are signed for us-east-1.
         let signer = Signer::new(credentials, "sts", self.region.as_deref().unwrap_or("us-east-1"), now_ms);
+        // The signature requires the headers in the order of their names.
         let mut headers = vec![("content-type", FORM), ("host", url.authority()), ("x-amz-date", &signer.date)];
         headers.extend(credentials.token.as_deref().map(|token| ("x-amz-security-token", token)));
+        let no_query = "";
         let authorization = format!(
             "{ALGORITHM} Credential={}, SignedHeaders={}, Signature={}",
             signer.credential(),
             header_names(&headers),
-            signer.sign("POST", "", &headers, &body)
+            signer.sign("POST", no_query, &headers, &body)
         );
+
         let request = client_for(url.as_str()).await?.post(url.clone()).header("authorization", authorization);
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
         self.call(request.body(body), credentials.token.as_deref()).await
     }
 
     /// AssumeRoleWithWebIdentity, with the token in a file.
+    /// The token authenticates the request, so it is not signed.
     pub(crate) async fn assume_with_token(&self, path: &str, environment: &Environment) -> Result<Credentials, Error> {
         let url = self.endpoint(environment)?;
         let token = read_token(path).await?;
@@ -54,7 +60,8 @@ impl Role {
         self.call(request, Some(&token)).await
     }
 
-    /// Only the environment can name another host: the options may come from the creator of a mirror.
+    /// The URL of STS. Only the environment can name a host outside AWS, because the options are less trusted: they may
+    /// come from the user who creates a mirror, which copies topics from another cluster.
     fn endpoint(&self, environment: &Environment) -> Result<Url, Error> {
         let service = if self.uses_fips { "sts-fips" } else { "sts" };
         let usual = match self.region.as_deref() {
@@ -71,6 +78,7 @@ impl Role {
         })
     }
 
+    /// The form-encoded body of a request. `extra` is one further parameter of this action.
     fn form(&self, action: &str, extra: Option<(&str, &str)>) -> String {
         let mut form = vec![("Action", action), ("Version", "2011-06-15")];
         form.extend([("RoleArn", self.arn.as_str()), ("RoleSessionName", &self.session_name)]);
@@ -78,18 +86,24 @@ impl Role {
         encode(&form)
     }
 
+    /// Sends a request to STS, and parses the credentials or the error. `secret` is a token in the request, which STS
+    /// may repeat in an error and which is masked there.
     async fn call(&self, request: RequestBuilder, secret: Option<&str>) -> Result<Credentials, Error> {
         let (status, body) = send("AWS STS", request).await?;
         if status.is_success() {
             return Credentials::temporary(|name| element(&body, name), "SessionToken")
                 .ok_or_else(|| Error::retriable("the response of AWS STS has no credentials"));
         }
+
         let body = secret.map_or_else(|| body.clone(), |secret| body.replace(secret, "[hidden]"));
         let code = element(&body, "Code").unwrap_or_default();
         // Further lines repeat the request.
         let line = element(&body, "Message").and_then(|message| message.lines().next()).unwrap_or_default();
         let cause = if code.is_empty() && line.is_empty() { String::new() } else { format!(", {code}: {line}") };
         let cause: String = cause.chars().filter(|character| !character.is_control()).take(MAX_MESSAGE_CHARS).collect();
+
+        // A retry can succeed after `ExpiredToken` because it gets the token again. `IDPCommunicationError` means that
+        // STS could not reach the identity provider.
         let is_transient =
             ["Throttling", "ExpiredToken", "IDPCommunicationError"].iter().any(|prefix| code.starts_with(prefix));
         Err(Error {

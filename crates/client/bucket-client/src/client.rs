@@ -50,6 +50,7 @@ pub(crate) fn threads() -> Result<Handle> {
 
 pub(crate) struct Client {
     /// Replaced when the keys change. Requests in flight keep theirs.
+    /// A `Provider` is the client of the library `object_store` for one set of credentials.
     provider: RwLock<Arc<Provider>>,
     /// As it was at the start.
     pub(crate) config: StoreConfig,
@@ -62,9 +63,12 @@ impl Client {
     pub(crate) fn new(config: &StoreConfig, threads: Handle) -> Result<Client> {
         let mut prefix = config.prefix.clone();
         if config.provider == StoreProvider::File {
+            // The library's file store starts at the file system's root, so the directory becomes a part of each name's
+            // prefix.
             let root = std::path::absolute(&config.bucket).map_err(|error| providers::invalid(config, error))?;
             prefix = crate::as_prefix(root.to_string_lossy().trim_start_matches('/')) + &prefix;
         }
+        // A prefix alone is not a valid name, so it is checked with a placeholder appended.
         if !is_valid_name(&format!("{prefix}name")) {
             return Err(providers::invalid(config, "its path contains `//`, `.`, `..` or a control character"));
         }
@@ -76,13 +80,17 @@ impl Client {
         self.provider.read().clone()
     }
 
+    /// Switches to the credentials in `new`. Returns false and changes nothing if they are the current ones, or if
+    /// `new` names another store.
     pub(crate) fn renew_keys(&self, new: &StoreConfig) -> Result<bool> {
         let current = self.provider();
         let old = &current.config;
-        // The environment can name the server, and so does Azure's key id.
+        // The keys of another server must not be sent to this one. Besides the URL and the endpoint, the environment
+        // can name the server, and so does Azure's key id, which is the account name.
         let is_same_store = (&old.url, &old.endpoint, old.uses_environment)
             == (&new.url, &new.endpoint, new.uses_environment)
             && (old.provider != StoreProvider::Azure || old.access_key_id == new.access_key_id);
+
         let mut config = old.clone();
         config.access_key_id.clone_from(&new.access_key_id);
         config.secret_access_key.clone_from(&new.secret_access_key);
@@ -90,22 +98,26 @@ impl Client {
         if !is_same_store || config == *old {
             return Ok(false);
         }
+
         *self.provider.write() = Arc::new(providers::build(&config)?);
         Ok(true)
     }
 
-    /// `None` if the provider has no such settings, or these credentials may not read them.
+    /// Reads whether the bucket keeps deleted objects or old versions. `None` if the provider has no such settings, or
+    /// these credentials may not read them.
     pub(crate) async fn read_soft_delete(&self) -> Option<Kept> {
         let provider = self.provider();
         let settings = provider.settings.clone()?;
         let request = async move { Ok(settings.read(&provider.config, &provider.options).await.ok()) };
-        self.start(Operation::Get, "", request.boxed()).await.ok()?
+        let no_object = "";
+        self.start(Operation::Get, no_object, request.boxed()).await.ok()?
     }
 
     pub(crate) fn url(&self) -> &str {
         &self.config.url
     }
 
+    /// The store's URL, with an absolute path if the store is a directory.
     pub(crate) fn location(&self) -> String {
         match self.config.provider {
             StoreProvider::File => format!("file:///{}", self.prefix.trim_end_matches('/')),
@@ -114,6 +126,7 @@ impl Client {
     }
 
     /// Starts a request now, and returns the future of its result.
+    /// `operation` and `name` serve only to classify and describe an error.
     pub(crate) fn start<T: Send + 'static>(
         &self,
         operation: Operation,
@@ -124,16 +137,21 @@ impl Client {
         let provider = self.provider();
         let timeout = self.config.timeout;
         let task = AbortOnDropHandle::new(self.threads.spawn(limited(timeout, request)));
+        // The future is boxed to hide its type. It owns the task's handle, so dropping it aborts the request.
         Box::pin(async move {
             let (cause, remedy) = match task.await {
+                // `explain` turns the library's error into one with a kind and a remedy.
                 Ok(Some(result)) => return result.map_err(|error| explain(&provider.config, operation, &what, &error)),
                 Ok(None) => (format!("no response within {timeout:?}"), CHECK_NETWORK),
+                // The task has panicked or was cancelled. The library panics on a credential that is invalid in an HTTP
+                // header.
                 Err(_) => ("the request was aborted".to_owned(), "check the credentials for invalid characters"),
             };
             Err(StoreError::new(ErrorKind::Unavailable, format!("{what}: {cause}")).with_remedy(remedy))
         })
     }
 
+    /// Returns the library's client and the full path of an object. Fails if the name is invalid.
     fn locate(&self, name: &str) -> Result<(Arc<dyn ObjectStore>, Path)> {
         let path = Path::parse(format!("{}{name}", self.prefix)).ok().filter(|_| is_valid_name(name));
         Ok((self.provider().objects.clone(), path.ok_or_else(|| invalid_name(name))?))
@@ -145,11 +163,14 @@ impl Client {
         Path::parse(full.rsplit_once('/').map_or("", |(directory, _)| directory)).map_err(|_| invalid_name(prefix))
     }
 
+    /// The name of a listed path relative to the store's URL. `None` if the path is outside the prefix or is no valid
+    /// name.
     fn name_of(&self, path: &Path) -> Option<String> {
         path.as_ref().strip_prefix(&self.prefix).filter(|name| is_valid_name(name)).map(str::to_owned)
     }
 
-    /// In a directory, keeps other users out of `vltava/`, whose backups contain secrets.
+    /// If the store is a directory and `name` is below `vltava/`, creates that directory so that only this user can
+    /// enter it. The backups in it contain secrets.
     async fn protect(&self, name: &str) -> Result<()> {
         if self.config.provider != StoreProvider::File || !name.starts_with("vltava/") {
             return Ok(());
@@ -182,17 +203,21 @@ impl Client {
         self.threads.spawn(limited(self.config.timeout, async move { upload.abort().await }.boxed()));
     }
 
+    /// Reads a range of an object, or all of it for `None`. Fails if the object ends before the range or exceeds
+    /// `max_bytes`.
     pub(crate) async fn get(&self, name: &str, range: Option<Range<u64>>, max_bytes: u64) -> Result<Bytes> {
         let (objects, path) = self.locate(name)?;
         let options = GetOptions { range: range.clone().map(Into::into), ..GetOptions::default() };
-        let end = range.as_ref().map_or(0, |range| range.end);
+        let min_size = range.as_ref().map_or(0, |range| range.end);
         let request = async move {
             let response = objects.get_opts(&path, options).await?;
             let size = response.meta.size;
-            Ok((size, if (end..=max_bytes).contains(&size) { response.bytes().await? } else { Bytes::new() }))
+            // The body of an object with a wrong size is not downloaded. `check_size` reports the error below.
+            Ok((size, if (min_size..=max_bytes).contains(&size) { response.bytes().await? } else { Bytes::new() }))
         };
+
         let (size, content) = self.start(Operation::Get, name, request.boxed()).await?;
-        check_size(name, size, end, max_bytes)?;
+        check_size(name, size, min_size, max_bytes)?;
         if content.len() as u64 != range.map_or(size, |range| range.end - range.start) {
             let problem = format!("cannot read {}/{name}: the response has the wrong length", self.url());
             return Err(StoreError::new(ErrorKind::Unavailable, problem).with_remedy(CHECK_NETWORK));
@@ -213,6 +238,7 @@ impl Client {
         self.start(Operation::Get, name, request.boxed()).await
     }
 
+    /// Lists the objects at any depth below the directory `prefix`, sorted by name.
     pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<Object>> {
         let directory = self.directory(prefix)?;
         let mut entries = {
@@ -220,8 +246,10 @@ impl Client {
             let _runtime = self.threads.enter();
             self.provider().objects.list(Some(&directory))
         };
+
         let mut found = Vec::new();
         while found.len() < MAX_LISTED_OBJECTS {
+            // Each page is a task with its own timeout. The task takes the stream, and returns it for the next page.
             let request = async move {
                 let page: Vec<_> = entries.by_ref().take(PAGE_OBJECTS).try_collect().await?;
                 Ok((page, entries))
@@ -237,6 +265,7 @@ impl Client {
             }
             entries = rest;
         }
+
         let problem = format!("{}/{prefix} has more than {MAX_LISTED_OBJECTS} objects", self.url());
         Err(StoreError::new(ErrorKind::Misconfigured, problem).with_remedy("give the cluster a prefix of its own"))
     }
@@ -257,6 +286,8 @@ impl Client {
         let request = async move {
             let deleted = objects.delete(&path).await;
             if is_file {
+                // The fsync makes the deletion durable. It also runs if the file is missing, because an earlier attempt
+                // may have deleted the file without reaching its fsync.
                 fsync_parent(&path).await?;
             }
             deleted
@@ -269,6 +300,7 @@ impl Client {
 }
 
 /// Runs a request until the timeout, without the library's log line for each retry.
+/// Returns `None` after the timeout.
 async fn limited<T>(timeout: Duration, request: BoxFuture<'static, T>) -> Option<T> {
     tokio::time::timeout(timeout, request.with_subscriber(tracing::Dispatch::none())).await.ok()
 }

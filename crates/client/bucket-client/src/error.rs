@@ -92,11 +92,13 @@ pub(crate) fn check_size(name: &str, size: u64, end: u64, max_bytes: u64) -> Res
     Err(StoreError::new(ErrorKind::Corrupt, problem).with_remedy(RESTORE_OBJECT))
 }
 
+/// Masks each configured secret in the text.
 pub(crate) fn without_secrets(config: &StoreConfig, text: String) -> String {
     config.secrets().fold(text, |text, secret| text.replace(secret, config::secrets::MASK))
 }
 
 /// Classifies an error of the library, which exposes a response's status and body only as text.
+/// `what` describes the failed request and starts the error's text.
 pub(crate) fn explain(
     config: &StoreConfig,
     operation: Operation,
@@ -104,34 +106,45 @@ pub(crate) fn explain(
     error: &object_store::Error,
 ) -> StoreError {
     let text = error.to_string();
-    let mut root: &(dyn std::error::Error + 'static) = error;
-    while let Some(source) = root.source() {
-        root = source;
+    let mut root_cause: &(dyn std::error::Error + 'static) = error;
+    while let Some(source) = root_cause.source() {
+        root_cause = source;
     }
+
     let after = |marker: &str| text.split_once(marker).map(|(_, rest)| rest);
-    // Azure deletes in batches, whose parts have a status of their own.
+    // Azure deletes in batches, whose parts have a status of their own after "(code: ". A part's 404 is left out, so
+    // that it counts as a missing object below.
     let status = after("status code: ").or_else(|| after("(code: ").filter(|rest| !rest.starts_with("404")));
     let status: Option<u16> = status.and_then(|rest| rest.get(..3)?.parse().ok());
     let code = after("<Code>").unwrap_or_default().chars().take_while(char::is_ascii_alphanumeric);
     let code: String = code.take(MAX_CODE_BYTES).collect();
+
     let cause = match status {
         Some(status) => format!("HTTP {status} {code}").trim_end().to_owned(),
         None if !code.is_empty() => code.clone(),
-        None => without_secrets(config, root.to_string()),
+        None => without_secrets(config, root_cause.to_string()),
     };
-    let asks_for_token = ["/latest/api/token", "/latest/meta-data/", "/computeMetadata/", "/oauth2/"];
+
+    // These are paths of the cloud's token services. An error with one of them occurred while fetching credentials.
+    let token_paths = ["/latest/api/token", "/latest/meta-data/", "/computeMetadata/", "/oauth2/"];
+    // The first arm that matches decides, from the most specific evidence to the least. An empty remedy means none.
     let (kind, remedy) = match (by_code(&code), error) {
         (Some(known), _) => known,
+        // Google's workload identity federation, which exchanges another issuer's token for Google's, has failed.
         _ if text.contains(crate::federation::FAILED) => (
             ErrorKind::Unavailable,
             "check that step of the federation file, the subject token's expiry, and the pool's permissions",
         ),
-        _ if asks_for_token.iter().any(|path| text.contains(path)) => (
+        _ if token_paths.iter().any(|path| text.contains(path)) => (
             ErrorKind::Unavailable,
             "the cloud provided no credentials; give this machine a role, or set vltava.store.access.key.id and \
              vltava.store.secret.access.key",
         ),
+        // The range starts beyond the end of the object. A server reports HTTP 416, and the library has this text for
+        // it.
         _ if status == Some(416) || cause.contains("but object was only") => (ErrorKind::Corrupt, RESTORE_OBJECT),
+        // The library reports every 409 as `AlreadyExists`. Without a known code, a 409 only shows a conflict with a
+        // concurrent request, so `by_status` makes it retriable.
         (_, object_store::Error::AlreadyExists { .. }) if status != Some(409) => (ErrorKind::AlreadyExists, ""),
         // A 404 without a code may come from a proxy, so it does not prove that an object is missing.
         (_, object_store::Error::NotFound { .. })
@@ -139,12 +152,13 @@ pub(crate) fn explain(
         {
             (ErrorKind::NotFound, "")
         }
-        _ if config.provider == StoreProvider::File => by_io_error(root.downcast_ref().map(io::Error::kind)),
+        _ if config.provider == StoreProvider::File => by_io_error(root_cause.downcast_ref().map(io::Error::kind)),
         _ => by_status(status, &cause),
     };
     StoreError { kind, problem: format!("{what}: {cause}"), code, remedy: None }.with_remedy(remedy)
 }
 
+/// The kind and the remedy for an error code in a store's response. `None` if the code is unknown.
 fn by_code(code: &str) -> Option<(ErrorKind, &'static str)> {
     use ErrorKind::{AlreadyExists, Denied, Misconfigured, NotFound, Unavailable};
     Some(match code {
@@ -171,10 +185,12 @@ fn by_code(code: &str) -> Option<(ErrorKind, &'static str)> {
     })
 }
 
+/// The kind and the remedy for an HTTP status, or for the error's text if there was no status.
 fn by_status(status: Option<u16>, cause: &str) -> (ErrorKind, &'static str) {
     use ErrorKind::{Denied, Misconfigured, Unavailable};
     match status {
         Some(401 | 403) => (Denied, "allow these credentials to read, write, list and delete objects below the URL"),
+        // Timeouts, conflicts, throttling and server errors are transient. 501, Not Implemented, is not.
         Some(408 | 409 | 429 | 500 | 502..) => (Unavailable, "check the store's status, free space and rate limits"),
         Some(_) => (Misconfigured, "check vltava.store.url, vltava.store.endpoint and the store's options"),
         None if cause.contains("configured region") => (Misconfigured, CHECK_REGION),
@@ -185,6 +201,7 @@ fn by_status(status: Option<u16>, cause: &str) -> (ErrorKind, &'static str) {
     }
 }
 
+/// The kind and the remedy for a failure of a store that is a directory.
 fn by_io_error(kind: Option<io::ErrorKind>) -> (ErrorKind, &'static str) {
     match kind {
         Some(io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem) => {

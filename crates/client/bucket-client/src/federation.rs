@@ -31,8 +31,10 @@ const DEFAULT_LIFETIME_SECONDS: u64 = 3_600;
 const MARGIN: Duration = Duration::from_secs(300);
 
 /// The credential file that the library would use, if it is of this type.
+/// The library is `object_store`. `uses_environment` allows the default file in the home directory.
 pub(crate) fn find(builder: &GoogleCloudStorageBuilder, uses_environment: bool) -> Option<Value> {
     let value = |key| builder.get_config_value(&key);
+    // A configured bearer token takes precedence over any file.
     if value(GoogleConfigKey::BearerToken).is_some() {
         return None;
     }
@@ -41,6 +43,7 @@ pub(crate) fn find(builder: &GoogleCloudStorageBuilder, uses_environment: bool) 
         let default = || Some(Path::new(&std::env::var_os("HOME").filter(|_| uses_environment)?).join(DEFAULT_FILE));
         read(&named.map(PathBuf::from).or_else(default)?).ok()
     };
+    // `ServiceAccountKey` holds a file's content, and the keys above hold its path.
     let text = value(GoogleConfigKey::ServiceAccountKey).or_else(read_file)?;
     serde_json::from_str(&text).ok().filter(|file: &Value| file["type"] == "external_account")
 }
@@ -62,11 +65,13 @@ pub(crate) struct Federation {
 }
 
 impl Federation {
+    /// Fails if the credential file lacks a required field or has an unsupported source.
     pub(crate) fn new(file: Value, client: HttpClient) -> Result<Federation, Failure> {
+        // The values are read again for each exchange. These calls only check that they exist.
         field(&file, "audience")?;
         field(&file, "subject_token_type")?;
         let source = &file["credential_source"];
-        // The `url` of an AWS source returns keys, which are no subject token.
+        // `environment_id` marks an AWS source. Its `url` returns keys, which are no subject token.
         if !source["environment_id"].is_null() || !(source["file"].is_string() || source["url"].is_string()) {
             return Err("the federation file's credential_source must be a file or a URL with an OIDC or SAML token; for \
                         AWS, a program or a certificate, have an agent write such a file, or use a service account's key"
@@ -75,7 +80,8 @@ impl Federation {
         Ok(Federation { file, client, token: Mutex::default() })
     }
 
-    /// Read for each renewal, because its issuer replaces it.
+    /// Reads the subject token, which another identity provider has issued to this workload. It is read for each
+    /// renewal, because its issuer replaces it.
     async fn subject_token(&self) -> Result<String, Failure> {
         let source = &self.file["credential_source"];
         let text = if let Some(path) = source["file"].as_str() {
@@ -83,14 +89,18 @@ impl Federation {
         } else {
             let headers = source["headers"].as_object().into_iter().flatten();
             let headers: Vec<_> = headers.filter_map(|(name, value)| Some((name.as_str(), value.as_str()?))).collect();
-            http::send(&self.client, http::request(&field(source, "url")?, &headers, None)?).await?
+            let no_body = None;
+            http::send(&self.client, http::request(&field(source, "url")?, &headers, no_body)?).await?
         };
+
+        // The source has either the token itself, or a JSON document with the token in a field that the file names.
         if source["format"]["type"] != "json" {
             return Ok(text.trim().to_owned());
         }
         field(&serde_json::from_str(&text)?, &field(&source["format"], "subject_token_field_name")?)
     }
 
+    /// The body of an OAuth 2.0 token exchange (RFC 8693).
     fn exchange_form(&self, subject_token: &str) -> Result<String, Failure> {
         let mut form = form_urlencoded::Serializer::new(String::new());
         form.append_pair("grant_type", "urn:ietf:params:oauth:grant-type:token-exchange")
@@ -114,6 +124,8 @@ impl Federation {
         Ok((field(&response, "access_token")?, response["expires_in"].as_u64().unwrap_or(DEFAULT_LIFETIME_SECONDS)))
     }
 
+    /// Exchanges the federated access token for a service account's. Returns that token and its requested lifetime in
+    /// seconds.
     async fn impersonate(&self, url: &str, token: &str) -> Result<(String, u64), Failure> {
         let seconds = self.file["service_account_impersonation"]["token_lifetime_seconds"].as_u64();
         let seconds = seconds.unwrap_or(DEFAULT_LIFETIME_SECONDS);
@@ -125,6 +137,8 @@ impl Federation {
         Ok((field(&response, "accessToken")?, seconds))
     }
 
+    /// Returns a new access token and its lifetime in seconds. An error starts with the file's field for the failed
+    /// step.
     async fn renew(&self) -> Result<(String, u64), String> {
         let subject_token = self.subject_token().await.map_err(|error| format!("credential_source: {error}"))?;
         let token = self.exchange(&subject_token).await.map_err(|error| format!("token_url: {error}"))?;
@@ -150,16 +164,20 @@ impl CredentialProvider for Federation {
         Self: 'f,
     {
         Box::pin(async move {
+            // The lock is held during a renewal, so that concurrent requests share it.
             let mut token = self.token.lock().await;
             let began = Instant::now();
             if let Some((_, credential)) = token.as_ref().filter(|(renew_at, _)| began < *renew_at) {
                 return Ok(credential.clone());
             }
+
             let failed =
                 |cause| object_store::Error::Generic { store: "GCS", source: format!("{FAILED}: {cause}").into() };
             let (bearer, seconds) = self.renew().await.map_err(failed)?;
+            // The cap keeps an absurd lifetime from overflowing the `Instant`.
             let lifetime = Duration::from_secs(seconds.min(u32::MAX.into()));
             let credential = Arc::new(GcpCredential { bearer });
+            // A short-lived token is used for half of its lifetime, because the margin could leave no time at all.
             *token = Some((began + lifetime.saturating_sub(MARGIN).max(lifetime / 2), credential.clone()));
             Ok(credential)
         })

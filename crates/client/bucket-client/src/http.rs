@@ -13,9 +13,11 @@ pub(crate) type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// `options` are those of the store's own client.
 pub(crate) fn connect(config: &StoreConfig, options: &ClientOptions) -> object_store::Result<HttpClient> {
-    // A subject token often comes from a local agent without TLS.
+    // A subject token, which workload identity federation exchanges for Google's token, often comes from a local agent
+    // without TLS.
     let mut options = options.clone().with_allow_http(true);
     for (name, value) in &config.options {
+        // Only options of the HTTP client parse as a key here. The others belong to the provider and are skipped.
         if let Ok(key) = name.parse() {
             options = options.with_config(key, value);
         }

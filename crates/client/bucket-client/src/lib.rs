@@ -52,6 +52,7 @@ pub struct Object {
 #[derive(Clone)]
 pub struct Store {
     backend: Backend,
+    /// Counts the requests, remembers recent failures and holds the read-only flag.
     monitor: Arc<Monitor>,
 }
 
@@ -63,6 +64,7 @@ enum Backend {
 
 /// Whether an object can have this name: it has no control characters, and no segment is empty, `.` or `..`.
 pub fn is_valid_name(name: &str) -> bool {
+    // `Path::parse` strips a leading or trailing slash, so the comparison rejects such names.
     !name.is_empty() && Path::parse(name).is_ok_and(|path| path.as_ref() == name)
 }
 
@@ -139,6 +141,7 @@ impl Store {
         for (key, value) in tags.iter() {
             set.push(key, value);
         }
+        // The options of a tag set have the default mode, which overwrites an existing object.
         self.write(name, content, set.into()).await
     }
 
@@ -157,13 +160,16 @@ impl Store {
         self.write(name, content, options).await
     }
 
+    /// Writes the concatenation of `content` with one request, and records the outcome in the monitor.
     async fn write(&self, name: &str, content: Vec<Bytes>, options: PutOptions) -> Result<()> {
         self.check_writable(name)?;
         let bytes = content.iter().map(Bytes::len).sum();
         let result = match &self.backend {
             Backend::Real(client) => client.put(name, content, options).await,
+            // The simulated store ignores tags. It only needs to know whether the write is conditional.
             Backend::Simulated(client) => client.put(name, content, options.mode == PutMode::Create).await,
         };
+        // `record` counts the request and its payload bytes, and passes the result through.
         self.monitor.record(Operation::Put, bytes, result)
     }
 
@@ -185,6 +191,7 @@ impl Store {
         self.read(name, Some(range), u64::MAX).await
     }
 
+    /// Reads a range, or the whole object for `None`. `max_bytes` limits the size of the object, not of the range.
     async fn read(&self, name: &str, range: Option<Range<u64>>, max_bytes: u64) -> Result<Bytes> {
         let result = match &self.backend {
             Backend::Real(client) => client.get(name, range, max_bytes).await,
@@ -249,6 +256,7 @@ impl fmt::Debug for Store {
     }
 }
 
+/// The directory with exactly one trailing slash, or the empty text for the whole store.
 fn as_prefix(directory: &str) -> String {
     match directory.trim_end_matches('/') {
         "" => String::new(),

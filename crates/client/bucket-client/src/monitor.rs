@@ -65,7 +65,7 @@ pub(crate) struct Monitor {
 #[derive(Default)]
 struct State {
     stats: Stats,
-    /// For each operation whose last request failed.
+    /// The time and the error of each operation whose last request failed, indexed by `Operation`.
     failures: [Option<(Instant, StoreError)>; 4],
 }
 
@@ -76,6 +76,7 @@ impl State {
 }
 
 impl Monitor {
+    /// Counts a completed request, and returns its result unchanged. `bytes` counts only if it has succeeded.
     pub(crate) fn record<T>(&self, operation: Operation, bytes: usize, result: Result<T>) -> Result<T> {
         self.update(operation, if result.is_ok() { bytes } else { 0 }, result.as_ref().err());
         result
@@ -85,13 +86,16 @@ impl Monitor {
         use ErrorKind::{Denied, Misconfigured, Unavailable};
         let mut state = self.state.lock();
         state.stats.count(operation, bytes);
+        // The other kinds concern one object, and show that the store itself works.
         if let Some(error) = error.filter(|error| matches!(error.kind(), Denied | Misconfigured | Unavailable)) {
             state.stats.errors += 1;
+            // Each kind of failure is logged once while it lasts.
             if state.recent().all(|known| known.kind() != error.kind()) {
                 tracing::warn!(%error, "object store requests are failing");
             }
             state.failures[operation as usize] = Some((Instant::now(), error.clone()));
         } else if state.failures[operation as usize].take().is_some() && state.recent().next().is_none() {
+            // This request has ended the last failure that was still recent.
             tracing::info!("object store requests are succeeding again");
         }
     }

@@ -17,11 +17,14 @@ const RENEWAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Provider<T> = Arc<dyn CredentialProvider<Credential = T>>;
 
+/// A source of credentials that falls back on the last token.
 struct KeepsLast<T> {
     provider: Provider<T>,
+    /// The last token, and when the library last returned it.
     last: Mutex<Option<(Instant, Arc<T>)>>,
 }
 
+/// Wraps a source of credentials, so that a failed or slow renewal uses the last token for up to `GRACE`.
 pub(crate) fn tolerant<T: Send + Sync + 'static>(provider: &Provider<T>) -> Provider<T> {
     Arc::new(KeepsLast { provider: provider.clone(), last: Mutex::default() })
 }
@@ -44,11 +47,13 @@ impl<T: Send + Sync + 'static> CredentialProvider for KeepsLast<T> {
     {
         Box::pin(async move {
             let valid = self.last.lock().clone().filter(|(at, _)| at.elapsed() < GRACE);
+            // The library returns its cached token at once unless that is due for renewal.
             let renewal = self.provider.get_credential();
             let credential = match valid {
                 None => renewal.await?,
                 Some((_, old)) => match tokio::time::timeout(RENEWAL_TIMEOUT, renewal).await {
                     Ok(Ok(credential)) => credential,
+                    // The time is not updated, so the grace period runs out if the failures continue.
                     _ => return Ok(old),
                 },
             };

@@ -76,9 +76,11 @@ pub struct Simulated {
 struct Bucket {
     url: Option<&'static str>,
     objects: BTreeMap<String, Bytes>,
+    /// Writes that were reported as failed, and may still take effect.
     late_writes: Vec<Write>,
     faults: Faults,
     is_down: bool,
+    /// The ids of the clients that have an outage.
     unreachable: BTreeSet<i32>,
     denies_write: Option<fn(i32, &str, usize) -> bool>,
     stats: Stats,
@@ -184,6 +186,7 @@ impl Simulated {
         self.below(1000) < per_mille as usize
     }
 
+    /// A random number below `limit`.
     fn below(&self, limit: usize) -> usize {
         (self.random.next_u64() % limit as u64) as usize
     }
@@ -206,10 +209,12 @@ impl Client {
         self.store.bucket.lock().url.unwrap_or("file:///simulated")
     }
 
+    /// Simulates one request: half of its delay, its `effect` on the bucket, and the other half.
     async fn request<T>(&self, operation: Operation, effect: impl FnOnce(&mut Bucket) -> Result<T>) -> Result<T> {
         let store = &self.store;
         let faults = store.bucket.lock().faults;
         let delay = if operation == Operation::Put { faults.put_delay } else { faults.get_delay };
+        // The jitter is a random fraction of its maximum, in thousandths.
         let delay = delay + faults.jitter * store.below(1000) as u32 / 1000;
         let delay = if store.happens(faults.stall) { delay * STALL_FACTOR } else { delay };
         (store.sleep)(delay / 2).await;
@@ -218,15 +223,20 @@ impl Client {
         result
     }
 
+    /// Runs a request at the bucket, with the faults that all operations can have.
     fn arrive<T>(&self, operation: Operation, effect: impl FnOnce(&mut Bucket) -> Result<T>) -> Result<T> {
         let store = &self.store;
         let mut bucket = self.store.bucket.lock();
         if let Some(write) = bucket.late_writes.pop_if(|_| store.happens(LATE_WRITE_ARRIVES)) {
+            // Its writer has got an error already, so no caller waits for this result.
             let _ = bucket.apply(write);
         }
+
         let fails = bucket.is_down || bucket.unreachable.contains(&self.id) || store.happens(bucket.faults.fail);
         let result = if fails { unavailable("HTTP 503") } else { effect(&mut bucket) };
+        // The effect stays, although the client sees a failure.
         let result = if store.happens(bucket.faults.lose_response) { unavailable("lost response") } else { result };
+        // The effects count their bytes themselves.
         bucket.stats.count(operation, 0);
         bucket.stats.errors += u64::from(result.as_ref().is_err_and(|error| error.kind() == ErrorKind::Unavailable));
         result
@@ -263,9 +273,9 @@ impl Client {
             if content.is_empty() || !self.store.happens(bucket.faults.corrupt) {
                 return Ok(content);
             }
-            let mut corrupt = content.to_vec();
-            corrupt[self.store.below(content.len())] ^= 1 << self.store.below(8);
-            Ok(corrupt.into())
+            let mut flipped = content.to_vec();
+            flipped[self.store.below(content.len())] ^= 1 << self.store.below(8);
+            Ok(flipped.into())
         })
         .await
     }
@@ -284,6 +294,7 @@ impl Client {
 
     pub(crate) async fn list_directories(&self, prefix: &str) -> Result<Vec<String>> {
         let objects = self.list(prefix).await?;
+        // A directory is the first segment after the prefix of a name that has further segments.
         let names = objects.iter().filter_map(|object| Some(object.name[prefix.len()..].split_once('/')?.0));
         Ok(BTreeSet::from_iter(names).into_iter().map(|name| format!("{prefix}{name}")).collect())
     }

@@ -23,25 +23,29 @@ pub(crate) struct Kept {
 }
 
 impl Settings {
-    /// It needs a permission that nodes often lack.
+    /// Requests the settings from the provider. That needs a permission that nodes often lack.
     pub(crate) async fn read(&self, config: &StoreConfig, options: &ClientOptions) -> Result<Kept, Failure> {
         let client = http::connect(config, options)?;
+        let no_body = None;
         match self {
             Settings::Google { url, credentials } => {
                 let url = format!("{url}/storage/v1/b/{}?fields=softDeletePolicy,versioning", config.bucket);
                 let bearer = format!("Bearer {}", credentials.get_credential().await?.bearer);
-                let request = http::request(&url, &[("authorization", &bearer)], None)?;
+                let request = http::request(&url, &[("authorization", &bearer)], no_body)?;
                 let bucket: Value = serde_json::from_str(&http::send(&client, request).await?)?;
+                // Google encodes the number as a string. A retention of 0, or none, means that soft delete is off.
                 let seconds = bucket["softDeletePolicy"]["retentionDurationSeconds"].as_str().unwrap_or("0");
                 Ok(Kept { deleted_objects: seconds != "0", versions: bucket["versioning"]["enabled"] == true })
             }
             Settings::Azure { url, account, credentials } => {
-                let mut request = http::request(&format!("{url}/?restype=service&comp=properties"), &[], None)?;
+                let mut request = http::request(&format!("{url}/?restype=service&comp=properties"), &[], no_body)?;
                 let credential = credentials.get_credential().await?;
                 AzureAuthorizer::new(&credential, account).try_authorize(&mut request)?;
                 let properties = http::send(&client, request).await?;
+                // The response is XML with several `Enabled` elements, so only the text inside this policy is searched.
                 let rest = properties.split_once("<DeleteRetentionPolicy>").unwrap_or_default().1;
                 let policy = rest.split_once("</DeleteRetentionPolicy>").unwrap_or_default().0;
+                // Versioning is not read here. On Azure, the cost check detects it by the version id of a write.
                 Ok(Kept { deleted_objects: policy.contains("<Enabled>true"), versions: false })
             }
         }

@@ -17,6 +17,7 @@ use crate::view::BatchView;
 pub struct BatchBuilder {
     base_offset: i64,
     leader_epoch: i32,
+    /// The producer id, the producer epoch and the base sequence.
     producer: (i64, i16, i32),
     transactional: bool,
     control: bool,
@@ -27,6 +28,7 @@ pub struct BatchBuilder {
     count: i32,
     /// Offset delta of the next record.
     next_delta: i32,
+    /// A record did not fit into the format's limits, so `build` fails.
     overflow: bool,
     /// Space for the header, followed by the records, so that an uncompressed batch is finished in place.
     bytes: Vec<u8>,
@@ -115,6 +117,7 @@ impl BatchBuilder {
         headers: impl Iterator<Item = (&'h [u8], Option<&'h [u8]>)> + Clone,
     ) -> &mut BatchBuilder {
         if self.count == 0 {
+            // The first record sets the base timestamp. `build` fills in the header.
             self.base_timestamp = timestamp_ms;
             self.max_timestamp = timestamp_ms;
             self.bytes.resize(HEADER_LENGTH, 0);
@@ -124,15 +127,19 @@ impl BatchBuilder {
         let timestamp_delta = timestamp_ms.wrapping_sub(self.base_timestamp);
         let header_count = headers.clone().count();
         let length = record_length(timestamp_delta, self.next_delta, key, value, headers.clone());
+        // The batch length and the offset delta are `i32`. The 16 bytes are a margin that covers the record's length
+        // prefix.
         if self.bytes.len() + length > i32::MAX as usize - 16 || self.next_delta == i32::MAX {
             self.overflow = true;
             return self;
         }
 
         let output = &mut self.bytes;
+        // The length prefix takes at most five bytes.
         output.reserve(length + 5);
         put_varint(output, length as i64);
-        output.push(0);
+        let record_attributes = 0;
+        output.push(record_attributes);
         put_varint(output, timestamp_delta);
         put_varint(output, i64::from(self.next_delta));
         put_field(output, key);
@@ -203,6 +210,7 @@ impl BatchBuilder {
         if self.count == 0 || self.overflow {
             return Err(BatchError::Build);
         }
+
         let codec = self.compression.codec();
         let mut bytes = self.bytes;
         if codec != Codec::None {
@@ -213,6 +221,8 @@ impl BatchBuilder {
             compressed.extend_from_slice(&packed);
             bytes = compressed;
         }
+
+        // The length field counts the bytes after the base offset and itself, which together are `LOG_OVERHEAD`.
         let length = i32::try_from(bytes.len() - LOG_OVERHEAD).map_err(|_| BatchError::Build)?;
         let flag = |set: bool, bit: i16| if set { bit } else { 0 };
         let mut header = Header::new(&HeaderFields {
@@ -231,6 +241,8 @@ impl BatchBuilder {
             base_sequence: self.producer.2,
             count: self.count,
         });
+
+        // `seal` computes the CRC and stores it in the header.
         header.seal(&bytes[HEADER_LENGTH..]);
         bytes[..HEADER_LENGTH].copy_from_slice(header.as_bytes());
         Ok(bytes.into())
@@ -262,6 +274,7 @@ fn record_length<'h>(
         header_count += 1;
         header_bytes += field_length(Some(key)) + field_length(value);
     }
+    // The first byte is the record's attributes.
     1 + varint_length(timestamp_delta)
         + varint_length(i64::from(offset_delta))
         + field_length(key)
@@ -270,6 +283,7 @@ fn record_length<'h>(
         + header_bytes
 }
 
+/// The encoded size of a key or a value. Null takes one byte, for the length -1.
 fn field_length(field: Option<&[u8]>) -> usize {
     field.map_or(1, |field| varint_length(field.len() as i64) + field.len())
 }

@@ -53,6 +53,7 @@ impl ControlRecordType {
 
 /// Parses the type in a control record's key. Returns `Ok(None)` for an unknown type, and an error for a malformed key.
 pub fn control_record_type(key: Option<&[u8]>) -> Result<Option<ControlRecordType>, BatchError> {
+    // Further bytes and newer versions are accepted, so that a later format can append fields.
     let Some(&[a, b, c, d, ..]) = key else {
         return Err(BatchError::Control("the key needs a version and a type"));
     };

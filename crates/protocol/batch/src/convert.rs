@@ -13,6 +13,7 @@ use crate::record::walk_records;
 use crate::view::BatchView;
 
 /// The same records in a new batch with offsets 0, 1, 2…
+/// It keeps the producer's timestamps, so the caller must set the log append time afterwards if the topic uses it.
 pub(crate) fn rebuild(
     batch: &BatchView<'_>,
     compression: Compression,

@@ -87,6 +87,7 @@ impl Header {
         matches!(self.magic(), 0 | 1)
     }
 
+    /// Sets the magic and the CRC, for a header that describes a message of format 0 or 1.
     pub(crate) fn with_format(mut self, magic: i8, crc: u32) -> Header {
         self.put(MAGIC_AT, magic.to_be_bytes());
         self.put(CRC_AT, crc.to_be_bytes());
@@ -286,6 +287,7 @@ impl Header {
 
     /// Computes the CRC of a batch with this header and body.
     pub fn compute_crc(&self, body: &[u8]) -> u32 {
+        // `Crc32Iscsi` is the library's name for CRC-32C.
         let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
         digest.update(&self.0[ATTRIBUTES_AT..]);
         digest.update(body);
@@ -298,6 +300,7 @@ impl Header {
         self.put(CRC_AT, crc.to_be_bytes());
     }
 
+    /// A header of format 2 without a CRC. The caller must `seal` it.
     pub(crate) fn new(fields: &HeaderFields) -> Header {
         let mut header = Header([0; HEADER_LENGTH]);
         header.put(BASE_OFFSET_AT, fields.base_offset.to_be_bytes());

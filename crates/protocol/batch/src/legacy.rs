@@ -61,11 +61,13 @@ struct Prefix {
 }
 
 impl Prefix {
+    /// Takes the prefix from the front. `None` if the bytes end within it.
     fn take(rest: &mut &[u8]) -> Option<Prefix> {
         let offset = i64::from_be_bytes(take(rest)?);
         let length = i32::from_be_bytes(take(rest)?);
         let crc = u32::from_be_bytes(take(rest)?);
         let [magic, attributes] = take(rest)?;
+        // Format 0 has neither a timestamp nor a timestamp type. The bits that remain mean the same as in format 2.
         let (attributes, timestamp) = match magic {
             0 => (i16::from(attributes) & CODEC_MASK, NO_TIMESTAMP),
             _ => (i16::from(attributes) & (CODEC_MASK | TIMESTAMP_TYPE_BIT), i64::from_be_bytes(take(rest)?)),
@@ -76,19 +78,26 @@ impl Prefix {
 
 /// Checks the key length and the value length against the bytes that the message has for them, as far as `visible`
 /// shows the lengths.
+/// `visible` starts at the key length and may end early. `available` is the message's size from there on, of which the
+/// two length fields take 8 bytes. A length of -1 is null.
 fn lengths_add_up(mut visible: &[u8], available: i64) -> bool {
-    let Some(key) = take(&mut visible).map(i32::from_be_bytes) else { return available >= 8 };
-    let for_value = available - 8 - i64::from(key.max(0));
-    let value = visible.get(key.max(0) as usize..).and_then(|mut rest| take(&mut rest)).map(i32::from_be_bytes);
-    key >= -1 && for_value >= 0 && value.is_none_or(|value| value >= -1 && i64::from(value.max(0)) == for_value)
+    let Some(key_length) = take(&mut visible).map(i32::from_be_bytes) else { return available >= 8 };
+    let for_value = available - 8 - i64::from(key_length.max(0));
+    let value_length =
+        visible.get(key_length.max(0) as usize..).and_then(|mut rest| take(&mut rest)).map(i32::from_be_bytes);
+    key_length >= -1
+        && for_value >= 0
+        && value_length.is_none_or(|value_length| value_length >= -1 && i64::from(value_length.max(0)) == for_value)
 }
 
 /// Describes the message that starts in these bytes with a [`Header`]. The end of the message may be missing.
 pub(crate) fn header(bytes: &[u8]) -> Result<Header, BatchError> {
     let mut rest = bytes;
     let Some(prefix) = Prefix::take(&mut rest) else {
+        // The message's size is still unknown, so the error asks for at least one more byte.
         return Err(BatchError::Incomplete { needed: bytes.len() + 1, available: bytes.len() });
     };
+    // The bytes for the key and the value. `length` does not count the offset and itself, which are `LOG_OVERHEAD`.
     let available = i64::from(prefix.length) - (bytes.len() - rest.len() - LOG_OVERHEAD) as i64;
     if !lengths_add_up(rest, available) {
         return Err(BatchError::Length(prefix.length));
@@ -124,6 +133,7 @@ impl<'a> Message<'a> {
     }
 }
 
+/// The error for the message with this index in its wrapper. Errors of the outer message use 0.
 fn invalid(index: i32, reason: &'static str) -> BatchError {
     BatchError::Record { index, reason }
 }
@@ -148,15 +158,22 @@ pub(crate) fn upgrade(batch: &BatchView<'_>, limit: DecompressionLimit) -> Resul
     if codec == Codec::None {
         return build(batch, codec, std::iter::once(Ok(outer)));
     }
+
     let value = outer.value.ok_or_else(|| invalid(0, "a compressed message has no value"))?;
+    // In format 0, Kafka wrote a wrong checksum into the LZ4 frame header, which the decoder would reject.
     let value = if codec == Codec::Lz4 && batch.magic() == 0 { repair_lz4_header(value) } else { Cow::Borrowed(value) };
     let inner = Unpacker::new(codec, &value, limit)?.read_to_end()?;
+
     let last = inner_messages(&inner).last().ok_or_else(|| invalid(0, "a compressed message is empty"))??;
+    // The wrapper has the absolute offset of the last message, so the difference makes the relative offsets of format 1
+    // absolute. In format 0 they are absolute already, and must agree with the wrapper.
     let shift = if batch.magic() == 0 { 0 } else { outer.offset.saturating_sub(last.offset) };
     if last.offset.saturating_add(shift) != outer.offset {
         return Err(invalid(0, "the last inner offset differs from the wrapper's"));
     }
-    let placed = inner_messages(&inner).map(|inner| {
+
+    // With LogAppendTime, the broker has stamped only the wrapper.
+    let with_final_offsets = inner_messages(&inner).map(|inner| {
         inner.map(|inner| Message {
             offset: inner.offset.saturating_add(shift),
             timestamp: match batch.timestamp_type() {
@@ -166,20 +183,23 @@ pub(crate) fn upgrade(batch: &BatchView<'_>, limit: DecompressionLimit) -> Resul
             ..inner
         })
     });
-    build(batch, codec, placed)
+    build(batch, codec, with_final_offsets)
 }
 
+/// Builds a batch of format 2 from messages with absolute offsets. `batch` supplies the timestamp type.
 fn build<'a>(
     batch: &Header,
     codec: Codec,
     messages: impl Iterator<Item = Result<Message<'a>, BatchError>>,
 ) -> Result<Bytes, BatchError> {
     let mut messages = messages.peekable();
+    // If the first message is an error, the loop returns it, so the fallback 0 is never used.
     let base_offset = messages.peek().and_then(|first| first.as_ref().ok()).map_or(0, |first| first.offset);
     let mut builder =
         BatchBuilder::new(base_offset).compression(Compression::new(codec)).timestamp_type(batch.timestamp_type());
     for message in messages {
         let Message { offset, timestamp, key, value } = message?;
+        // `skip_to` keeps the gaps that compaction has left, and fails unless the offsets increase.
         if !builder.skip_to(offset) {
             return Err(invalid(builder.count(), "its offset is out of order"));
         }

@@ -37,6 +37,7 @@ impl<'a> RecordView<'a> {
     /// Parses a record from the bytes after its length prefix.
     #[inline(always)]
     pub(crate) fn parse(body: &'a [u8]) -> Result<RecordView<'a>, &'static str> {
+        // The first byte has the record's attributes, which are unused.
         let mut rest = body.get(1..).ok_or("it has no attributes")?;
         let timestamp_delta = take_varlong(&mut rest).ok_or("the timestamp is not a valid varint")?;
         let offset_delta = take_varint(&mut rest).ok_or("the offset is not a valid varint")?;
@@ -48,6 +49,7 @@ impl<'a> RecordView<'a> {
             return Err("the header count is invalid");
         }
         let headers = rest;
+        // The headers are only validated here, and `headers` parses them on demand. A header's key must not be null.
         for _ in 0..header_count {
             take_bytes(&mut rest).flatten().ok_or("a header key is invalid")?;
             take_bytes(&mut rest).ok_or("a header value is invalid")?;
@@ -115,6 +117,8 @@ pub(crate) fn walk_and_check_portable(
 
 /// Visits the records of a batch on the fast path. `Some` means that the batch is well-formed and portable.
 /// After `None`, the caller discards what it has seen and uses [`walk_and_check_portable`].
+/// Portable means that every supported client can decompress it. `max_buffered` limits the size of a record, and of the
+/// decompressed bytes that wait in memory. The visitor returns `None` to give up.
 pub(crate) fn walk_directly(
     batch: &BatchView<'_>,
     limit: DecompressionLimit,
@@ -130,9 +134,11 @@ pub(crate) fn walk_directly(
         loop {
             let consumed = bytes.len() - rest.len();
             let Some(length) = take_varint(&mut rest) else {
+                // A short remainder may be a length that the next chunk completes. A longer one is malformed.
                 return (bytes.len() - consumed < LENGTH_BYTES).then_some(consumed);
             };
             let length = usize::try_from(length).ok().filter(|&length| length <= max_buffered && index < count)?;
+            // An incomplete record is left for the next call.
             let Some(body) = rest.split_off(..length) else { return Some(consumed) };
             visit(index, RecordView::parse(body).ok()?)?;
             index += 1;
@@ -147,6 +153,8 @@ pub(crate) fn walk_directly(
     (index == count).then_some(())
 }
 
+/// Visits the records like `walk_records`, and returns the splitter, whose decoder knows whether the input was
+/// portable.
 #[inline(always)]
 fn walk<'a>(
     batch: &BatchView<'a>,
@@ -164,6 +172,7 @@ fn walk<'a>(
             return Ok(frames);
         }
     }
+    // Reading past the last record also makes the decoder reach the end of its input.
     if frames.next(batch.count())?.is_some() {
         return Err(BatchError::Record {
             index: batch.count(),
@@ -188,7 +197,13 @@ pub fn first_record<'a>(header: &Header, body: &'a [u8]) -> Result<RecordView<'a
 /// Splits the body of a batch into records.
 enum Frames<'a> {
     Plain(&'a [u8]),
-    Packed { unpacker: Unpacker<'a>, buffer: Vec<u8>, start: usize, end: usize },
+    /// A compressed body. `buffer[start..end]` is decompressed and not yet returned.
+    Packed {
+        unpacker: Unpacker<'a>,
+        buffer: Vec<u8>,
+        start: usize,
+        end: usize,
+    },
 }
 
 /// An encoded record: the bytes after its length prefix, and its size including the prefix.
@@ -212,6 +227,7 @@ impl<'a> Frames<'a> {
     }
 
     /// The next record. `None` at the end of the input.
+    /// `index` is only for error messages.
     #[inline(always)]
     fn next(&mut self, index: i32) -> Result<Option<Frame<'_>>, BatchError> {
         let invalid = |reason| BatchError::Record { index, reason };
@@ -230,6 +246,7 @@ impl<'a> Frames<'a> {
                 Ok(Some(Frame { body, size: before - after.len() }))
             }
             Frames::Packed { unpacker, buffer, start, end } => {
+                // The length prefix is decompressed first, because it tells how much more is needed.
                 fill(unpacker, buffer, start, end, LENGTH_BYTES)?;
                 if start == end {
                     return Ok(None);
@@ -262,6 +279,7 @@ fn fill(
     wanted: usize,
 ) -> Result<(), BatchError> {
     while *end - *start < wanted {
+        // The unread bytes move to the front of a full buffer. It grows only if that frees no space.
         if *end == buffer.len() {
             buffer.copy_within(*start..*end, 0);
             *end -= *start;
@@ -348,6 +366,7 @@ impl Records {
         &self.header
     }
 
+    /// Parses the next record and advances past it.
     fn read(&mut self) -> Result<Record, BatchError> {
         let index = self.index;
         let mut frames = Frames::Plain(&self.rest);
@@ -356,6 +375,7 @@ impl Records {
         if view.header_count > self.max_headers {
             return Err(BatchError::Record { index, reason: "it has more headers than this reader accepts" });
         }
+        // `slice_ref` makes a `Bytes` that shares the buffer instead of copying the field.
         let share = |field: Option<&[u8]>| field.map(|field| self.rest.slice_ref(field));
         let record = Record {
             offset: self.header.base_offset().saturating_add(i64::from(view.offset_delta)),
@@ -382,6 +402,7 @@ impl Iterator for Records {
             return None;
         }
         let record = self.read();
+        // After an error the next record cannot be found, so `i32::MAX` ends the iteration.
         self.index = if record.is_ok() { self.index + 1 } else { i32::MAX };
         Some(record)
     }

@@ -26,8 +26,10 @@ pub struct KeyedRecord<'a> {
 }
 
 impl<'a> KeyedRecord<'a> {
+    /// Parses a record after its length prefix, up to the length of its value. The rest is not validated.
     #[inline(always)]
     fn parse(header: &Header, body: &'a [u8]) -> Result<KeyedRecord<'a>, &'static str> {
+        // The first byte has the record's attributes, which are unused.
         let mut rest = body.get(1..).ok_or("it has no attributes")?;
         let timestamp_delta = take_varlong(&mut rest).ok_or("the timestamp is not a valid varint")?;
         let offset_delta = take_varint(&mut rest).ok_or("the offset is not a valid varint")?;
@@ -74,6 +76,7 @@ impl UnpackedRecords {
 }
 
 /// Visits the keys of a batch in order, given its [`UnpackedRecords`].
+/// The visitor also gets each record's encoding, including its length prefix.
 pub fn walk_keys(
     header: &Header,
     records: &[u8],
@@ -121,6 +124,7 @@ impl Retained {
         records: &[u8],
         mut keep: impl FnMut(&KeyedRecord<'_>) -> bool,
     ) -> Result<(), BatchError> {
+        // This resets the results, and keeps the buffer's allocation.
         *self = Retained { records: std::mem::take(&mut self.records), ..Retained::default() };
         self.records.clear();
         self.max_timestamp = types::NO_TIMESTAMP;
@@ -137,6 +141,7 @@ impl Retained {
                 }
             } else {
                 if self.dropped == 0 {
+                    // This is the first dropped record. All earlier ones were kept and have not been copied yet.
                     self.records.extend_from_slice(&records[..position]);
                 }
                 self.dropped += 1;
@@ -159,6 +164,7 @@ impl Retained {
         let mut body = if self.dropped == 0 { records } else { &self.records };
         let (rebased, packed);
         if let Some(horizon) = horizon {
+            // The horizon becomes the base timestamp, so the deltas change to preserve each record's timestamp.
             rebased = rebase(body, batch.base_timestamp().wrapping_sub(horizon))?;
             body = &rebased;
         }
@@ -166,6 +172,7 @@ impl Retained {
             packed = pack(Compression::new(codec), body)?;
             body = &packed;
         }
+
         let max_timestamp = match batch.timestamp_type() {
             TimestampType::CreateTime => self.max_timestamp,
             TimestampType::LogAppendTime => batch.max_timestamp(),
@@ -185,6 +192,8 @@ pub fn write_emptied(batch: &BatchView<'_>, output: &mut Vec<u8>) -> Result<(), 
     put(batch, &[], output, |fields| fields.max_timestamp = batch.max_timestamp())
 }
 
+/// Appends a batch with this body, and with the offsets, producer and type of `batch`. The header starts without a
+/// codec, a delete horizon, timestamps or a record count, and `change` sets those that apply.
 fn put(
     batch: &BatchView<'_>,
     body: &[u8],
@@ -206,6 +215,7 @@ fn put(
     };
     change(&mut fields);
     let mut header = Header::new(&fields);
+    // `seal` computes the CRC and stores it in the header.
     header.seal(body);
     output.extend_from_slice(header.as_bytes());
     output.extend_from_slice(body);
@@ -214,23 +224,25 @@ fn put(
 
 /// Re-encodes the records with `added` added to each timestamp delta.
 fn rebase(records: &[u8], added: i64) -> Result<Vec<u8>, BatchError> {
+    // `Retained::filter` has parsed these records already, so this error is not expected.
     let invalid = || BatchError::Record { index: 0, reason: "it was read a moment ago" };
+    // The deltas may get longer. The extra eighth is an estimate for that.
     let mut output = Vec::with_capacity(records.len() + records.len() / 8);
-    let mut record = Vec::new();
+    let mut new_start = Vec::new();
     let mut rest = records;
     while !rest.is_empty() {
         let length = take_varint(&mut rest).and_then(|length| usize::try_from(length).ok()).ok_or_else(invalid)?;
         let (body, after) = rest.split_at_checked(length).ok_or_else(invalid)?;
         rest = after;
-        let (&attributes, mut fields) = body.split_first().ok_or_else(invalid)?;
-        let delta = take_varlong(&mut fields).ok_or_else(invalid)?;
+        let (&attributes, mut other_fields) = body.split_first().ok_or_else(invalid)?;
+        let delta = take_varlong(&mut other_fields).ok_or_else(invalid)?;
 
-        record.clear();
-        record.push(attributes);
-        put_varint(&mut record, delta.wrapping_add(added));
-        put_varint(&mut output, (record.len() + fields.len()) as i64);
-        output.extend_from_slice(&record);
-        output.extend_from_slice(fields);
+        new_start.clear();
+        new_start.push(attributes);
+        put_varint(&mut new_start, delta.wrapping_add(added));
+        put_varint(&mut output, (new_start.len() + other_fields.len()) as i64);
+        output.extend_from_slice(&new_start);
+        output.extend_from_slice(other_fields);
     }
     Ok(output)
 }

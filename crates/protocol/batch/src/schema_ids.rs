@@ -89,6 +89,7 @@ const REMEMBERED: usize = 8;
 /// The judge sees every use of a schema that it has not accepted. It can see a record twice, because a batch that
 /// leaves the fast path is read again. Null keys and values name no schema.
 pub struct SchemaScan<'j> {
+    /// `None` if this part is not scanned.
     keys: Option<Accepted>,
     values: Option<Accepted>,
     judge: &'j mut dyn FnMut(SchemaUse) -> bool,
@@ -123,6 +124,8 @@ impl<'j> SchemaScan<'j> {
 }
 
 impl Accepted {
+    /// Checks the schema of one key or value, which a record header names, or else the start of `bytes`.
+    ///
     /// Only the last header with the name counts, because a serializer adds its own behind any that the application has
     /// forwarded from another topic. If that header is null, deserializers read the prefix.
     #[inline(always)]
@@ -142,16 +145,19 @@ impl Accepted {
         }
         let bytes = header.unwrap_or(bytes);
 
+        // The usual record repeats the last accepted id or GUID, which needs no parsing and no judge.
         let repeats_id = self.last_id.as_ref().is_some_and(|start| bytes.first_chunk() == Some(start));
         if !repeats_id && self.last_guid.as_ref().is_none_or(|start| bytes.first_chunk() != Some(start)) {
             self.check_other(index, part, bytes, judge);
         }
     }
 
+    /// Asks the judge about a schema unless it is among the remembered ones, and remembers it if the judge accepts it.
     #[cold]
     #[inline(never)]
     fn check_other(&mut self, index: i32, part: RecordPart, bytes: &[u8], judge: &mut dyn FnMut(SchemaUse) -> bool) {
         let schema = SchemaRef::read(bytes);
+        // Free slots are `None` too, so bytes without a schema must not match them.
         if schema.is_some() && self.schemas.contains(&schema) {
             return;
         }

@@ -135,8 +135,8 @@ pub fn validate_produce_streaming(
     validate_produce_scanning(records, rules, now_ms, max_streamed_bytes, None)
 }
 
-/// Like [`validate_produce_streaming`], and passes each record to the scan in the same walk. If the result is `Ok`, the
-/// scan has seen all records. What its judge decides does not change the result.
+/// Like [`validate_produce_streaming`], and passes each record to the scan, which checks its schema ids, in the same
+/// walk. If the result is `Ok`, the scan has seen all records. Whether it accepts them does not change the result.
 pub fn validate_produce_scanning(
     records: &Bytes,
     rules: &ProduceRules,
@@ -152,6 +152,9 @@ pub fn validate_produce_scanning(
     check_size(batch.bytes().len(), rules)?;
     batch.check_crc()?;
     check_header(batch.header())?;
+
+    // `by_ratio` depends on the compressed size, and guards against decompression bombs. Only the fast path may stream
+    // up to `max_streamed_bytes`. All other work uses `limit`.
     let by_ratio = DecompressionLimit::for_packed(batch.body().len());
     let at_most = |bytes| by_ratio.min(DecompressionLimit::bytes(bytes));
     let limit = at_most(rules.max_unpacked_bytes);
@@ -165,34 +168,41 @@ pub fn validate_produce_scanning(
         None => check_records(&batch, rules, limit, now_ms, scan)?,
     };
 
+    // The limit applies only to compressed batches. `max.message.bytes` already bounds the records of the others.
     if codec != Codec::None && rules.max_record_bytes < NO_RECORD_LIMIT {
         check_record_sizes(&batch, rules.max_record_bytes, limit)?;
     }
-    let target = match rules.compression {
+
+    // The compression to rebuild the batch with, or `None` to keep its records as they are. A rebuild also repairs
+    // wrong offset deltas, and framing that some client could not decompress.
+    let rebuild_with = match rules.compression {
         Some(compression) if compression.codec() != codec => Some(compression),
         _ if !found.offsets_in_order || !found.is_portable => {
             Some(rules.compression.unwrap_or(Compression::new(codec)))
         }
         _ => None,
     };
-    let (mut header, body, mut rewritten) = match target {
+    let (mut header, body, mut rewritten) = match rebuild_with {
         Some(compression) => {
             let bytes = rebuild(&batch, compression, rules.timestamp_type, limit)?;
+            // The new batch may be larger than the producer's.
             check_size(bytes.len(), rules)?;
             (*BatchView::parse(&bytes)?.header(), bytes.slice(HEADER_LENGTH..), true)
         }
         None => (*batch.header(), records.slice(HEADER_LENGTH..batch.bytes().len()), false),
     };
+
     let max_timestamp = match rules.timestamp_type {
         TimestampType::CreateTime => found.max_timestamp,
         TimestampType::LogAppendTime => now_ms,
     };
     if header.timestamp_type() != rules.timestamp_type || header.max_timestamp() != max_timestamp {
         header.set_timestamps(rules.timestamp_type, max_timestamp);
+        // `seal` recomputes the CRC, which covers both fields.
         header.seal(&body);
         rewritten = true;
     }
-    Ok(ValidatedBatch { header, body, rewritten, repacked: target.is_some() })
+    Ok(ValidatedBatch { header, body, rewritten, repacked: rebuild_with.is_some() })
 }
 
 /// Exactly one batch. Bytes after it that are too few for another one are ignored, as in Kafka.
@@ -221,9 +231,11 @@ fn check_size(size: usize, rules: &ProduceRules) -> Result<(), BatchError> {
     Ok(())
 }
 
-/// A separate pass, so that topics without a limit do no work per record.
+/// Fails if a record exceeds `max_bytes`. It is a separate pass, so that topics without a limit do no work per record.
 #[cold]
 fn check_record_sizes(batch: &BatchView<'_>, max_bytes: u32, limit: DecompressionLimit) -> Result<(), BatchError> {
+    // The walk reports sizes with the length prefix, which the limit excludes. This is the size of the prefix of a
+    // record at the limit: the bits of its zigzag form, at seven for each byte.
     let prefix_bytes = (u64::BITS - (u64::from(max_bytes) << 1).leading_zeros()).div_ceil(7);
     let mut result = Ok(());
     crate::record::walk_records(batch, limit, |index, _, size| {
@@ -236,6 +248,7 @@ fn check_record_sizes(batch: &BatchView<'_>, max_bytes: u32, limit: Decompressio
     result
 }
 
+/// Checks the header fields that a client's batch must satisfy on any topic.
 fn check_header(header: &Header) -> Result<(), BatchError> {
     if header.base_offset() != 0 {
         return Err(BatchError::BaseOffset(header.base_offset()));
@@ -243,6 +256,7 @@ fn check_header(header: &Header) -> Result<(), BatchError> {
 
     let count = header.count();
     let last_offset_delta = header.last_offset_delta();
+    // A produced batch has at least one record, and no gaps between its offsets.
     if count <= 0 || last_offset_delta != count - 1 {
         return Err(BatchError::Count { count, last_offset_delta });
     }
@@ -267,6 +281,7 @@ fn check_header(header: &Header) -> Result<(), BatchError> {
 #[derive(Debug, PartialEq, Eq)]
 struct Found {
     max_timestamp: i64,
+    /// Each record's offset delta equals its index.
     offsets_in_order: bool,
     /// Every supported client can decompress them.
     is_portable: bool,
@@ -275,7 +290,7 @@ struct Found {
 impl Found {
     const EMPTY: Found = Found { max_timestamp: types::NO_TIMESTAMP, offsets_in_order: true, is_portable: true };
 
-    /// Returns the record's timestamp.
+    /// Takes one more record into account, and returns its timestamp.
     #[inline(always)]
     fn add(&mut self, index: i32, record: &RecordView<'_>, header: &Header) -> i64 {
         // Use the producer's timestamp even if it claims LogAppendTime, because the stored batch gets the topic's
@@ -301,11 +316,13 @@ fn accept_records(
     walk_directly(batch, limit, max_buffered, |index, record| {
         visit(index, &record);
         let timestamp = found.add(index, &record, batch);
+        // The first violation ends the fast path. `check_records` then collects the errors.
         refuse(&record, timestamp, batch, rules, now_ms).is_none().then_some(())
     })?;
     Some(found)
 }
 
+/// The fast path with schema validation.
 #[inline(never)]
 fn accept_and_scan_records(
     batch: &BatchView<'_>,
@@ -317,6 +334,8 @@ fn accept_and_scan_records(
     accept_records(batch, rules, limit, now_ms, |index, record| scan.visit(index, record))
 }
 
+/// The slow path, which decides about every batch that the fast path has not accepted. It continues after a violation,
+/// so that the response can name each rejected record.
 #[cold]
 fn check_records(
     batch: &BatchView<'_>,
@@ -334,13 +353,13 @@ fn check_records(
             scan.visit(index, &record);
         }
         let timestamp = found.add(index, &record, batch);
-        if let Some(refusal) = refuse(&record, timestamp, batch, rules, now_ms) {
-            match refusal {
+        if let Some(violation) = refuse(&record, timestamp, batch, rules, now_ms) {
+            match violation {
                 Violation::Key => without_key += 1,
                 Violation::Timestamp(_) => has_timestamp_error = true,
             }
             if errors.len() < MAX_RECORD_ERRORS {
-                errors.push(RecordError { batch_index: index, message: refusal.to_string() });
+                errors.push(RecordError { batch_index: index, message: violation.to_string() });
             }
         }
         ControlFlow::Continue(())
@@ -360,6 +379,7 @@ enum Violation {
     Timestamp(String),
 }
 
+/// The rule of the topic that this record violates, if any. `timestamp` is the producer's.
 #[inline(always)]
 fn refuse(
     record: &RecordView<'_>,
@@ -371,7 +391,9 @@ fn refuse(
     if rules.compacted && record.key.is_none() {
         return Some(Violation::Key);
     }
+    // A topic with LogAppendTime replaces the timestamps, so their range does not matter there.
     if rules.timestamp_type == TimestampType::CreateTime && timestamp != types::NO_TIMESTAMP {
+        // The difference of two arbitrary `i64` values can overflow an `i64`.
         let age = i128::from(now_ms) - i128::from(timestamp);
         if age > i128::from(rules.timestamp_before_max_ms) || -age > i128::from(rules.timestamp_after_max_ms) {
             let before = rules.timestamp_before_max_ms;

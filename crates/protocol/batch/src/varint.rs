@@ -10,12 +10,15 @@ pub(crate) fn take_varint(bytes: &mut &[u8]) -> Option<i32> {
         *bytes = rest;
         return Some(unzigzag(u32::from(*byte)));
     }
+
     if let [low, high, rest @ ..] = *bytes
         && high & 0x80 == 0
     {
         *bytes = rest;
         return Some(unzigzag(u32::from(low & 0x7f) | u32::from(*high) << 7));
     }
+
+    // Each byte has seven bits of the value, lowest first. Its highest bit says that another byte follows.
     let mut value = 0u32;
     for (index, &byte) in bytes.iter().take(5).enumerate() {
         value |= u32::from(byte & 0x7f) << (7 * index);
@@ -37,6 +40,7 @@ pub(crate) fn take_varlong(bytes: &mut &[u8]) -> Option<i64> {
         *bytes = rest;
         return Some(unzigzag(u32::from(*byte)).into());
     }
+
     let mut value = 0u64;
     for (index, &byte) in bytes.iter().take(10).enumerate() {
         value |= u64::from(byte & 0x7f) << (7 * index);
@@ -48,6 +52,7 @@ pub(crate) fn take_varlong(bytes: &mut &[u8]) -> Option<i64> {
     None
 }
 
+/// Decodes the zigzag form, in which 0, 1, 2, 3 stand for 0, -1, 1, -2.
 fn unzigzag(value: u32) -> i32 {
     (value >> 1) as i32 ^ -((value & 1) as i32)
 }
@@ -65,6 +70,7 @@ pub(crate) fn put_varint(output: &mut Vec<u8>, value: i64) {
 /// Bytes that [`put_varint`] appends.
 pub(crate) fn varint_length(value: i64) -> usize {
     let zigzag = ((value << 1) ^ (value >> 63)) as u64;
+    // Each byte holds seven bits. The `| 1` makes zero take one byte.
     (64 - (zigzag | 1).leading_zeros() as usize).div_ceil(7)
 }
 

@@ -22,6 +22,7 @@ impl<'a> BatchView<'a> {
     pub fn parse(bytes: &'a [u8]) -> Result<BatchView<'a>, BatchError> {
         let size = batch_size(bytes)?;
         if size < HEADER_LENGTH {
+            // The error reports the length field, which does not count the first `LOG_OVERHEAD` bytes.
             return Err(BatchError::Length((size - LOG_OVERHEAD) as i32));
         }
         let (Some(header), Some(bytes)) = (bytes.first_chunk::<HEADER_LENGTH>(), bytes.get(..size)) else {
@@ -91,6 +92,7 @@ impl<'a> BatchView<'a> {
         if self.is_legacy() {
             return legacy::compute_crc(self.bytes);
         }
+        // The CRC-32C of format 2 covers everything from the attributes on.
         crc_fast::crc32_iscsi(&self.bytes[crate::header::ATTRIBUTES_AT..])
     }
 }
@@ -168,6 +170,7 @@ impl<'a> Iterator for Batches<'a> {
                 Some(Ok(view))
             }
             Err(error) => {
+                // The next batch cannot be found after an error, so the iteration ends.
                 self.rest = &[];
                 Some(Err(error))
             }

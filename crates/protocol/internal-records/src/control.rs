@@ -159,12 +159,14 @@ fn readable<M: Message>(version: i16) -> i16 {
     version.min(*M::VERSIONS.end())
 }
 
+/// Decodes a transaction marker. Its version precedes the fields, and is not one of them.
 fn marker(value: Bytes) -> Result<EndTxnMarker, DecodeError> {
     let mut reader = Reader::new(value);
     let version = i16::from_be_bytes(reader.fixed()?);
     EndTxnMarker::decode(&mut reader, readable::<EndTxnMarker>(version))
 }
 
+/// Decodes a value whose first field is its version. The version is only peeked at, because the decoder reads it again.
 fn versioned<M: Message>(value: Bytes) -> Result<M, DecodeError> {
     let version = i16::from_be_bytes(*value.first_chunk().ok_or(DecodeError::Truncated)?);
     M::decode(&mut Reader::new(value), readable::<M>(version))

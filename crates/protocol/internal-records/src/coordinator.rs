@@ -44,6 +44,7 @@ pub fn decode_value<V: CoordinatorValue>(bytes: Bytes) -> Result<V, DecodeError>
     Ok(value)
 }
 
+/// Encodes an `int16`, which is a key's record type or a value's version, and then the fields.
 fn numbered(number: i16, fields: impl FnOnce(&mut Writer) -> Result<(), EncodeError>) -> Result<Bytes, EncodeError> {
     let mut writer = Writer::with_capacity(TYPICAL_SIZE);
     writer.raw(&number.to_be_bytes());
@@ -51,6 +52,7 @@ fn numbered(number: i16, fields: impl FnOnce(&mut Writer) -> Result<(), EncodeEr
     writer.into_bytes()
 }
 
+/// Returns the leading `int16`, and a reader positioned at the fields.
 fn open(bytes: Bytes) -> Result<(i16, Reader), DecodeError> {
     let mut reader = Reader::new(bytes);
     let number = i16::from_be_bytes(reader.fixed()?);

@@ -77,7 +77,7 @@ static SECTIONS: LazyLock<Vec<Section>> = LazyLock::new(|| {
     schema::parse(include_str!("../schema/records.txt")).unwrap_or_default()
 });
 
-/// The messages of a section by kind and number.
+/// The schema of a record by its kind and record type. `section` is a part of a heading in the table: the log's topic.
 fn message(section: &str, kind: Kind, number: i16) -> Option<&'static Message> {
     let section = SECTIONS.iter().find(|candidate| candidate.title.contains(section))?;
     section.messages.iter().find(|message| message.kind == kind && message.number == Some(number))
@@ -93,8 +93,10 @@ pub fn describe_remote_log(value: Bytes) -> Result<DescribedRecord, RecordError>
     framed("__remote_log_metadata", value)
 }
 
+/// Describes a value that starts with a frame: the frame version, the record type and the record version.
 fn framed(section: &str, value: Bytes) -> Result<DescribedRecord, RecordError> {
     let (number, version, mut reader) = frame::open(value)?;
+    // The records of the tiering log have the kind `Metadata` too.
     let message = message(section, Kind::Metadata, number).ok_or(RecordError::UnknownType(number as u32))?;
     described(message, number, version, &mut reader)
 }
@@ -118,6 +120,7 @@ pub fn describe_value(log: CoordinatorLog, number: i16, value: Bytes) -> Result<
     described(message, number, version, &mut reader)
 }
 
+/// Decodes the rest of the reader as this message. Fails if the version is unknown or bytes are left.
 fn described(
     message: &Message,
     number: i16,
@@ -133,29 +136,38 @@ fn described(
     Ok(DescribedRecord { name: message.name.clone(), number, version, fields })
 }
 
+/// Decodes one struct: its ordinary fields, then its tagged ones. The result omits absent and unknown tagged fields.
 fn fields(table: &[Field], version: i16, reader: &mut Reader) -> Result<Described, DecodeError> {
-    let present = || table.iter().filter(|field| field.versions.contains(version));
+    let in_version = || table.iter().filter(|field| field.versions.contains(version));
     let mut values: BTreeMap<&str, Described> = BTreeMap::new();
-    for field in present().filter(|field| !field.tagged().contains(version)) {
+    for field in in_version().filter(|field| !field.tagged().contains(version)) {
         values.insert(&field.name, value(field, &field.kind, field.nullable.contains(version), version, reader)?);
     }
+
+    // The closure returns false for a tag that it does not know. The call returns those tags, which are not shown.
     reader.tagged_fields(&mut |tag, reader| {
-        let known = present()
+        let known = in_version()
             .find(|field| field.tag.is_some_and(|(number, versions)| number == tag && versions.contains(version)));
         let Some(field) = known else { return Ok(false) };
         let nullable = field.nullable.contains(version);
+        // A nullable tagged struct starts with a varint that is 0 for null.
         if field.is_nullable_tagged_struct() && reader.unsigned_varint()? == 0 {
             values.insert(&field.name, Described::Null);
             return Ok(true);
         }
+        // Its null marker has been read above, so `value` must not read another.
         let nullable = nullable && !field.is_nullable_tagged_struct();
         values.insert(&field.name, value(field, &field.kind, nullable, version, reader)?);
         Ok(true)
     })?;
-    let named = present().filter_map(|field| Some((lower_first(&field.name), values.remove(field.name.as_str())?)));
+
+    // This restores the order of the schema.
+    let named = in_version().filter_map(|field| Some((lower_first(&field.name), values.remove(field.name.as_str())?)));
     Ok(Described::Fields(named.collect()))
 }
 
+/// Decodes one value. `kind` is the field's type, or the element type if the field is an array. `nullable` matters only
+/// for a struct, which then starts with a byte that is negative for null.
 fn value(
     field: &Field,
     kind: &Type,
@@ -194,7 +206,8 @@ fn value(
                 if count > reader.remaining() {
                     return Err(DecodeError::CountBeyondInput(count));
                 }
-                let elements = (0..count).map(|_| value(field, element, false, version, reader));
+                let is_element_nullable = false;
+                let elements = (0..count).map(|_| value(field, element, is_element_nullable, version, reader));
                 Described::List(elements.collect::<Result<_, _>>()?)
             }
         },

@@ -53,6 +53,7 @@ impl MetadataRecord {
 pub const fn highest_version(type_id: i16, metadata_version_level: i16) -> i16 {
     let level = metadata_version_level;
     match type_id {
+        // Each arm is an open range of levels, so the newest feature that the level has decides.
         RegisterBrokerRecord::NUMBER => match level {
             CORDONED_DIRECTORIES.. => 4,
             DIRECTORIES.. => 3,
@@ -71,6 +72,7 @@ pub const fn highest_version(type_id: i16, metadata_version_level: i16) -> i16 {
             DIRECTORIES.. => 1,
             _ => 0,
         },
+        // Every other record type is written in version 0.
         _ => 0,
     }
 }

@@ -35,11 +35,13 @@ pub fn emit_request_decoder(messages: &[Message], target: &Target) -> Result<Str
     Ok(out)
 }
 
+/// Pairs each request with its response. Fails if the response is missing or has other versions.
 fn apis(messages: &[Message]) -> Result<Vec<Api<'_>>, String> {
     let mut pairs = Vec::new();
     for request in messages.iter().filter(|message| message.kind == Kind::Request) {
-        let answers = |message: &&Message| message.kind == Kind::Response && message.number == request.number;
-        let response = messages.iter().find(answers).ok_or_else(|| format!("{} has no response", request.name))?;
+        let is_its_response = |message: &&Message| message.kind == Kind::Response && message.number == request.number;
+        let response =
+            messages.iter().find(is_its_response).ok_or_else(|| format!("{} has no response", request.name))?;
         if response.flexible.first != request.flexible.first || response.versions != request.versions {
             return Err(format!("{} and its response differ in versions", request.name));
         }
@@ -57,6 +59,7 @@ struct Api<'a> {
     response: &'a Message,
 }
 
+/// Generates an enum with one variant for each API, its list `ALL`, and `from_code`. The caller writes its doc comment.
 fn emit_enum(out: &mut String, name: &str, apis: &[Api<'_>]) -> fmt::Result {
     writeln!(out, "#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]")?;
     writeln!(out, "#[repr(i16)]\npub enum {name} {{")?;
@@ -76,7 +79,9 @@ fn emit_enum(out: &mut String, name: &str, apis: &[Api<'_>]) -> fmt::Result {
     writeln!(out, "            _ => return None,\n        }})\n    }}\n}}")
 }
 
+/// Generates the enum `Api`, and its method `row`, which returns an API's name, versions and listener types.
 fn emit_table(out: &mut String, apis: &[Api<'_>], target: &Target) -> fmt::Result {
+    // The path of the module with the codec's building blocks, as the generated code must write it.
     let runtime = &target.runtime;
     writeln!(out, "/// Every API of the schema. Its number stands at the beginning of each request.")?;
     writeln!(out, "#[non_exhaustive]")?;
@@ -117,6 +122,7 @@ fn emit_request_impls(out: &mut String, apis: &[Api<'_>], target: &Target) -> fm
     Ok(())
 }
 
+/// Generates `decode_any_request`, with one match arm for each API.
 fn emit_decoder(out: &mut String, apis: &[Api<'_>], target: &Target) -> fmt::Result {
     let runtime = &target.runtime;
     writeln!(out, "/// Decodes the body of any request and drops it: what a fuzzer or a proxy needs.")?;
@@ -138,6 +144,7 @@ fn emit_decoder(out: &mut String, apis: &[Api<'_>], target: &Target) -> fmt::Res
     writeln!(out, "    }}\n}}")
 }
 
+/// The path of a message's struct, through its module.
 fn path(message: &Message) -> String {
     format!("{}::{}", snake_case(&message.name), message.name)
 }

@@ -19,6 +19,7 @@ fn is_error_code(field: &Field) -> bool {
 }
 
 /// Generates `see_errors` for one struct, unless neither it nor a nested struct has an error code.
+/// The generated method passes each error code other than 0 to `see`.
 pub(crate) fn emit_errors(out: &mut String, shape: &Shape<'_>) -> fmt::Result {
     if !shape.fields.iter().any(|member| is_error_code(member.field) || has_error_codes(&member.field.children)) {
         return Ok(());
@@ -30,6 +31,7 @@ pub(crate) fn emit_errors(out: &mut String, shape: &Shape<'_>) -> fmt::Result {
         if is_error_code(field) {
             writeln!(out, "if self.{name} != 0 {{ see(self.{name}); }}")?;
         } else if has_error_codes(&field.children) {
+            // The field holds a struct or an array of structs, and either may be nullable.
             match (&field.kind, field.is_option()) {
                 (Type::Struct, false) => writeln!(out, "self.{name}.see_errors(see);")?,
                 (Type::Struct, true) => writeln!(out, "if let Some(it) = &self.{name} {{ it.see_errors(see); }}")?,

@@ -15,9 +15,12 @@ use crate::size::minimum_sizes;
 pub(crate) struct Shape<'a> {
     pub message: &'a Message,
     pub name: String,
+    /// The versions of the message in which the struct occurs.
     pub versions: Versions,
     pub fields: Vec<Member<'a>>,
+    /// Vltava's own tagged fields, which get accessors instead of Rust fields.
     pub private_tags: &'a [PrivateTag],
+    /// The minimum encoded size for each run of consecutive versions.
     pub sizes: Vec<(Versions, usize)>,
 }
 
@@ -37,6 +40,7 @@ impl Shape<'_> {
     }
 
     /// The condition that tests whether the current version is in the set. `None` if it always is.
+    /// It is Rust source that tests the variable `v`, and omits a bound that the struct's own versions imply.
     pub fn condition(&self, versions: Versions) -> Option<String> {
         let own = self.versions;
         let versions = versions.and(own);
@@ -63,6 +67,7 @@ pub fn emit_messages<'a>(messages: impl IntoIterator<Item = &'a Message>, target
         let module = snake_case(&message.name);
         emit_module(&mut out, message, &module, target).map_err(|_| format!("{}: not written", message.name))?;
         check(message, &message.fields)?;
+        // Writing to a `String` cannot fail.
         let _ = writeln!(out, "pub use {module}::{};", message.name);
     }
     Ok(out)
@@ -87,18 +92,22 @@ pub fn emit_probes<'a>(messages: impl IntoIterator<Item = &'a Message>, target: 
 /// Checks the assumptions of the generated code.
 fn check(message: &Message, fields: &[Field]) -> Result<(), String> {
     for field in fields {
-        let place = format!("{}.{}", message.name, field.name);
+        let field_path = format!("{}.{}", message.name, field.name);
+        // The codec treats a field as either tagged or untagged in all versions.
         if field.tag.is_some_and(|(_, versions)| versions != field.versions) {
-            return Err(format!("{place}: tagged in only some of its versions"));
+            return Err(format!("{field_path}: tagged in only some of its versions"));
         }
-        let many = matches!(&field.kind, Type::Array(element) if **element == Type::Struct);
-        if many && minimum_sizes(message, &field.children, field.versions).iter().any(|(_, size)| *size == 0) {
-            return Err(format!("{place}: elements that take no bytes"));
+        // The decoder limits an array's length by the remaining bytes, which requires elements of at least one byte.
+        let is_struct_array = matches!(&field.kind, Type::Array(element) if **element == Type::Struct);
+        if is_struct_array && minimum_sizes(message, &field.children, field.versions).iter().any(|(_, size)| *size == 0)
+        {
+            return Err(format!("{field_path}: elements that take no bytes"));
         }
-        let twin =
+        let has_same_name_or_tag =
             |other: &Field| other.name == field.name || (other.tag.is_some() && tag_number(other) == tag_number(field));
-        if fields.iter().filter(|other| twin(other)).count() > 1 {
-            return Err(format!("{place}: its name or tag is taken"));
+        // Each field matches itself once.
+        if fields.iter().filter(|other| has_same_name_or_tag(other)).count() > 1 {
+            return Err(format!("{field_path}: its name or tag is taken"));
         }
         check(message, &field.children)?;
     }
@@ -109,6 +118,7 @@ fn tag_number(field: &Field) -> Option<u32> {
     field.tag.map(|(number, _)| number)
 }
 
+/// Generates the module of one message: all its structs, and the `Message` impl of the top-level one.
 fn emit_module(out: &mut String, message: &Message, module: &str, target: &Target) -> std::fmt::Result {
     let name = &message.name;
     writeln!(out, "/// `{name}` and the structs nested in it.")?;
@@ -118,13 +128,13 @@ fn emit_module(out: &mut String, message: &Message, module: &str, target: &Targe
     let mut shapes = Vec::new();
     let mut names = StructNames::of(message);
     collect(message, name.clone(), &message.fields, &message.private_tags, message.versions, &mut names, &mut shapes);
-    let tells_errors = message.kind == Kind::Response && has_error_codes(&message.fields);
+    let reports_errors = message.kind == Kind::Response && has_error_codes(&message.fields);
     for shape in &shapes {
         emit_struct(out, shape)?;
         emit_codec(out, shape)?;
         emit_accessors(out, shape)?;
         emit_sample(out, shape)?;
-        if tells_errors {
+        if reports_errors {
             emit_errors(out, shape)?;
         }
     }
@@ -143,12 +153,14 @@ fn emit_module(out: &mut String, message: &Message, module: &str, target: &Targe
         writeln!(out, "fn throttle_time_ms(&self) -> i32 {{ self.throttle_time_ms }}")?;
         writeln!(out, "fn set_throttle_time_ms(&mut self, ms: i32) {{ self.throttle_time_ms = ms; }}")?;
     }
-    if tells_errors {
+    if reports_errors {
         writeln!(out, "fn each_error(&self, see: &mut dyn FnMut(i16)) {{ self.see_errors(see); }}")?;
     }
     writeln!(out, "}}\n}}")
 }
 
+/// Appends the shape of this struct, and then those of its nested structs. `names` yields their names in the same
+/// depth-first order.
 fn collect<'a>(
     message: &'a Message,
     name: String,
@@ -158,7 +170,7 @@ fn collect<'a>(
     names: &mut StructNames,
     shapes: &mut Vec<Shape<'a>>,
 ) {
-    let place = shapes.len();
+    let own_index = shapes.len();
     let sizes = minimum_sizes(message, fields, versions);
     shapes.push(Shape { message, name, versions, fields: Vec::new(), private_tags, sizes });
     for field in fields {
@@ -166,7 +178,7 @@ fn collect<'a>(
         if field.holds_struct() {
             collect(message, holds.clone(), &field.children, &field.private_tags, field.versions, names, shapes);
         }
-        shapes[place].fields.push(Member { field, name: snake_case(&field.name), holds });
+        shapes[own_index].fields.push(Member { field, name: snake_case(&field.name), holds });
     }
 }
 

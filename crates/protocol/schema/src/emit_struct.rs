@@ -6,12 +6,14 @@ use std::fmt::{self, Write};
 use crate::emit_message::{Member, Shape};
 use crate::model::{Field, Type, Versions};
 
+/// Generates the declaration of the struct that `shape` describes, and its `Default`. In the generated code, `g` is the
+/// codec's module.
 pub(crate) fn emit_struct(out: &mut String, shape: &Shape<'_>) -> fmt::Result {
     let name = &shape.name;
-    let plain = shape.fields.iter().all(|member| has_natural_default(member.field));
+    let derives_default = shape.fields.iter().all(|member| has_natural_default(member.field));
 
     writeln!(out, "/// `{name}`, versions {}.", words(shape.versions, shape))?;
-    writeln!(out, "#[derive(Debug, Clone, PartialEq{})]", if plain { ", Default" } else { "" })?;
+    writeln!(out, "#[derive(Debug, Clone, PartialEq{})]", if derives_default { ", Default" } else { "" })?;
     writeln!(out, "pub struct {name} {{")?;
     for member in &shape.fields {
         writeln!(out, "    /// {}\n    pub {}: {},", field_words(member, shape), member.name, type_of(member))?;
@@ -22,7 +24,7 @@ pub(crate) fn emit_struct(out: &mut String, shape: &Shape<'_>) -> fmt::Result {
     }
     writeln!(out, "}}")?;
 
-    if !plain {
+    if !derives_default {
         writeln!(out, "impl Default for {name} {{\n    fn default() -> Self {{\n        Self {{")?;
         for member in &shape.fields {
             writeln!(out, "            {}: {},", member.name, default_of(member.field))?;
@@ -46,10 +48,12 @@ pub(crate) fn emit_sample(out: &mut String, shape: &Shape<'_>) -> fmt::Result {
     for member in &shape.fields {
         let field = member.field;
         let value = if field.is_option() {
+            // `condition` is the source of a test on the version `v`, or `None` if it would always hold.
             format!("s.nullable({}, v)", shape.condition(field.nullable).unwrap_or_else(|| "true".to_owned()))
         } else {
             "s.value(v)".to_owned()
         };
+        // A tagged field is optional, so the sampler `s` sets it only half of the time.
         let coin = field.tag.map(|_| "s.coin()".to_owned());
         let conditions: Vec<String> = shape.condition(field.versions).into_iter().chain(coin).collect();
         let value = if conditions.is_empty() {
@@ -66,6 +70,7 @@ pub(crate) fn emit_sample(out: &mut String, shape: &Shape<'_>) -> fmt::Result {
     writeln!(out, "}}\n}}\n}}")
 }
 
+/// A range of versions as the documentation shows it: `3`, `3+` or `3-7`.
 fn words(versions: Versions, shape: &Shape<'_>) -> String {
     if versions.first == versions.last {
         versions.first.to_string()
@@ -76,6 +81,7 @@ fn words(versions: Versions, shape: &Shape<'_>) -> String {
     }
 }
 
+/// The text of a field's doc comment.
 fn field_words(member: &Member<'_>, shape: &Shape<'_>) -> String {
     let field = member.field;
     let mut text = format!("`{}`, versions {}", field.name, words(field.versions, shape));
@@ -96,6 +102,7 @@ fn type_of(member: &Member<'_>) -> String {
     if member.field.is_option() { format!("Option<{inner}>") } else { inner }
 }
 
+/// The Rust type of a value. `holds` is the name of the nested struct, if there is one.
 fn type_name(kind: &Type, holds: &str) -> String {
     match kind {
         Type::Bool => "bool".to_owned(),
@@ -138,6 +145,7 @@ fn has_natural_default(field: &Field) -> bool {
 /// The field's default as an expression.
 pub(crate) fn default_of(field: &Field) -> String {
     let default = field.default.as_deref().unwrap_or("");
+    // Nullable record batches default to null even if the schema states no default.
     if is_null(default) || (field.kind == Type::Records && !field.nullable.is_empty()) {
         return "None".to_owned();
     }
@@ -157,6 +165,7 @@ pub(crate) fn default_of(field: &Field) -> String {
         Type::Uuid => "g::Uuid::ZERO".to_owned(),
         Type::Struct => "Default::default()".to_owned(),
         Type::Array(_) => "Vec::new()".to_owned(),
+        // The remaining types are integers.
         _ if default.is_empty() => "0".to_owned(),
         _ => default.to_owned(),
     };
@@ -164,6 +173,7 @@ pub(crate) fn default_of(field: &Field) -> String {
 }
 
 /// The condition under which the field has its default.
+/// It is the source of a boolean expression on `self`.
 pub(crate) fn is_default(member: &Member<'_>) -> String {
     let field = member.field;
     let name = format!("self.{}", member.name);

@@ -28,11 +28,13 @@ pub fn emit_union(union: &Union<'_>, messages: &[&Message], target: &Target) -> 
     Ok(out)
 }
 
+/// Generates the enum, its methods, the conversions from each message, and sample values for tests.
 fn emit(out: &mut String, union: &Union<'_>, messages: &[&Message], target: &Target) -> fmt::Result {
     let name = union.name;
     let runtime = &target.runtime;
     let numbered = union.numbered;
     let variant = |message: &&Message| message.name.strip_suffix(union.suffix).unwrap_or(&message.name).to_owned();
+    // Generates one line for each message. `line` gets the variant's name, the struct's path and the record type.
     let each = |line: &dyn Fn(&str, &str, i16) -> String| -> String {
         let lines = messages.iter().map(|message| {
             let path = format!("{}::{}", snake_case(&message.name), message.name);
@@ -40,7 +42,9 @@ fn emit(out: &mut String, union: &Union<'_>, messages: &[&Message], target: &Tar
         });
         lines.collect::<Vec<_>>().join("\n")
     };
+    // Keeps a piece of source only if the enum has the variant `Unknown`.
     let unknown = |line: String| if union.with_unknown { line } else { String::new() };
+
     writeln!(
         out,
         "/// {words}\n#[derive(Debug, Clone, PartialEq)]\n#[allow(clippy::large_enum_variant)]\npub enum {name} {{\n{variants}\n{}}}",
@@ -48,6 +52,7 @@ fn emit(out: &mut String, union: &Union<'_>, messages: &[&Message], target: &Tar
         words = union.words,
         variants = each(&|variant, path, number| format!("/// Number {number}.\n{variant}({path}),")),
     )?;
+
     writeln!(
         out,
         "impl {name} {{\n\
@@ -76,6 +81,7 @@ fn emit(out: &mut String, union: &Union<'_>, messages: &[&Message], target: &Tar
         )),
         writes = each(&|variant, _, _| format!("{name}::{variant}(record) => {runtime}::encode(record, w, v),")),
     )?;
+
     writeln!(
         out,
         "{}",
@@ -84,6 +90,7 @@ fn emit(out: &mut String, union: &Union<'_>, messages: &[&Message], target: &Tar
              impl {numbered} for {path} {{\nconst NUMBER: i16 = {number};\n}}"
         ))
     )?;
+
     writeln!(
         out,
         "#[cfg(any(test, feature = \"arbitrary\"))]\nimpl {name} {{\n\

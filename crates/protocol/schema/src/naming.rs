@@ -17,6 +17,8 @@ pub fn snake_case(name: &str) -> String {
     let mut out = String::with_capacity(name.len() + 4);
     for (index, &letter) in letters.iter().enumerate() {
         if letter.is_ascii_uppercase() && index > 0 {
+            // A capital starts a word if it follows a non-capital, or if it ends an acronym and a lower-case letter
+            // follows.
             let after_word = !letters[index - 1].is_ascii_uppercase();
             let before_word = letters.get(index + 1).is_some_and(char::is_ascii_lowercase);
             if after_word || before_word {
@@ -60,6 +62,7 @@ impl StructNames {
     pub fn of(message: &Message) -> StructNames {
         let mut paths = Vec::new();
         collect(&message.fields, std::slice::from_ref(&message.name), &mut paths);
+        // How many names at the end of each path form the struct's name. Each round lengthens those that still collide.
         let mut lengths = vec![1; paths.len()];
         loop {
             let names: Vec<String> = paths
@@ -67,6 +70,7 @@ impl StructNames {
                 .zip(&lengths)
                 .map(|(path, &length)| path[path.len().saturating_sub(length)..].concat())
                 .collect();
+            // The message's own struct takes its name too.
             let mut uses: HashMap<&str, usize> = HashMap::from([(message.name.as_str(), 1)]);
             for name in &names {
                 *uses.entry(name).or_default() += 1;
@@ -92,6 +96,7 @@ impl StructNames {
     }
 }
 
+/// Appends the path of each nested struct, depth first. A path has the names from the message down to the struct.
 fn collect(fields: &[Field], parents: &[String], paths: &mut Vec<Vec<String>>) {
     for field in fields.iter().filter(|field| field.holds_struct()) {
         let name = pascal_case(&field.name);

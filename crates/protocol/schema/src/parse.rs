@@ -50,6 +50,7 @@ pub(crate) fn parse_unclipped(text: &str) -> Result<Vec<Section>, ParseError> {
             continue;
         }
 
+        // Comment lines belong to the line directly below them. A blank line discards them.
         let comment = std::mem::take(&mut comments).join(" ");
         if content.is_empty() {
             continue;
@@ -65,6 +66,7 @@ pub(crate) fn parse_unclipped(text: &str) -> Result<Vec<Section>, ParseError> {
             continue;
         }
 
+        // A line in the first column ends the previous item.
         finish(&mut sections, current.take());
         if let Some(title) = line.strip_prefix("## ") {
             sections.push(Section { title: title.trim().to_owned(), ..Section::default() });
@@ -83,9 +85,11 @@ pub(crate) fn parse_unclipped(text: &str) -> Result<Vec<Section>, ParseError> {
 /// The item that the following indented lines belong to.
 enum Item {
     Message(Message),
+    /// A `fixed` struct: a sequence of integers that is the value of a private tagged field.
     Layout(Layout),
 }
 
+/// Adds the item to the last section.
 fn finish(sections: &mut [Section], item: Option<Item>) {
     match (sections.last_mut(), item) {
         (Some(section), Some(Item::Message(message))) => section.messages.push(message),
@@ -105,6 +109,7 @@ fn clip(fields: &mut Vec<Field>, parent: Versions) {
     fields.retain(|field| !field.versions.is_empty());
 }
 
+/// Adds a field's line to the message at depth 1, or to the last struct of the level above at a greater depth.
 fn add_field(message: &mut Message, depth: usize, content: &str, comment: &str) -> Result<(), String> {
     let mut fields = &mut message.fields;
     let mut private_tags = &mut message.private_tags;
@@ -116,6 +121,7 @@ fn add_field(message: &mut Message, depth: usize, content: &str, comment: &str) 
         fields = &mut parent.children;
         private_tags = &mut parent.private_tags;
     }
+    // `parse_tag` recognizes only Vltava's private tagged fields. Kafka's tagged fields are ordinary lines.
     match parse_tag(content, comment)? {
         Some(tag) => private_tags.push(tag),
         None => fields.push(parse_field(content)?),
@@ -124,6 +130,7 @@ fn add_field(message: &mut Message, depth: usize, content: &str, comment: &str) 
 }
 
 /// `None` for a message that has been removed.
+/// The line has a mark, which is a number, `header` or `data`, then the name and the attributes.
 fn parse_message(content: &str) -> Result<Option<Message>, String> {
     let words: Vec<&str> = content.split_whitespace().collect();
     let [mark, name, rest @ ..] = words.as_slice() else {
@@ -143,6 +150,8 @@ fn parse_message(content: &str) -> Result<Option<Message>, String> {
         fields: Vec::new(),
         private_tags: Vec::new(),
     };
+
+    // A word in parentheses names the message's kind, which `kind_of` has read.
     let mut words = rest.iter().filter(|word| !word.starts_with('('));
     while let Some(word) = words.next() {
         let mut value = || words.next().copied().ok_or_else(|| format!("'{word}' needs a value"));
@@ -154,6 +163,8 @@ fn parse_message(content: &str) -> Result<Option<Message>, String> {
             other => return Err(format!("'{other}' means nothing here")),
         }
     }
+
+    // `i16::MAX` is the end of an open range such as `3+`.
     if message.versions.is_empty() || message.versions.last == i16::MAX {
         return Err(format!("'{name}' needs a first and a last version"));
     }
@@ -161,6 +172,7 @@ fn parse_message(content: &str) -> Result<Option<Message>, String> {
     Ok(Some(message))
 }
 
+/// The role of a message: from its mark, from a word in parentheses after its name, or from the name's suffix.
 fn kind_of(mark: &str, name: &str, rest: &[&str]) -> Result<Kind, String> {
     match (mark, rest.first().copied()) {
         ("header", _) => Ok(Kind::Header),
@@ -174,12 +186,14 @@ fn kind_of(mark: &str, name: &str, rest: &[&str]) -> Result<Kind, String> {
     }
 }
 
+/// Parses `Name type [versions] [attribute; attribute…]`.
 fn parse_field(content: &str) -> Result<Field, String> {
     let mut words = content.splitn(2, char::is_whitespace);
     let name = words.next().unwrap_or_default().to_owned();
     let rest = words.next().unwrap_or_default().trim_start();
     let (kind, rest) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
     let rest = rest.trim();
+    // If the third word is no version range, the attributes start there, and the field has the versions of its tag.
     let (versions, attributes) = match rest.split_once(char::is_whitespace) {
         Some((first, attributes)) => match parse_versions(first) {
             Ok(versions) => (Some(versions), attributes),
@@ -187,6 +201,7 @@ fn parse_field(content: &str) -> Result<Field, String> {
         },
         None => (Some(parse_versions(rest)?), ""),
     };
+
     let mut field = Field {
         name,
         kind: parse_type(kind)?,
@@ -200,6 +215,7 @@ fn parse_field(content: &str) -> Result<Field, String> {
         children: Vec::new(),
         private_tags: Vec::new(),
     };
+
     for attribute in attributes.split(';') {
         parse_attribute(&mut field, attribute.trim())?;
     }
@@ -217,18 +233,21 @@ fn parse_attribute(field: &mut Field, attribute: &str) -> Result<(), String> {
         "default" => field.default = Some(value.to_owned()),
         "ignorable" => field.ignorable = true,
         "always" => field.always = true,
+        // `flexible none` keeps a field's length fixed-size in flexible versions.
         "flexible" => field.never_compact = parse_versions(value)?.is_empty(),
         "tag" => {
             let (number, versions) = value.split_once(' ').ok_or("a tag needs a number and versions")?;
             let number = number.parse().map_err(|_| format!("'{number}' is no tag number"))?;
             field.tag = Some((number, parse_versions(versions.trim())?));
         }
+        // `key` and `is` only document a field's meaning, and generate no code.
         "" | "key" | "is" => {}
         other => return Err(format!("attribute '{other}' means nothing here")),
     }
     Ok(())
 }
 
+/// Parses `none`, `3+`, `3-7` or `3`.
 fn parse_versions(text: &str) -> Result<Versions, String> {
     let number = |digits: &str| digits.parse::<i16>().map_err(|_| format!("'{text}' is no set of versions"));
     if text == "none" {

@@ -10,10 +10,11 @@ use crate::emit_message::Shape;
 use crate::model::{Field, Layout, Message, Part, PrivateTag, PrivateType, Section};
 use crate::naming::snake_case;
 
-/// Apache Kafka numbers its tagged fields from 0.
+/// Apache Kafka numbers its tagged fields from 0, so numbers from this one on do not collide with its own.
 const FIRST_PRIVATE_TAG: u32 = 10_000;
 
 /// Parses a field's line. `None` if the field is not private.
+/// The line is `Name type private N`, followed by attributes that each start with a semicolon.
 pub(crate) fn parse_tag(line: &str, comment: &str) -> Result<Option<PrivateTag>, String> {
     let mut clauses = line.split(';').map(|clause| clause.split_whitespace().collect::<Vec<_>>());
     let [name, kind, "private", number] = clauses.next().unwrap_or_default()[..] else { return Ok(None) };
@@ -30,6 +31,7 @@ pub(crate) fn parse_tag(line: &str, comment: &str) -> Result<Option<PrivateTag>,
 
     for clause in clauses {
         match (&clause[..], &tag.kind) {
+            // `of X` names the number X instead of after the field, so that differently named fields can share it.
             (["of", name], _) => tag.tag_name = (*name).to_owned(),
             (["exact"], PrivateType::Fixed(_) | PrivateType::Data(_)) => tag.is_exact = true,
             (["utf8"], PrivateType::Flag) => tag.kind = PrivateType::Utf8Flag,
@@ -42,6 +44,7 @@ pub(crate) fn parse_tag(line: &str, comment: &str) -> Result<Option<PrivateTag>,
     Ok(Some(tag))
 }
 
+/// Parses a private tag's type. `fixed:X` is a struct of integers, and `data:X` a message of the schema.
 fn parse_type(text: &str) -> Result<PrivateType, String> {
     Ok(match text.split_once(':') {
         Some(("fixed", name)) => PrivateType::Fixed(format!("crate::tags::{name}")),
@@ -88,6 +91,7 @@ pub fn private_tag_names<'a>(
 
     for tag in &tags {
         let PrivateTag { number, tag_name, .. } = tag;
+        // Numbers and names must correspond one to one: two tags agree in both, or in neither.
         if let Some(other) = tags.iter().find(|other| (other.number == *number) != (other.tag_name == *tag_name)) {
             return Err(format!("{tag_name} = {number} conflicts with {} = {}", other.tag_name, other.number));
         }
@@ -123,6 +127,7 @@ pub fn emit_tags(sections: &[Section], target: &Target) -> Result<String, String
     let mut out = format!("use {} as g;\n", target.runtime);
     for (number, name) in private_tag_names(sections)? {
         let constant = snake_case(name).to_ascii_uppercase();
+        // Writing to a `String` cannot fail.
         let _ = writeln!(out, "/// The number of `{name}`.\npub const {constant}_TAG: u32 = {number};");
     }
     for layout in sections.iter().flat_map(|section| &section.layouts) {
@@ -131,6 +136,7 @@ pub fn emit_tags(sections: &[Section], target: &Target) -> Result<String, String
     Ok(out)
 }
 
+/// Generates a `fixed` struct and its codec. In the generated code, `g` is the codec's module.
 fn emit_layout(out: &mut String, Layout { name, comment, parts }: &Layout) -> fmt::Result {
     writeln!(out, "/// `{name}`. {comment}\n#[derive(Clone, Copy, Debug, PartialEq, Eq)]\npub struct {name} {{")?;
     for part in parts {
@@ -141,6 +147,7 @@ fn emit_layout(out: &mut String, Layout { name, comment, parts }: &Layout) -> fm
     let each = |source: fn(&Part) -> String, separator| parts.iter().map(source).collect::<Vec<_>>().join(separator);
     let size = each(|part| format!("size_of::<{}>()", part.kind), " + ");
     let read = each(|part| format!("{}: g::Fixed::read(b)?", snake_case(&part.name)), ", ");
+    // Each `write` returns false for an absent optional part, so `&&` ends the value there.
     let write = each(|part| format!("g::Fixed::write(&self.{}, b)", snake_case(&part.name)), " && ");
     writeln!(
         out,
@@ -162,23 +169,28 @@ pub(crate) fn emit_accessors(out: &mut String, shape: &Shape<'_>) -> fmt::Result
     writeln!(out, "}}")
 }
 
+/// Generates the getter and the setter of one private tag. A type that can be malformed also gets `has_…`.
 fn emit_accessor(out: &mut String, tag: &PrivateTag) -> fmt::Result {
     let PrivateTag { number, is_exact, comment, .. } = tag;
     let name = snake_case(&tag.name);
-    let field = format!("self.unknown_tags, {number}");
-    let is_present = format!("bytes(&{field}).is_some()");
+    // The first two arguments of each codec function: the struct's raw tagged fields, and the number.
+    let tag_args = format!("self.unknown_tags, {number}");
+    let is_present = format!("bytes(&{tag_args}).is_some()");
     let limit = tag.max_elements.map_or("usize::MAX".to_owned(), |count| count.to_string());
 
+    // The getter's return type, and its call into the codec.
     let (result, get) = match &tag.kind {
         PrivateType::Flag => ("bool".to_owned(), is_present.clone()),
-        PrivateType::Utf8Flag => ("bool".to_owned(), format!("text(&{field}).is_some()")),
-        PrivateType::String => ("Option<&str>".to_owned(), format!("text(&{field})")),
-        PrivateType::Bytes => ("Option<&g::Bytes>".to_owned(), format!("bytes(&{field})")),
-        PrivateType::Fixed(kind) => (format!("Option<{kind}>"), format!("fixed(&{field}, {is_exact})")),
+        PrivateType::Utf8Flag => ("bool".to_owned(), format!("text(&{tag_args}).is_some()")),
+        PrivateType::String => ("Option<&str>".to_owned(), format!("text(&{tag_args})")),
+        PrivateType::Bytes => ("Option<&g::Bytes>".to_owned(), format!("bytes(&{tag_args})")),
+        PrivateType::Fixed(kind) => (format!("Option<{kind}>"), format!("fixed(&{tag_args}, {is_exact})")),
         PrivateType::Data(kind) => {
-            (format!("g::Result<{kind}, g::DecodeError>"), format!("data(&{field}, {is_exact}, {limit})"))
+            (format!("g::Result<{kind}, g::DecodeError>"), format!("data(&{tag_args}, {is_exact}, {limit})"))
         }
     };
+
+    // The setter's parameter type, the codec function that it calls, and the value that it passes.
     let (argument, setter, value) = match &tag.kind {
         PrivateType::Flag | PrivateType::Utf8Flag => ("bool".to_owned(), "set_bytes", "value.then(g::Bytes::new)"),
         PrivateType::String | PrivateType::Bytes => {
@@ -193,7 +205,7 @@ fn emit_accessor(out: &mut String, tag: &PrivateTag) -> fmt::Result {
     writeln!(out, "/// Sets Vltava's tagged field {number}.")?;
     writeln!(
         out,
-        "#[inline] pub fn set_{name}(&mut self, value: {argument}) {{ g::private::{setter}(&mut {field}, {value}) }}"
+        "#[inline] pub fn set_{name}(&mut self, value: {argument}) {{ g::private::{setter}(&mut {tag_args}, {value}) }}"
     )?;
     if matches!(tag.kind, PrivateType::Fixed(_) | PrivateType::Data(_)) {
         writeln!(out, "/// Whether Vltava's tagged field {number} is present, even if it is malformed.")?;

@@ -42,5 +42,6 @@ pub fn is_in_request_path(message: &Message) -> bool {
 
 /// Whether the enum `ApiKey` covers this message. It gets no new variants: see `newer_apis.rs` in `wire`.
 pub fn has_api_key(message: &Message) -> bool {
+    // The enum has Kafka's API keys up to 92, and Vltava's DescribeActivity, 10000. Headers and data have no number.
     matches!(message.number, None | Some(..=92 | 10_000))
 }

@@ -17,11 +17,14 @@ pub fn minimum_sizes(message: &Message, fields: &[Field], versions: Versions) ->
 
 fn struct_size(message: &Message, fields: &[Field], version: i16) -> usize {
     let flexible = message.flexible.contains(version);
+    // In a flexible version, a struct ends with the count of its tagged fields, which takes at least one byte.
     let tagged_fields = usize::from(flexible);
     let plain = fields.iter().filter(|field| field.versions.contains(version) && !field.tagged().contains(version));
     tagged_fields + plain.map(|field| field_size(message, field, version, flexible)).sum::<usize>()
 }
 
+/// The minimum size of one untagged field. An empty string, byte sequence or array has only its length, which takes one
+/// byte in the compact form.
 fn field_size(message: &Message, field: &Field, version: i16, flexible: bool) -> usize {
     let compact = flexible && !field.never_compact;
     match &field.kind {
@@ -44,6 +47,7 @@ fn field_size(message: &Message, field: &Field, version: i16, flexible: bool) ->
                 4
             }
         }
+        // A null struct is only its marker byte.
         Type::Struct if field.nullable.contains(version) => 1,
         Type::Struct => struct_size(message, &field.children, version),
     }

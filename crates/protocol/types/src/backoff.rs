@@ -63,7 +63,7 @@ impl Backoff {
         shortest + from_nanos((longest - shortest).as_nanos() * fraction / u128::from(u32::MAX))
     }
 
-    /// The delay without jitter, for where a configuration key prescribes it. No failure counts as one.
+    /// The delay without jitter, for where a configuration key prescribes it. Zero failures give the first delay too.
     pub fn exact_delay(&self, failures: u32) -> Duration {
         let factor = 2_u128.saturating_pow(failures.saturating_sub(1));
         from_nanos(self.first.as_nanos().saturating_mul(factor).min(self.max.as_nanos()))

@@ -103,6 +103,7 @@ impl<K: Ord, V> SharedMap<K, V> {
     where
         K: Borrow<Q>,
     {
+        // The stack gets the nodes on the search path whose keys are at least `from`, with the smallest on top.
         let mut stack = Vec::new();
         let mut link = &self.root;
         while let Some(node) = link {
@@ -117,12 +118,15 @@ impl<K: Ord, V> SharedMap<K, V> {
     }
 
     /// Calls `each(key, older value, newer value)` for every key whose value is not the `same` in both, in the order of the keys.
+    /// A value is `None` if its map lacks the key.
     pub fn differences<'m>(
         &'m self,
         newer: &'m Self,
         same: impl Fn(&V, &V) -> bool,
         mut each: impl FnMut(&'m K, Option<&'m V>, Option<&'m V>),
     ) {
+        // This merges two in-order walks. `enter` expands a subtree into its left part, its entry and its right part,
+        // and `skip` passes over the next item.
         let mut old = Walk::new(&self.root);
         let mut new = Walk::new(&newer.root);
         loop {
@@ -130,6 +134,8 @@ impl<K: Ord, V> SharedMap<K, V> {
                 (None, None) => return,
                 (Some(Step::Tree(_)), None) => old.enter(),
                 (None, Some(Step::Tree(_))) => new.enter(),
+                // A shared subtree has no differences. Otherwise the taller one is expanded, because it may contain the
+                // other.
                 (Some(Step::Tree(a)), Some(Step::Tree(b))) => {
                     if Arc::ptr_eq(a, b) {
                         old.skip();
@@ -140,6 +146,8 @@ impl<K: Ord, V> SharedMap<K, V> {
                         new.enter();
                     }
                 }
+                // The subtree may have this entry's key or a smaller one, so it must be expanded before the entry is
+                // reported.
                 (Some(Step::Entry(a)), Some(Step::Tree(b))) if a.key >= *first_key(b) => new.enter(),
                 (Some(Step::Tree(a)), Some(Step::Entry(b))) if b.key >= *first_key(a) => old.enter(),
                 (Some(Step::Entry(a)), Some(Step::Entry(b))) if a.key == b.key => {
@@ -149,10 +157,12 @@ impl<K: Ord, V> SharedMap<K, V> {
                     old.skip();
                     new.skip();
                 }
+                // The smaller key is missing from the other map. This one was added.
                 (Some(Step::Entry(a)), Some(Step::Entry(b))) if a.key > b.key => {
                     each(&b.key, None, Some(&b.value));
                     new.skip();
                 }
+                // The old key precedes all that is left of the newer map, so it was removed.
                 (Some(Step::Entry(a)), _) => {
                     each(&a.key, Some(&a.value), None);
                     old.skip();
@@ -181,6 +191,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     where
         K: Borrow<Q>,
     {
+        // Searching first avoids copying the shared path to a key that is absent.
         if !self.contains_key(key) {
             return None;
         }
@@ -193,6 +204,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     where
         K: Borrow<Q>,
     {
+        // Searching first avoids copying the shared path to a key that is absent.
         if !self.contains_key(key) {
             return None;
         }
@@ -213,23 +225,27 @@ fn height<K, V>(link: &Link<K, V>) -> u8 {
     link.as_ref().map_or(0, |node| node.height)
 }
 
+/// Inserts into this subtree, and returns the value that it has replaced.
 fn insert<K: Ord + Clone, V: Clone>(link: &mut Link<K, V>, key: K, value: V) -> Option<V> {
     let Some(shared) = link else {
         *link = Some(Arc::new(Node { key, value, height: 1, left: None, right: None }));
         return None;
     };
+    // `make_mut` copies the node if another map shares it.
     let node = Arc::make_mut(shared);
     let replaced = match key.cmp(&node.key) {
         Ordering::Less => insert(&mut node.left, key, value),
         Ordering::Greater => insert(&mut node.right, key, value),
         Ordering::Equal => return Some(mem::replace(&mut node.value, value)),
     };
+    // Replacing a value changes no height.
     if replaced.is_none() {
         balance(link);
     }
     replaced
 }
 
+/// Removes a key from this subtree, and returns its value.
 fn remove<K: Ord + Clone + Borrow<Q>, V: Clone, Q: Ord + ?Sized>(link: &mut Link<K, V>, key: &Q) -> Option<V> {
     let node = Arc::make_mut(link.as_mut()?);
     let removed = match key.cmp(node.key.borrow()) {
@@ -248,6 +264,7 @@ fn remove<K: Ord + Clone + Borrow<Q>, V: Clone, Q: Ord + ?Sized>(link: &mut Link
 }
 
 /// Joins two trees. All keys of `left` must be less than those of `right`, and the heights may differ by at most one.
+/// The smallest node of `right` becomes the root. The caller must balance it, which also sets its height.
 fn join<K: Ord + Clone, V: Clone>(left: Link<K, V>, mut right: Link<K, V>) -> Link<K, V> {
     if left.is_none() {
         return right;
@@ -261,6 +278,7 @@ fn join<K: Ord + Clone, V: Clone>(left: Link<K, V>, mut right: Link<K, V>) -> Li
     Some(first)
 }
 
+/// Detaches and returns the node with the smallest key, and rebalances the rest.
 fn take_first<K: Ord + Clone, V: Clone>(link: &mut Link<K, V>) -> Link<K, V> {
     let node = Arc::make_mut(link.as_mut()?);
     if node.left.is_some() {
@@ -279,6 +297,7 @@ fn balance<K: Clone, V: Clone>(link: &mut Link<K, V>) {
     let left = height(&node.left);
     let right = height(&node.right);
     if left > right + 1 {
+        // If the inner grandchild is the taller one, a single rotation would only move the imbalance to the other side.
         if node.left.as_ref().is_some_and(|child| height(&child.right) > height(&child.left)) {
             rotate_left(&mut node.left);
         }
@@ -293,6 +312,7 @@ fn balance<K: Clone, V: Clone>(link: &mut Link<K, V>) {
     }
 }
 
+/// Makes the left child the root of this subtree. Does nothing if there is none.
 fn rotate_right<K: Clone, V: Clone>(link: &mut Link<K, V>) {
     let Some(mut top) = link.take() else { return };
     let node = Arc::make_mut(&mut top);
@@ -300,14 +320,15 @@ fn rotate_right<K: Clone, V: Clone>(link: &mut Link<K, V>) {
         *link = Some(top);
         return;
     };
-    let above = Arc::make_mut(&mut pivot);
-    node.left = above.right.take();
+    let new_root = Arc::make_mut(&mut pivot);
+    node.left = new_root.right.take();
     node.height = 1 + height(&node.left).max(height(&node.right));
-    above.right = Some(top);
-    above.height = 1 + height(&above.left).max(height(&above.right));
+    new_root.right = Some(top);
+    new_root.height = 1 + height(&new_root.left).max(height(&new_root.right));
     *link = Some(pivot);
 }
 
+/// Makes the right child the root of this subtree. Does nothing if there is none.
 fn rotate_left<K: Clone, V: Clone>(link: &mut Link<K, V>) {
     let Some(mut top) = link.take() else { return };
     let node = Arc::make_mut(&mut top);
@@ -315,11 +336,11 @@ fn rotate_left<K: Clone, V: Clone>(link: &mut Link<K, V>) {
         *link = Some(top);
         return;
     };
-    let above = Arc::make_mut(&mut pivot);
-    node.right = above.left.take();
+    let new_root = Arc::make_mut(&mut pivot);
+    node.right = new_root.left.take();
     node.height = 1 + height(&node.left).max(height(&node.right));
-    above.left = Some(top);
-    above.height = 1 + height(&above.left).max(height(&above.right));
+    new_root.left = Some(top);
+    new_root.height = 1 + height(&new_root.left).max(height(&new_root.right));
     *link = Some(pivot);
 }
 
@@ -337,6 +358,7 @@ pub struct Iter<'m, K, V> {
 }
 
 impl<'m, K, V> Iter<'m, K, V> {
+    /// Pushes a subtree's leftmost path, so that its smallest key is on top.
     fn descend(&mut self, mut link: &'m Link<K, V>) {
         while let Some(node) = link {
             self.stack.push(node);
@@ -369,6 +391,7 @@ impl<K, V> Clone for Step<'_, K, V> {
 
 impl<K, V> Copy for Step<'_, K, V> {}
 
+/// An in-order walk that can skip whole subtrees. The next item is on top of the stack.
 struct Walk<'m, K, V> {
     stack: Vec<Step<'m, K, V>>,
 }
@@ -386,6 +409,7 @@ impl<'m, K, V> Walk<'m, K, V> {
         self.stack.pop();
     }
 
+    /// Replaces the subtree on top with its parts, so that the left one comes next.
     fn enter(&mut self) {
         if let Some(Step::Tree(tree)) = self.stack.pop() {
             self.stack.extend(tree.right.iter().map(Step::Tree));

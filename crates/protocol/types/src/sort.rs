@@ -37,6 +37,7 @@ fn permute(mut order: Vec<usize>, swap: &mut dyn FnMut(usize, usize)) {
         loop {
             // An index that maps to itself already has its final element.
             let source = std::mem::replace(&mut order[index], index);
+            // The cycle is complete. The swaps have carried the element from `start` to this index.
             if source == start {
                 break;
             }

@@ -34,8 +34,11 @@ impl Uuid {
     /// An id from random bytes: version 4, not reserved, and never beginning with '-' when written (a command line would take it for a flag).
     pub fn from_random(bytes: [u8; 16]) -> Uuid {
         let mut bytes = bytes;
+        // These bits are the version, 4, and the variant of RFC 4122. They also make the id larger than any reserved
+        // one.
         bytes[6] = (bytes[6] & 0x0f) | 0x40;
         bytes[8] = (bytes[8] & 0x3f) | 0x80;
+        // The first six bits are the first character, and 62 is the index of '-' in the alphabet.
         if bytes[0] >> 2 == 62 {
             bytes[0] &= 0x0f;
         }
@@ -60,10 +63,11 @@ const CHARACTERS: usize = 22;
 impl fmt::Display for Uuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut text = [0u8; CHARACTERS];
-        for (index, place) in text.iter_mut().enumerate() {
+        for (index, character) in text.iter_mut().enumerate() {
+            // The first character has bits 127 to 122. The last has only two bits, so its shift is negative.
             let shift = 122 - 6 * index as i32;
             let six = if shift >= 0 { self.0 >> shift } else { self.0 << -shift } & 0x3f;
-            *place = ALPHABET[six as usize];
+            *character = ALPHABET[six as usize];
         }
         f.write_str(std::str::from_utf8(&text).map_err(|_| fmt::Error)?)
     }
@@ -99,6 +103,7 @@ impl FromStr for Uuid {
         let mut value: u128 = 0;
         for (index, byte) in trimmed.bytes().enumerate() {
             let six = ALPHABET.iter().position(|&letter| letter == byte).ok_or_else(invalid)? as u128;
+            // The first character has bits 127 to 122. The negative shift of the last drops its four bits of padding.
             let shift = 122 - 6 * index as i32;
             value |= if shift >= 0 { six << shift } else { six >> -shift };
         }

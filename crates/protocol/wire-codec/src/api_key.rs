@@ -29,6 +29,8 @@ pub struct ApiRow {
 impl Api {
     /// The API of a request type.
     pub const fn of<R: Request>() -> Api {
+        // `R::API` may be a stand-in, so the number decides. The fallback only keeps this function from having to
+        // panic.
         match Api::from_code(R::CODE) {
             Some(api) => api,
             None => R::API.api(),
@@ -53,6 +55,8 @@ impl ApiKey {
         &[Api::StreamsGroupTopologyDescriptionUpdate.code(), Api::UnregisterController.code()];
 
     /// The [`Request::API`] of the request with this number. A request without a variant has a stand-in.
+    /// `ApiKey` is exhaustive and public, so it cannot get variants for newer APIs. A stand-in is an older key that
+    /// takes their place.
     pub const fn of_request(code: i16) -> Option<ApiKey> {
         match Api::from_code(code) {
             Some(Api::StreamsGroupTopologyDescriptionUpdate) => Some(ApiKey::DeleteShareGroupOffsets),

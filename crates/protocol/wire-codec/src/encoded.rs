@@ -34,6 +34,7 @@ impl Encoded {
             [Piece::Bytes(only)] => return Ok(only.clone()),
             _ => {}
         }
+        // A deferred piece is a slice of a file, whose bytes only the sender can supply.
         if self.pieces.iter().any(|piece| matches!(piece, Piece::Deferred(_))) {
             return Err(EncodeError::Deferred);
         }

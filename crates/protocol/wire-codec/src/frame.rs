@@ -100,11 +100,13 @@ pub fn request_frame<R: Request>(
 ///
 /// The version is not checked, because an ApiVersions request of an unknown version must still get a response.
 pub fn split_request(frame: Bytes) -> Result<(Api, RequestHeader, Reader), DecodeError> {
+    // The API key and the version determine the header's own version, so they are peeked at first.
     let [key @ .., version_high, version_low] = *frame.first_chunk::<4>().ok_or(DecodeError::Truncated)?;
     let code = i16::from_be_bytes(key);
     let version = i16::from_be_bytes([version_high, version_low]);
     let api = Api::from_code(code).ok_or(DecodeError::UnknownApi(code))?;
     let mut reader = Reader::new(frame);
+    // A header has no arrays, so this limits only its tagged fields. The limit is lifted again for the body.
     reader.limit_elements(MAX_HEADER_TAGS);
     let header = RequestHeader::decode(&mut reader, api.request_header_version(version))?;
     reader.limit_elements(usize::MAX);

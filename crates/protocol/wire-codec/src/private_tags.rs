@@ -73,6 +73,8 @@ pub fn fixed<T: Fixed>(tags: &UnknownTags, tag: u32, is_exact: bool) -> Option<T
 }
 
 /// The message in a field. An absent field counts as a truncated one.
+/// It has version 0. With `is_exact`, bytes after it are an error. `max_elements` limits its array elements and unknown
+/// tagged fields.
 pub fn data<M: Message>(tags: &UnknownTags, tag: u32, is_exact: bool, max_elements: usize) -> Result<M, DecodeError> {
     let mut reader = Reader::new(bytes(tags, tag).ok_or(DecodeError::Truncated)?.clone());
     reader.limit_elements(max_elements);
@@ -95,6 +97,7 @@ pub fn set_bytes(tags: &mut UnknownTags, tag: u32, value: Option<Bytes>) {
 pub fn set_fixed<T: Fixed>(tags: &mut UnknownTags, tag: u32, value: Option<T>) {
     let encoded = value.map(|value| {
         let mut bytes = Vec::with_capacity(T::MAX_BYTES);
+        // The result only says whether optional parts were omitted, which is valid.
         value.write(&mut bytes);
         bytes.into()
     });

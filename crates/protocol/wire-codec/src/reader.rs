@@ -24,6 +24,7 @@ const COPIED_BYTES_PER_ELEMENT: usize = 512;
 pub struct Reader {
     bytes: Bytes,
     position: usize,
+    /// Where the readable bytes end. Within a tagged field, that is the end of the field.
     end: usize,
     flexible: bool,
     /// The remaining memory budget for array elements and unknown tagged fields, in bytes.
@@ -184,6 +185,7 @@ impl Reader {
         if self.flexible { self.compact_length() } else { fixed_length(i32::from_be_bytes(self.fixed()?)) }
     }
 
+    /// A compact length is stored plus one, so that 0 stands for null.
     fn compact_length(&mut self) -> Result<Option<usize>, DecodeError> {
         Ok((self.unsigned_varint()? as usize).checked_sub(1))
     }
@@ -208,6 +210,7 @@ impl Reader {
         if text.len() > MAX_TEXT_LENGTH {
             return Err(DecodeError::NotUtf8);
         }
+        // The array type only gives the size that each charged element has.
         self.charge_memory::<[u8; COPIED_BYTES_PER_ELEMENT]>(text.len().div_ceil(COPIED_BYTES_PER_ELEMENT))?;
         Ok(Str::from(text.as_str()))
     }
@@ -227,6 +230,8 @@ impl Reader {
         Ok(elements)
     }
 
+    /// Deducts `count` values of type `T` from the element limit and from the memory budget. Fails if either is
+    /// exceeded.
     fn charge_memory<T>(&mut self, count: usize) -> Result<(), DecodeError> {
         self.elements = self.elements.checked_sub(count).ok_or(DecodeError::TooManyElements(count))?;
         let size = count.saturating_mul(size_of::<T>());
@@ -249,6 +254,7 @@ impl Reader {
         if !self.flexible {
             return Ok(UnknownTags::default());
         }
+        // The fast path: nearly every struct has a count of zero.
         if self.position < self.end && self.bytes[self.position] == 0 {
             self.position += 1;
             return Ok(UnknownTags::default());
@@ -256,6 +262,7 @@ impl Reader {
         self.present_tags(known)
     }
 
+    /// Reads the count and the tagged fields, each a tag, a size and a value. The tags must be strictly ascending.
     fn present_tags(
         &mut self,
         known: &mut dyn FnMut(u32, &mut Reader) -> Result<bool, DecodeError>,
@@ -274,7 +281,8 @@ impl Reader {
                 return Err(DecodeError::Truncated);
             }
 
-            let outer = self.end;
+            // The input ends with this field for now, so that `known` cannot read into the next one.
+            let outer_end = self.end;
             let value_end = self.position + size;
             self.end = value_end;
             if !known(tag, self)? {
@@ -284,12 +292,13 @@ impl Reader {
             if self.position != value_end {
                 return Err(DecodeError::TagSize(tag));
             }
-            self.end = outer;
+            self.end = outer_end;
         }
         Ok(unknown)
     }
 }
 
+/// Converts a fixed-size length prefix, in which -1 stands for null.
 fn fixed_length(length: i32) -> Result<Option<usize>, DecodeError> {
     match length {
         -1 => Ok(None),
@@ -305,6 +314,7 @@ fn replace_invalid_utf8(mut bytes: &[u8]) -> String {
         text.push_str(chunk.valid());
         bytes = &bytes[chunk.valid().len()..];
 
+        // 0xed and a byte from 0xa0 start a surrogate, which is complete with a third byte.
         let invalid_length = match bytes {
             [] => break,
             [0xed, 0xa0..=0xbf, 0x80..=0xbf, ..] => 3,

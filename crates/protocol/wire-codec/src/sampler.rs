@@ -69,6 +69,7 @@ impl Sampler {
         let mut tags = UnknownTags::default();
         if flexible && self.with_unknown_tags && self.below(4) == 0 {
             for index in 0..=self.below(2) as u32 {
+                // The value is random bytes, which ignore the version.
                 tags.push(FIRST_UNKNOWN_TAG + index, self.value(0));
             }
         }
@@ -90,6 +91,7 @@ numbers!(i8, i16, u16, i32, u32, i64);
 
 impl Sample for f64 {
     fn sample(sampler: &mut Sampler, _: i16) -> f64 {
+        // The value is never NaN, so a sample equals itself.
         sampler.bits() as i32 as f64 / 16.0
     }
 }
@@ -110,6 +112,7 @@ impl Sample for Uuid {
 impl Sample for Str {
     fn sample(sampler: &mut Sampler, _: i16) -> Str {
         let length = sampler.below(12);
+        // Texts of six letters or more end with a character of two bytes, so that byte and character counts differ.
         (0..length)
             .map(|_| char::from(b'a' + sampler.below(26) as u8))
             .chain("é".chars().take(length as usize / 6))

@@ -25,6 +25,7 @@ pub struct Writer {
     buffer: Vec<u8>,
     /// The pieces to insert at these positions of the buffer.
     inserted: Vec<(usize, Piece)>,
+    /// The total size of those pieces.
     inserted_length: usize,
     flexible: bool,
     /// Inside a tagged field, all bytes must stay in the buffer, because its size prefix is inserted afterwards.
@@ -161,6 +162,7 @@ impl Writer {
         Ok(())
     }
 
+    /// A compact length is stored plus one, so that 0 stands for null.
     fn compact_length(&mut self, length: Option<usize>) {
         self.unsigned_varint(length.map_or(0, |length| length as u32 + 1));
     }
@@ -179,7 +181,8 @@ impl Writer {
         Ok(())
     }
 
-    /// The margin is for longer length prefixes, and for the fields after an array.
+    /// Reserves capacity, up to the writer's limit. The margin of 1/32 is for longer length prefixes, and for the
+    /// fields after an array.
     fn reserve(&mut self, bytes: usize) {
         self.buffer.reserve((bytes + bytes / 32).min(self.limit.unwrap_or(usize::MAX)));
     }
@@ -189,6 +192,7 @@ impl Writer {
         match records {
             Records::Bytes(bytes) if self.in_tag || bytes.len() <= COPY_LIMIT => self.raw(bytes),
             Records::Bytes(bytes) => self.insert(Piece::Bytes(bytes.clone()), bytes.len()),
+            // Deferred records are sent from a file, so they cannot be in the buffer as a tagged field requires.
             Records::Deferred { .. } if self.in_tag => return Err(EncodeError::Deferred),
             Records::Deferred { index, length } => self.insert(Piece::Deferred(*index), *length as usize),
         }
@@ -210,6 +214,7 @@ impl Writer {
     ) -> Result<(), EncodeError> {
         if unknown.as_slice().is_empty() && known.iter().all(|(_, present, _)| !present) {
             if self.flexible {
+                // The count of tagged fields.
                 self.buffer.push(0);
             }
             return Ok(());
@@ -217,28 +222,32 @@ impl Writer {
         self.present_tags(version, known, unknown)
     }
 
+    /// Writes the count and the tagged fields, if at least one is set.
     fn present_tags(&mut self, version: i16, known: &[KnownTag<'_>], unknown: &UnknownTags) -> Result<(), EncodeError> {
         let mut unknown = unknown.as_slice();
         if !self.flexible {
+            // Unknown fields would be lost in this version. The generated code has checked the known ones already.
             return if unknown.is_empty() { Ok(()) } else { Err(EncodeError::TagsAbsent(version)) };
         }
+
         let present = known.iter().filter(|(_, present, _)| *present);
         self.unsigned_varint((present.clone().count() + unknown.len()) as u32);
-        let mut last = None;
+        let mut previous_tag = None;
         for &(tag, _, value) in present {
             while let Some(((number, bytes), rest)) = unknown.split_first().filter(|((number, _), _)| *number < tag) {
-                self.unknown_tag(*number, bytes, &mut last)?;
+                self.unknown_tag(*number, bytes, &mut previous_tag)?;
                 unknown = rest;
             }
-            self.tag_number(tag, &mut last)?;
+            self.tag_number(tag, &mut previous_tag)?;
             self.sized(|writer| value.write(writer, version))?;
         }
         for (number, bytes) in unknown {
-            self.unknown_tag(*number, bytes, &mut last)?;
+            self.unknown_tag(*number, bytes, &mut previous_tag)?;
         }
         Ok(())
     }
 
+    /// Writes a tag's number, and stores it in `last`. Fails unless it is greater than the previous one.
     fn tag_number(&mut self, tag: u32, last: &mut Option<u32>) -> Result<(), EncodeError> {
         if last.is_some_and(|last| last >= tag) {
             return Err(EncodeError::TagOrder(tag));
@@ -257,12 +266,14 @@ impl Writer {
 
     /// Writes a value, and then inserts its size as a prefix.
     fn sized(&mut self, write: impl FnOnce(&mut Writer) -> Result<(), EncodeError>) -> Result<(), EncodeError> {
-        let outer = std::mem::replace(&mut self.in_tag, true);
+        let was_in_tag = std::mem::replace(&mut self.in_tag, true);
         let start = self.buffer.len();
         write(self)?;
-        self.in_tag = outer;
+        self.in_tag = was_in_tag;
         let end = self.buffer.len();
         self.unsigned_varint(u32::try_from(end - start).map_err(|_| EncodeError::TooLong(end - start))?);
+        // The size is known only now and has a variable length, so it is appended and then rotated in front of the
+        // value.
         self.buffer[start..].rotate_left(end - start);
         Ok(())
     }
@@ -286,11 +297,12 @@ impl Writer {
     pub fn into_encoded(self) -> Encoded {
         let length = self.length();
         let mut buffer = Bytes::from(self.buffer);
+        // Each inserted piece may have bytes of the buffer before it, and the buffer's rest comes last.
         let mut pieces = Vec::with_capacity(2 * self.inserted.len() + 1);
-        let mut cut = 0;
+        let mut split_off_bytes = 0;
         for (position, piece) in self.inserted {
-            push_bytes(&mut pieces, buffer.split_to(position - cut));
-            cut = position;
+            push_bytes(&mut pieces, buffer.split_to(position - split_off_bytes));
+            split_off_bytes = position;
             pieces.push(piece);
         }
         push_bytes(&mut pieces, buffer);

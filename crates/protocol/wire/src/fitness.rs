@@ -9,6 +9,7 @@ use crate::{FitnessData, fitness_data};
 
 /// The maximum number of problems that are kept for one node.
 pub const MAX_PROBLEMS: usize = 64;
+/// A longer path in a received report is dropped.
 const MAX_PATH_BYTES: usize = 4_096;
 
 /// Why a node is unfit. The numbers are sent between nodes.
@@ -143,6 +144,7 @@ impl FitnessData {
             path: problem.path.clone(),
             ..Default::default()
         };
+        // `passed` is a bit set, in which each cause has the bit of its number.
         let nodes = reports.into_iter().map(|(&node_id, report)| fitness_data::Node {
             node_id,
             broker_epoch: report.broker_epoch,
@@ -165,6 +167,7 @@ impl FitnessData {
             Some(Problem { cause, stage, directory: stored.directory, path })
         };
         let reports = self.nodes.iter().map(|node| {
+            // `passed` is a bit set, in which each cause has the bit of its number.
             let passed = Cause::ALL.into_iter().filter(|&cause| node.passed & (1 << cause as i32) != 0).collect();
             let problems = node.problems.iter().filter_map(problem).take(MAX_PROBLEMS).collect();
             (node.node_id, Report { broker_epoch: node.broker_epoch, problems, passed })

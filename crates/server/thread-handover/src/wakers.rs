@@ -10,6 +10,7 @@ pub(crate) struct Wakers {
 }
 
 impl Wakers {
+    /// Registers a task, unless it is registered already.
     pub(crate) fn add(&mut self, waker: &Waker) {
         let Some(first) = &self.first else {
             self.first = Some(waker.clone());
@@ -22,6 +23,7 @@ impl Wakers {
     }
 
     pub(crate) fn wake(self) {
+        // `others` is empty while there is no first task.
         let Some(first) = self.first else { return };
         first.wake();
         for other in self.others {

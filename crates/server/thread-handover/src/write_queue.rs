@@ -23,6 +23,7 @@ pub struct WriteQueue<B, E> {
 /// A series of successful writes, which the first failure ends.
 #[derive(Debug)]
 struct Writes<E> {
+    /// The number of successful writes. Writes are numbered from 0, so those below this number have succeeded.
     succeeded: AtomicU64,
     failure: OnceLock<Outcome<E>>,
 }
@@ -103,6 +104,7 @@ impl<B, E> WriteQueue<B, E> {
     /// The write has failed, or will not be tried. Returns its batches.
     #[cold]
     pub fn fail(&mut self, error: E) -> Vec<B> {
+        // The series has no failure yet, because each failure starts a new one. So `set` succeeds.
         let _ = self.writes.failure.set(Outcome::Failed(error));
         self.writes = Writes::new();
         self.next_write = 0;
@@ -112,6 +114,7 @@ impl<B, E> WriteQueue<B, E> {
 
 impl<B, E> Drop for WriteQueue<B, E> {
     fn drop(&mut self) {
+        // Tickets of unwritten batches would otherwise stay pending forever.
         let _ = self.writes.failure.set(Outcome::Abandoned);
     }
 }
@@ -128,6 +131,7 @@ impl<E: Clone> WriteTicket<E> {
     pub fn outcome(&self) -> Outcome<E> {
         // The failure is read first. Once there is one, the counter is final, and shows which write has failed.
         let failure = self.writes.failure.get();
+        // `planted` enables a deliberate bug, to check that the tests detect it. It is always false in a release.
         if self.is_written() && !(planted("failure-hides-earlier-writes") && failure.is_some()) {
             return Outcome::Written;
         }

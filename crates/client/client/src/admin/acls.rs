@@ -69,9 +69,12 @@ impl Admin {
         self.describe_acls_boxed(filter).await
     }
 
+    /// The body of the public method, boxed so that it is compiled once, in this crate.
     fn describe_acls_boxed<'a>(&'a self, filter: &'a AclFilter) -> Boxed<'a, Result<Vec<Acl>, AdminError>> {
         Box::pin(async move {
             const CALL: &str = "describe_acls";
+            // `build` gets the keys of one request and the request's version. This call has no keys of its own, so it
+            // uses the single key `()`, whose result `only` extracts.
             let build = |_: &[()], _| {
                 let Filter {
                     resource_type_filter,
@@ -95,6 +98,8 @@ impl Admin {
                 })
             };
 
+            // `rounds` sends the request and passes the response to the closure. `|_| false` means that no error code
+            // is retried.
             let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
                 if let Some(rejection) = error_of(response.error_code, response.error_message.as_ref()) {
                     return vec![((), Err(rejection))];
@@ -137,10 +142,13 @@ impl Admin {
                 Ok(CreateAclsRequest { creations: creations.collect(), ..CreateAclsRequest::default() })
             };
 
+            // Any broker forwards the request to the controller. The call is retried after a controller change or
+            // throttling.
             let call = Call::new("create_acls", is_controller_retry);
             self.rounds(call, Route::Any, acls, build, |acls, response| {
                 let results = response.results.into_iter();
                 let outcomes = results.map(|result| key_result(result.error_code, result.error_message.as_ref(), ()));
+                // The response does not name the ACLs. Its results are in the order of the request.
                 acls.iter().cloned().zip(outcomes).collect()
             })
             .await
@@ -166,19 +174,27 @@ impl Admin {
             let call = Call::new("delete_acls", is_controller_retry);
             self.rounds(call, Route::Any, filters, build, |filters, response| {
                 let outcomes = response.filter_results.into_iter().map(|result| {
-                    let deleted = result.matching_acls.iter().filter_map(|found| {
-                        let codes = [found.resource_type, found.pattern_type, found.operation, found.permission_type];
-                        acl(codes, &found.resource_name, &found.principal, &found.host)
+                    let deleted = result.matching_acls.iter().filter_map(|deleted_acl| {
+                        let codes = [
+                            deleted_acl.resource_type,
+                            deleted_acl.pattern_type,
+                            deleted_acl.operation,
+                            deleted_acl.permission_type,
+                        ];
+                        acl(codes, &deleted_acl.resource_name, &deleted_acl.principal, &deleted_acl.host)
                     });
                     let deleted = deleted.collect();
                     // If one ACL could not be deleted, the whole filter fails with its error.
                     let failed = result.matching_acls.iter().find(|acl| acl.error_code != 0);
                     let (code, message) = match failed {
-                        Some(found) if result.error_code == 0 => (found.error_code, found.error_message.as_ref()),
+                        Some(failed_acl) if result.error_code == 0 => {
+                            (failed_acl.error_code, failed_acl.error_message.as_ref())
+                        }
                         _ => (result.error_code, result.error_message.as_ref()),
                     };
                     key_result(code, message, deleted)
                 });
+                // The results are in the order of the request's filters.
                 filters.iter().cloned().zip(outcomes).collect::<BTreeMap<_, _>>().into_iter().collect()
             })
             .await
@@ -204,6 +220,7 @@ fn acl([kind, pattern, operation, permission]: [i8; 4], name: &Str, principal: &
     Some(Acl {
         kind: AclResourceType::from_code(kind)?,
         pattern: PatternType::from_code(pattern)?,
+        // `detached` copies the text, so that the ACL does not keep the response's buffer alive.
         name: name.detached(),
         principal: principal.detached(),
         host: host.detached(),

@@ -23,6 +23,7 @@ impl Admin {
         self.describe_activity_boxed(brokers, request).await
     }
 
+    /// The body of the public method, boxed so that it is compiled once, in this crate.
     fn describe_activity_boxed<'a>(
         &'a self,
         brokers: &'a [NodeId],
@@ -36,6 +37,7 @@ impl Admin {
             let responses = join_all(attempts.collect()).await;
             for (id, response) in brokers.iter().zip(&responses) {
                 if let Err(error) = response {
+                    // A client that tracks gaps in its results notes which section of which broker could not be read.
                     self.record(part_of(request), Some(&format!("broker {id}")), error);
                 }
             }
@@ -43,6 +45,7 @@ impl Admin {
         })
     }
 
+    /// Sends the request to one broker, without retrying it.
     async fn activity_of(
         &self,
         id: NodeId,
@@ -50,14 +53,18 @@ impl Admin {
         deadline: Instant,
     ) -> Result<DescribeActivityResponse, AdminError> {
         let cluster = self.cluster();
+        // The broker lookup reads the cached metadata, so this only waits until there is some.
         cluster.known_metadata(deadline).await?;
+        // `Purpose::Data` selects the ordinary connection, which no long-running request blocks.
         if cluster.broker(id, Purpose::Data).is_err() {
             // The broker may have joined since the last Metadata response.
             cluster.fresh_metadata(deadline).await?;
         }
+
         let broker = cluster.broker(id, Purpose::Data)?;
         let connection = cluster.connect(&broker, deadline).await?;
-        let version = connection.version::<DescribeActivityRequest>(i16::MAX)?;
+        let no_version_limit = i16::MAX;
+        let version = connection.version::<DescribeActivityRequest>(no_version_limit)?;
         let timeout = deadline.saturating_duration_since(Instant::now());
         let response = connection.request_version(version, request, timeout).await?;
         match error_of(response.error_code, response.error_message.as_ref()) {
@@ -67,7 +74,7 @@ impl Admin {
     }
 }
 
-/// The main section that a request asks for.
+/// The main section that a request asks for, which names the request in the report of a failure.
 fn part_of(request: &DescribeActivityRequest) -> Part {
     let sections = [
         (request.include_status, "the status"),
@@ -77,5 +84,6 @@ fn part_of(request: &DescribeActivityRequest) -> Part {
         (request.conditions_filter().is_some(), "the conditions"),
     ];
     let section = sections.into_iter().find(|(is_requested, _)| *is_requested);
+    // `described` marks a part that needs the ACL operation Describe.
     Part::described(section.map_or("the activity", |(_, noun)| noun))
 }

@@ -97,14 +97,18 @@ impl Admin {
         self.describe_client_quotas_boxed(filter).await
     }
 
+    /// The body of the public method, boxed so that it is compiled once, in this crate.
     fn describe_client_quotas_boxed<'a>(
         &'a self,
         filter: &'a QuotaFilter,
     ) -> Boxed<'a, Result<BTreeMap<QuotaEntity, Quotas>, AdminError>> {
         Box::pin(async move {
             const CALL: &str = "describe_client_quotas";
+            // `build` gets the keys of one request and the request's version. This call has no keys of its own, so it
+            // uses the single key `()`, whose result `only` extracts.
             let build = |_: &[()], _| {
                 let components = filter.parts.iter().map(|(kind, wanted)| {
+                    // The numbers are the wire codes of `MatchType` in DescribeClientQuotas.
                     let (match_type, name) = match wanted {
                         QuotaMatch::Exactly(name) => (0, Some(name.into())),
                         QuotaMatch::Default => (1, None),
@@ -119,10 +123,13 @@ impl Admin {
                 })
             };
 
+            // `rounds` sends the request and passes the response to the closure. `|_| false` means that no error code
+            // is retried.
             let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
                 if let Some(rejection) = error_of(response.error_code, response.error_message.as_ref()) {
                     return vec![((), Err(rejection))];
                 }
+                // An entity with a type that this client does not know is skipped.
                 let found = response.entries.into_iter().flatten().filter_map(|entry| {
                     let parts = entry.entity.into_iter();
                     let parts = parts.map(|part| {
@@ -168,8 +175,11 @@ impl Admin {
                 })
             };
 
+            // Any broker forwards the request to the controller. The call is retried after a controller change or
+            // throttling.
             let call = Call::new("alter_client_quotas", is_controller_retry);
             self.rounds(call, Route::Any, changes.keys().cloned(), build, |_, response| {
+                // The response repeats each entity, which is rebuilt here as the key of its result.
                 let altered = response.entries.into_iter().filter_map(|entry| {
                     let parts = entry.entity.into_iter();
                     let parts = parts.map(|part| {
@@ -185,10 +195,12 @@ impl Admin {
     }
 }
 
+/// One component of an entity on the wire. The name `None` is the default entity.
 fn part(kind: QuotaEntityKind, name: Option<&str>) -> Entity {
     Entity { entity_type: kind.name().into(), entity_name: name.map(Into::into), ..Entity::default() }
 }
 
+/// The wire form of one change. For a removal, the broker ignores the value.
 fn op(key: &str, value: Option<f64>) -> Op {
     Op { key: key.into(), value: value.unwrap_or(0.0), remove: value.is_none(), ..Op::default() }
 }

@@ -109,10 +109,13 @@ impl Admin {
         let mut client = self.cluster().config().clone();
         // A closed port fails the call at once.
         client.bootstrap_connect_timeout = Duration::from_millis(1);
-        let cluster = Cluster::new(&client, &[broker.address()], ServerKind::Broker, false);
+        let creates_topics = false;
+        let cluster = Cluster::new(&client, &[broker.address()], ServerKind::Broker, creates_topics);
+        // This broker is the only bootstrap address of the new client, so the Metadata response comes from it.
         Admin::with_cluster(cluster, self.config().clone()).within(self.timeout()).nodes().await
     }
 
+    /// The body of the public method, boxed so that it is compiled once, in this crate.
     fn describe_cluster_boxed(&self, fenced: bool) -> Boxed<'_, Result<ClusterDescription, AdminError>> {
         Box::pin(async move {
             const CALL: &str = "describe_cluster";
@@ -120,6 +123,8 @@ impl Admin {
                 [] => BROKERS,
                 _ => CONTROLLERS,
             };
+            // `build` gets the keys of one request and the request's version. This call has no keys of its own, so it
+            // uses the single key `()`, whose result `only` extracts.
             let build = |_: &[()], version| {
                 let is_unsupported =
                     (version < ENDPOINT_TYPE_SINCE && endpoint_type != BROKERS) || (version < FENCED_SINCE && fenced);
@@ -133,6 +138,8 @@ impl Admin {
                 })
             };
 
+            // `rounds` sends the request that `build` makes, retries the error codes that `call` selects, and returns a
+            // result for each key.
             let call = Call::new(CALL, |code| code.is_retriable());
             let outcome = self.rounds(call, Route::Any, [()], build, |_, response| {
                 let nodes = response.brokers.into_iter().map(|broker| DescribedNode {
@@ -144,6 +151,7 @@ impl Admin {
                     },
                     is_fenced: broker.is_fenced,
                 });
+                // A controller id of -1 means that the node knows no controller.
                 let description = ClusterDescription {
                     cluster_id: response.cluster_id.into(),
                     controller: Some(response.controller_id).filter(|id| *id >= 0),
@@ -167,6 +175,7 @@ impl Admin {
             let queries = nodes.iter().map(|node| -> Boxed<'_, _> {
                 Box::pin(async move {
                     let broker = self.cluster().broker(node.id, Purpose::Data)?;
+                    // `connect` exchanges ApiVersions, so the connection has the result without a further request.
                     let connection = self.cluster().connect(&broker, deadline).await?;
                     Ok(node_api_versions(&connection))
                 })
@@ -186,14 +195,18 @@ impl Admin {
     fn describe_features_boxed(&self, node: Option<NodeId>) -> Boxed<'_, Result<Features, AdminError>> {
         Box::pin(async move {
             let deadline = tokio::time::Instant::now() + self.timeout();
+            // The broker lookups read the cached metadata, so this only waits until there is some.
             self.cluster().known_metadata(deadline).await?;
             let broker = match node {
+                // `Purpose::Data` selects the ordinary connection, which no long-running request blocks.
                 Some(node) => self.cluster().broker(node, Purpose::Data)?,
+                // This prefers the least-loaded broker, and falls back on another if that one does not respond.
                 None => self.cluster().responsive_broker(self.cluster().working_broker(), deadline).await?,
             };
             let connection = self.cluster().connect(&broker, deadline).await?;
-            // The ApiVersions response from the connection's handshake may be stale.
+            // The ApiVersions response from the connection's handshake may be stale, so the request is sent again.
             let response = connection.request(&crate::connection::api_versions_request()).await?;
+            // An ApiVersions response has no error message.
             match error_of(response.error_code, None) {
                 Some((code, message)) => Err(AdminError::Refused { code, message }),
                 None => Ok(crate::connection::Versions::new(&response).features().clone()),
@@ -221,10 +234,13 @@ impl Admin {
             let timeout_ms = self.broker_timeout_ms();
             let build = |names: &[String], version| {
                 let has_upgrade_types = version >= UPGRADE_TYPES_SINCE;
+                // Version 0 has no `validate_only` either, so it cannot make a dry run.
                 if !has_upgrade_types && execution == Execution::ValidateOnly {
                     return Err(AdminError::refused(types::ErrorCode::UnsupportedVersion));
                 }
                 let updated = names.iter().filter_map(|name| Some((name, updates.get(name)?)));
+                // Version 0 has only `allow_downgrade`, and later versions only `upgrade_type`. The field that the
+                // version lacks must keep its default, or the request cannot be encoded.
                 let updated = updated.map(|(name, update)| UpdatedFeature {
                     feature: name.into(),
                     max_version_level: update.level,
@@ -247,10 +263,11 @@ impl Admin {
             let call = Call::new("update_features", is_controller_retry);
             self.rounds(call, Route::Controller, updates.keys().cloned(), build, |names, response| {
                 // From version 2, the response has one result for all features.
-                let all = key_result(response.error_code, response.error_message.as_ref(), ());
+                let overall = key_result(response.error_code, response.error_message.as_ref(), ());
                 let mut outcomes: BTreeMap<String, _> =
-                    names.iter().map(|name| (name.clone(), all.clone())).collect_map();
-                if all.is_ok() {
+                    names.iter().map(|name| (name.clone(), overall.clone())).collect_map();
+                // Older versions also have a result for each feature, which replaces an overall success.
+                if overall.is_ok() {
                     outcomes.extend(response.results.into_iter().map(|result| {
                         (result.feature.into(), key_result(result.error_code, result.error_message.as_ref(), ()))
                     }));
@@ -292,6 +309,7 @@ impl Admin {
             let build = |_: &[()], _| Ok(UnregisterControllerRequest { controller_id, ..Default::default() });
             let call = Call::new(CALL, is_controller_retry);
             let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| match response.error_code {
+                // `ErrorCode` has no variant for this code, so the number is compared.
                 UnregisterControllerResponse::CONTROLLER_ID_NOT_REGISTERED => vec![((), Ok(false))],
                 code => vec![((), key_result(code, response.error_message.as_ref(), true))],
             });

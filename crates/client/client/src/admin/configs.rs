@@ -272,17 +272,20 @@ impl Admin {
         self.describe_configs_boxed(resources.into_iter().collect(), options).await
     }
 
+    /// The body of the public method, boxed so that it is compiled once, in this crate.
     fn describe_configs_boxed(
         &self,
         resources: Vec<ConfigResource>,
         options: DescribeConfigs,
     ) -> Boxed<'_, Each<ConfigResource, Vec<ConfigEntry>>> {
         Box::pin(async move {
-            // The route of a request does not name its resources, so the failures are recorded here.
+            // A client can record which parts of a result could not be read. The retry loop would record only a
+            // broker's id, so its recording is turned off, and the failures are recorded here with the resource's name.
             let described = self.unrecorded().describe_configs_of(resources, options).await;
             for (resource, entries) in &described {
                 if let Err(error) = entries {
                     let name = format!("{:?} ", resource.kind).to_lowercase() + resource.name.as_str();
+                    // The cluster-wide default has an empty name, which leaves a trailing space.
                     self.record(Part::SETTINGS, Some(&name.trim_end()), error);
                 }
             }
@@ -296,6 +299,7 @@ impl Admin {
         options: DescribeConfigs,
     ) -> Each<ConfigResource, Vec<ConfigEntry>> {
         let build = |resources: &[ConfigResource], _| {
+            // `configuration_keys: None` requests all keys.
             let resources = resources.iter().map(|resource| Resource {
                 resource_type: resource.kind as i8,
                 resource_name: (&resource.name).into(),
@@ -310,11 +314,14 @@ impl Admin {
             })
         };
 
+        // `rounds` sends one request to each responsible broker, and returns a result for each resource. `|_| false`
+        // means that no error code is retried.
         let call = Call::new("describe_configs", |_| false);
         self.rounds(call, Route::Node(ConfigResource::node), resources, build, |_, response| {
             let described = response.results.into_iter().filter_map(|result| {
                 let resource = resource(result.resource_type, &result.resource_name)?;
                 let mut entries: Vec<ConfigEntry> = result.configs.into_iter().map(entry).collect();
+                // This is `sort_by` with less generated code.
                 entries.shared_sort_by(|a, b| a.name.cmp(&b.name));
                 Some((resource, key_result(result.error_code, result.error_message.as_ref(), entries)))
             });
@@ -355,6 +362,7 @@ impl Admin {
                 })
             };
 
+            // The call is retried after a controller change or throttling.
             let call = Call::new("alter_configs", is_controller_retry);
             self.rounds(call, Route::Node(ConfigResource::node), changes.keys().cloned(), build, |_, response| {
                 let altered = response.responses.into_iter().filter_map(|response| {
@@ -385,8 +393,11 @@ impl Admin {
         Box::pin(async move {
             const CALL: &str = "list_config_resources";
             let kinds: Vec<i8> = kinds.into_iter().map(|kind| kind as i8).collect();
+            // `build` gets the keys of one request and the request's version. This call has no keys of its own, so it
+            // uses the single key `()`, whose result `only` extracts.
             let build = |_: &[()], version| {
                 let only_metrics = kinds == [ConfigResourceKind::ClientMetrics as i8];
+                // Version 0 has no field for the types, and always lists client metrics.
                 if version == 0 && !only_metrics {
                     return Err(AdminError::refused(ErrorCode::UnsupportedVersion));
                 }
@@ -404,6 +415,7 @@ impl Admin {
     }
 }
 
+/// A resource from a response. `None` if this client does not know its type.
 fn resource(kind: i8, name: &Str) -> Option<ConfigResource> {
     Some(ConfigResource { kind: ConfigResourceKind::from_code(kind)?, name: name.as_str().to_owned() })
 }

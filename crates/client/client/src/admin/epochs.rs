@@ -30,6 +30,8 @@ impl Admin {
         let build = |keys: &[TopicPartition], _| {
             let metadata = self.cluster().metadata();
             let leader_epoch = |topic: &str, partition| metadata.leader(topic, partition).map(|(_, epoch)| epoch);
+            // `current_leader_epoch` lets the broker reject the request if its own metadata or the client's is stale.
+            // `leader_epoch` is the epoch whose end is requested.
             let topics = by_topic(keys).into_iter().map(|(topic, partitions)| Topic {
                 partitions: partitions
                     .into_iter()
@@ -51,12 +53,16 @@ impl Admin {
             })
         };
 
+        // `rounds` sends one request to each partition leader, retries retriable errors, and returns a result for each
+        // partition.
         let call = Call::new("epoch_ends", is_retriable);
         self.rounds(call, Route::Leader(TopicPartition::clone), epochs.keys().cloned(), build, |_, response| {
             let ends = response.topics.into_iter().flat_map(|topic| {
                 topic.partitions.into_iter().map(move |result| {
+                    // The leader returns -1 in these fields if its log has no such epoch.
                     let is_known = result.leader_epoch >= 0 && result.end_offset >= 0;
                     let end = is_known.then_some(EpochEnd { epoch: result.leader_epoch, offset: result.end_offset });
+                    // The response has no error message.
                     (key(&topic.topic, result.partition), key_result(result.error_code, None, end))
                 })
             });

@@ -54,6 +54,7 @@ impl AdminError {
     }
 }
 
+/// The error's name, followed by the broker's message unless that only repeats the name.
 fn error_text(code: ErrorCode, message: Option<&str>) -> String {
     match message.filter(|message| *message != code.to_string()) {
         Some(message) => format!("{code}: {message}"),

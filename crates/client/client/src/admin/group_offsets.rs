@@ -45,6 +45,8 @@ impl Admin {
         self.list_group_offsets_boxed(group, partitions, true).await
     }
 
+    /// The body of both public methods, boxed so that it is compiled once, in this crate. `is_stable` sets
+    /// `require_stable`.
     fn list_group_offsets_boxed<'a>(
         &'a self,
         group: &'a str,
@@ -56,8 +58,10 @@ impl Admin {
                 .at_most(LAST_VERSION_WITH_TOPIC_NAMES)
                 .keys_per_request(1);
             let build = |groups: &[String], version| {
+                // Null topics request the offsets of all partitions.
                 let topics = partitions.map(by_topic);
                 let group_id: Str = groups.first().map(Into::into).unwrap_or_default();
+                // A broker without this flag gets the request without it, instead of failing the call.
                 let require_stable = is_stable && version >= STABLE_SINCE;
                 if version >= GROUPS_SINCE {
                     let topics = topics.map(|topics| {
@@ -90,6 +94,8 @@ impl Admin {
             self.for_group(call, group, build, |response: wire::OffsetFetchResponse| {
                 let mut found: Each<TopicPartition, Option<CommittedOffset>> = BTreeMap::new();
                 let mut group_error = error_of(response.error_code, None);
+                // The broker returns -1 for an unknown leader epoch, and the offset -1 for a partition without a
+                // commit.
                 let mut add = |topic: &Str, partition, offset, epoch, metadata: Option<Str>, code| {
                     let committed = CommittedOffset {
                         offset,
@@ -101,6 +107,8 @@ impl Admin {
                     found.insert(key(topic, partition), outcome.map_err(response_error));
                 };
 
+                // Before version 8, the topics are at the top level of the response. From then on they are in `groups`.
+                // Only one of the two lists is filled.
                 for topic in &response.topics {
                     for partition in &topic.partitions {
                         let offset = partition.committed_offset;
@@ -160,6 +168,7 @@ impl Admin {
                 if version < GROUPS_SINCE {
                     return Err(AdminError::refused(ErrorCode::UnsupportedVersion));
                 }
+                // `topics: None` requests all committed offsets of the group.
                 let groups = groups.iter().map(|id| Group { group_id: id.into(), topics: None, ..Group::default() });
                 Ok(OffsetFetchRequest { groups: groups.collect(), ..OffsetFetchRequest::default() })
             };
@@ -182,6 +191,8 @@ impl Admin {
                 found
             };
 
+            // `rounds` sends one request to each group coordinator, retries after a coordinator change, and returns a
+            // result for each group.
             self.rounds(call, Route::Coordinator(CoordinatorKind::Group, String::clone), groups.to_vec(), build, read)
                 .await
         })
@@ -205,9 +216,12 @@ impl Admin {
         offsets: Vec<(TopicPartition, CommittedOffset)>,
     ) -> Boxed<'a, Result<Each<TopicPartition, ()>, AdminError>> {
         Box::pin(async move {
+            // The map sorts the partitions, and keeps only the last offset of a repeated one.
             let offsets: BTreeMap<TopicPartition, CommittedOffset> = offsets.into_iter().collect_map();
             let offsets: Vec<(TopicPartition, CommittedOffset)> = offsets.into_iter().collect();
             let mut outcomes = BTreeMap::new();
+            // `commit_parts` splits the offsets so that the coordinator can write each part as one batch. The closure
+            // returns an offset's partition and the size of its metadata.
             for part in commit_parts(group, &offsets, |(key, committed)| (key, committed.metadata.len())) {
                 match self.commit_part(group, part.iter().cloned().collect_map()).await {
                     Ok(done) => outcomes.extend(done),
@@ -218,6 +232,7 @@ impl Admin {
         })
     }
 
+    /// Commits these offsets with one OffsetCommit request.
     async fn commit_part(
         &self,
         group: &str,
@@ -227,13 +242,14 @@ impl Admin {
             .at_most(LAST_VERSION_WITH_TOPIC_NAMES)
             .keys_per_request(1);
         let build = |groups: &[String], _| {
+            let no_leader_epoch = -1;
             let topics = by_topic(offsets.keys()).into_iter().map(|(name, partitions)| {
                 let partitions = partitions.into_iter().map(|partition_index| {
                     let committed = &offsets[&key(&name, partition_index)];
                     CommitPartition {
                         partition_index,
                         committed_offset: committed.offset,
-                        committed_leader_epoch: committed.leader_epoch.unwrap_or(-1),
+                        committed_leader_epoch: committed.leader_epoch.unwrap_or(no_leader_epoch),
                         committed_metadata: Some((&committed.metadata).into()),
                         ..CommitPartition::default()
                     }
@@ -250,7 +266,8 @@ impl Admin {
         };
 
         self.for_group(call, group, build, |response: wire::OffsetCommitResponse| {
-            // After a coordinator change, the response has the same error for each partition.
+            // After a coordinator change, the response has the same error for each partition. It is returned as the
+            // group's error, so that the call finds the new coordinator and retries.
             let first = response.topics.iter().flat_map(|topic| &topic.partitions).next();
             let coordinator_error = first
                 .and_then(|first| error_of(first.error_code, None))
@@ -290,6 +307,8 @@ impl Admin {
         Box::pin(async move {
             let partitions: Vec<TopicPartition> = partitions.into_iter().collect();
             let mut outcomes = BTreeMap::new();
+            // Each deletion writes a tombstone, so deletions are split like commits. A tombstone has 0 bytes of
+            // metadata.
             for part in commit_parts(group, &partitions, |key| (key, 0)) {
                 match self.delete_part(group, part).await {
                     Ok(done) => outcomes.extend(done),
@@ -300,6 +319,7 @@ impl Admin {
         })
     }
 
+    /// Deletes the offsets of these partitions with one OffsetDelete request.
     async fn delete_part(
         &self,
         group: &str,
@@ -332,6 +352,8 @@ impl Admin {
     }
 
     /// Runs a call for one group on its coordinator.
+    /// `build` makes the request from a list with this one group and from the version. An error from `read` is retried
+    /// if `call` selects its code.
     pub(super) async fn for_group<R: wire::Request, V: Send + Clone>(
         &self,
         call: Call,

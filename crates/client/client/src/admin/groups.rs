@@ -140,6 +140,7 @@ impl Admin {
         self.list_groups_boxed(filter).await
     }
 
+    /// The body of the public method, boxed so that it is compiled once, in this crate.
     fn list_groups_boxed<'a>(
         &'a self,
         filter: &'a GroupFilter,
@@ -160,6 +161,8 @@ impl Admin {
             };
 
             let nodes = self.nodes().await?.into_iter().map(|node| node.id);
+            // The keys are the brokers' ids, so `rounds` sends one request to each broker and returns a result for
+            // each.
             let outcomes = self.rounds(call, Route::Node(|node| Some(*node)), nodes, build, |nodes, response| {
                 let listed = response.groups.into_iter().map(|group| GroupListing {
                     group_id: group.group_id.into(),
@@ -170,10 +173,12 @@ impl Admin {
                 let listed: Vec<GroupListing> = listed.collect();
                 nodes.iter().map(|node| (*node, key_result(response.error_code, None, listed.clone()))).collect()
             });
+
             let mut gathered = Gathered::of(outcomes.await);
             if !filter.protocol_types.is_empty() {
                 gathered.found.retain(|group| filter.protocol_types.contains(&group.protocol_type));
             }
+            // This is `sort_by` with less generated code.
             gathered.found.shared_sort_by(|a, b| a.group_id.cmp(&b.group_id));
             Ok(gathered)
         })
@@ -192,11 +197,16 @@ impl Admin {
     fn describe_groups_boxed(&self, groups: Vec<String>) -> Boxed<'_, Each<String, GroupDescription>> {
         Box::pin(async move {
             let groups: Vec<String> = groups;
+            // Each group type has its own API, and the types are unknown. So each API in turn gets the groups that the
+            // earlier ones did not find.
             let mut described = self.describe_consumer_protocol_groups(groups).await;
             let classic = missing(&described);
             if !classic.is_empty() {
                 described.extend(self.describe_classic_groups(classic).await);
             }
+
+            // If the streams or the share API does not find a group either, the earlier error stays. A broker without
+            // these APIs would otherwise replace GROUP_ID_NOT_FOUND with UNSUPPORTED_VERSION.
             let streams = missing(&described);
             if !streams.is_empty() {
                 described.extend(
@@ -212,6 +222,8 @@ impl Admin {
                     self.describe_share_groups(&shares).await.into_iter().filter(|(_, result)| !is_missing(result)),
                 );
             }
+
+            // The responses do not name the coordinator, but routing the requests has cached it.
             for (group, outcome) in &mut described {
                 if let Ok(description) = outcome {
                     description.coordinator = self.cluster().cached_coordinator(CoordinatorKind::Group, group);
@@ -221,6 +233,7 @@ impl Admin {
         })
     }
 
+    /// Describes groups with ConsumerGroupDescribe, which finds only those of the consumer protocol (KIP-848).
     async fn describe_consumer_protocol_groups(&self, groups: Vec<String>) -> Each<String, GroupDescription> {
         let call = Call::new("describe_groups", is_coordinator_change);
         let build = |groups: &[String], _| {
@@ -234,6 +247,7 @@ impl Admin {
         .await
     }
 
+    /// Describes groups with DescribeGroups, which finds only classic groups.
     async fn describe_classic_groups(&self, groups: Vec<String>) -> Each<String, GroupDescription> {
         let call = Call::new("describe_groups", is_coordinator_change);
         let build = |groups: &[String], _| {
@@ -301,10 +315,12 @@ fn missing(described: &Each<String, GroupDescription>) -> Vec<String> {
     described.iter().filter(|(_, outcome)| is_missing(outcome)).map(|(group, _)| group.clone()).collect()
 }
 
+/// Converts one group of a ConsumerGroupDescribe response to its id and its result.
 fn consumer_group(group: consumer_protocol::Group) -> (String, KeyResult<GroupDescription>) {
     let members = group.members.into_iter().map(|member| {
         let current = member.assignment.topic_partitions;
         let target = member.target_assignment.topic_partitions;
+        // `member_type` is -1 if it is unknown, 0 for the classic protocol, and 1 for the consumer protocol.
         GroupMember {
             member_id: member.member_id.into(),
             instance_id: member.instance_id.map(Into::into),
@@ -336,7 +352,9 @@ fn consumer_group(group: consumer_protocol::Group) -> (String, KeyResult<GroupDe
 /// Brokers before 3.9 report this state for a group that does not exist.
 const DEAD: &str = "Dead";
 
+/// Converts one group of a DescribeGroups response to its id and its result.
 fn classic_group(group: classic_protocol::Group) -> (String, KeyResult<GroupDescription>) {
+    // The assignment of another protocol, such as Connect's, has another format and is not decoded.
     let is_consumer = group.protocol_type == CONSUMER_PROTOCOL || group.protocol_type.is_empty();
     let members = group.members.into_iter().map(|member| GroupMember {
         member_id: member.member_id.into(),
@@ -354,6 +372,7 @@ fn classic_group(group: classic_protocol::Group) -> (String, KeyResult<GroupDesc
     if group.error_code == 0 && group.group_state == DEAD {
         return (group_id, Err((ErrorCode::GroupIdNotFound, None)));
     }
+    // `protocol_data` is the name of the selected protocol, which for consumers is the assignor.
     let description = GroupDescription {
         group_id: group_id.clone(),
         kind: GroupKind::Classic,
@@ -370,6 +389,7 @@ fn classic_group(group: classic_protocol::Group) -> (String, KeyResult<GroupDesc
 
 /// Decodes the partitions in a classic member's assignment. The first two bytes are the version. Newer versions only
 /// append fields, so they decode as the latest known version.
+/// An empty or malformed assignment has no partitions.
 fn assigned(assignment: &Bytes) -> Vec<TopicPartition> {
     let Some((version, body)) = assignment.split_first_chunk::<2>() else {
         return Vec::new();

@@ -54,6 +54,7 @@ impl Admin {
         self.find_hanging_transactions_boxed(partitions.into_iter().collect(), now_ms, longer_than_ms).await
     }
 
+    /// The body of the public method, boxed so that it is compiled once, in this crate.
     fn find_hanging_transactions_boxed(
         &self,
         partitions: Vec<TopicPartition>,
@@ -61,6 +62,7 @@ impl Admin {
         longer_than_ms: i64,
     ) -> Boxed<'_, Result<Search, AdminError>> {
         Box::pin(async move {
+            // The candidates are the open transactions whose producer has been idle for too long.
             let mut failed = BTreeMap::new();
             let mut open = Vec::new();
             for (partition, outcome) in self.describe_producers(partitions).await {
@@ -75,9 +77,11 @@ impl Admin {
                     ),
                 }
             }
+
             if open.is_empty() {
                 return Ok((open, failed));
             }
+
             let tracked = self.tracked_by_coordinators(&open).await?;
             open.retain(|transaction| {
                 !tracked.contains(&(transaction.producer.producer_id, transaction.partition.clone()))
@@ -98,6 +102,8 @@ impl Admin {
         if let Some(error) = listed.failed.into_values().next() {
             return Err(error);
         }
+
+        // A listing has no partitions, so each transaction is described too.
         let ids = listed.found.into_iter().map(|listing| listing.transactional_id);
         let mut known = BTreeSet::new();
         for outcome in self.describe_transactions(ids).await.into_values() {
@@ -105,6 +111,7 @@ impl Admin {
                 Ok(described) => {
                     known.extend(described.partitions.into_iter().map(|partition| (described.producer_id, partition)))
                 }
+                // The transactional id has expired since the listing, so its coordinator tracks nothing for it.
                 Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => {}
                 Err(error) => return Err(error),
             }
@@ -129,6 +136,7 @@ impl Admin {
                     partition_indexes: vec![key.partition],
                     ..Topic::default()
                 });
+                // `transaction_result: false` makes it an abort marker.
                 let marker = Marker {
                     producer_id: abort.producer_id,
                     producer_epoch: abort.producer_epoch,
@@ -140,6 +148,7 @@ impl Admin {
                 Ok(WriteTxnMarkersRequest { markers: vec![marker], ..WriteTxnMarkersRequest::default() })
             };
 
+            // `rounds` sends the request to the partition's leader, and retries retriable errors.
             let route = Route::Leader(TopicPartition::clone);
             let outcomes: Each<TopicPartition, ()> = self
                 .rounds(Call::new(CALL, is_retriable), route, [abort.partition.clone()], build, |_, response| {
@@ -153,6 +162,7 @@ impl Admin {
                     results.collect()
                 })
                 .await;
+            // `only` extracts the result of a call whose single key is `()`, so the partition is replaced by that key.
             only(CALL, outcomes.into_values().map(|outcome| ((), outcome)).collect_map())
         })
     }

@@ -63,20 +63,29 @@ impl Admin {
         self.group_lag_boxed(group).await
     }
 
+    /// The body of the public method, boxed so that it is compiled once, in this crate.
     fn group_lag_boxed<'a>(
         &'a self,
         group: &'a GroupDescription,
     ) -> Boxed<'a, Result<Each<TopicPartition, PartitionLag>, AdminError>> {
         Box::pin(async move {
-            let mut committed = self.list_group_offsets(&group.group_id, None).await?;
-            let owners = group.members.iter().enumerate();
-            let owners = owners
+            let all_partitions = None;
+            let mut committed = self.list_group_offsets(&group.group_id, all_partitions).await?;
+
+            // The owner of a partition is the member that it is assigned to, by its index in the group.
+            let members = group.members.iter().enumerate();
+            let owners = members
                 .flat_map(|(index, member)| member.assignment.iter().map(move |partition| (partition.clone(), index)));
             let owners: BTreeMap<TopicPartition, usize> = owners.collect_map();
+
             let keys: BTreeSet<TopicPartition> = committed.keys().chain(owners.keys()).cloned().collect();
+            // With `ReadUncommitted`, the latest offset is the high watermark instead of the last stable offset.
             let specs = keys.iter().map(|key| (key.clone(), OffsetSpec::Latest));
             let mut ends = self.list_offsets(specs, IsolationLevel::ReadUncommitted).await;
+
             let lags = keys.into_iter().map(|key| {
+                // A failed query leaves only the end offset unknown. An error of the committed offset fails the
+                // partition.
                 let end = ends.remove(&key).and_then(Result::ok).and_then(|listed| listed.offset);
                 let member = owners.get(&key).copied();
                 let committed = committed.remove(&key).unwrap_or(Ok(None));
@@ -102,6 +111,7 @@ impl Admin {
         targets: BTreeMap<TopicPartition, OffsetTarget>,
     ) -> Boxed<'a, Result<Each<TopicPartition, PlannedOffset>, AdminError>> {
         Box::pin(async move {
+            // Lists an offset for each partition whose target `spec` maps to a query.
             let list = |spec: fn(OffsetTarget) -> Option<OffsetSpec>| {
                 let specs = targets.iter().filter_map(move |(key, target)| Some((key.clone(), spec(*target)?)));
                 self.list_offsets(specs, IsolationLevel::ReadUncommitted)
@@ -113,6 +123,8 @@ impl Admin {
                 _ => None,
             });
             let times = times.await;
+
+            // Only these targets depend on the committed offset.
             let relative: Vec<TopicPartition> = targets
                 .iter()
                 .filter(|(_, target)| matches!(target, OffsetTarget::Current | OffsetTarget::ShiftBy(_)))
@@ -122,24 +134,29 @@ impl Admin {
                 true => BTreeMap::new(),
                 false => self.list_group_offsets(group, Some(&relative)).await?,
             };
-            let known = |offsets: &Each<TopicPartition, ListedOffset>, key: &TopicPartition| match offsets.get(key) {
-                Some(Ok(listed)) => Ok(listed.offset),
-                Some(Err(error)) => Err(error.clone()),
-                None => Ok(None),
-            };
+
+            // The listed offset of a partition. `Ok(None)` if it was not queried, or if the broker found no such
+            // offset.
+            let listed_offset =
+                |offsets: &Each<TopicPartition, ListedOffset>, key: &TopicPartition| match offsets.get(key) {
+                    Some(Ok(listed)) => Ok(listed.offset),
+                    Some(Err(error)) => Err(error.clone()),
+                    None => Ok(None),
+                };
 
             let plan = |key: &TopicPartition, target| {
-                let first = known(&starts, key)?.unwrap_or(0);
-                let end = known(&ends, key)?.unwrap_or(first);
+                let first = listed_offset(&starts, key)?.unwrap_or(0);
+                let end = listed_offset(&ends, key)?.unwrap_or(first);
                 let committed = match committed.get(key) {
                     Some(Err(error)) => return Err(error.clone()),
                     Some(Ok(committed)) => committed.as_ref().map(|committed| committed.offset),
                     None => None,
                 };
-                let no_record = matches!(target, OffsetTarget::Timestamp(_)) && known(&times, key)?.is_none();
+                let no_record = matches!(target, OffsetTarget::Timestamp(_)) && listed_offset(&times, key)?.is_none();
                 let wanted = match target {
                     OffsetTarget::Earliest => first,
                     OffsetTarget::Latest => end,
+                    // The committed offset stays as it is, even if it is out of range.
                     OffsetTarget::Current => {
                         return Ok(PlannedOffset { offset: committed.unwrap_or(end), wanted: None, no_record });
                     }
@@ -149,8 +166,9 @@ impl Admin {
                             || AdminError::Invalid("the group has no committed offset to shift from".to_owned());
                         committed.ok_or_else(no_commit)?.saturating_add(by)
                     }
-                    OffsetTarget::Timestamp(_) => known(&times, key)?.unwrap_or(end),
+                    OffsetTarget::Timestamp(_) => listed_offset(&times, key)?.unwrap_or(end),
                 };
+                // The two bounds come from separate requests, and `clamp` would panic if they were in the wrong order.
                 let offset = wanted.clamp(first, end.max(first));
                 Ok(PlannedOffset { offset, wanted: Some(wanted).filter(|wanted| *wanted != offset), no_record })
             };

@@ -57,7 +57,8 @@ impl Admin {
     }
 
     fn describe_log_dirs_boxed(&self, brokers: Vec<NodeId>) -> Boxed<'_, Each<NodeId, Each<String, LogDir>>> {
-        Box::pin(async move { self.describe_log_dirs_of(brokers.into_iter().collect(), None).await })
+        let all_partitions = None;
+        Box::pin(async move { self.describe_log_dirs_of(brokers.into_iter().collect(), all_partitions).await })
     }
 
     /// Like [`Admin::describe_log_dirs`], but lists only the replicas of these partitions, or all replicas for `None`.
@@ -69,6 +70,7 @@ impl Admin {
         self.describe_log_dirs_of_boxed(brokers, partitions).await
     }
 
+    /// The body of the public method, boxed so that it is compiled once, in this crate.
     fn describe_log_dirs_of_boxed<'a>(
         &'a self,
         brokers: Vec<NodeId>,
@@ -90,6 +92,8 @@ impl Admin {
                 Ok(DescribeLogDirsRequest { topics: topics.clone(), ..DescribeLogDirsRequest::default() })
             };
 
+            // The keys are the brokers' ids, so `rounds` sends one request to each broker and returns a result for
+            // each.
             self.rounds(call, Route::Node(|node| Some(*node)), brokers, build, |nodes, response| {
                 let broker_error = error_of(response.error_code, None);
                 let outcome: KeyResult<Each<String, LogDir>> = match broker_error {
@@ -119,6 +123,7 @@ impl Admin {
         Box::pin(async move {
             let moves: BTreeMap<TopicPartitionReplica, String> = moves.into_iter().collect_map();
             let build = |replicas: &[TopicPartitionReplica], _| {
+                // The request lists its partitions by target directory, and then by topic.
                 let mut by_path: BTreeMap<&str, Vec<&TopicPartition>> = BTreeMap::new();
                 for replica in replicas {
                     by_path.entry(&moves[replica]).or_default().push(&replica.partition);
@@ -134,9 +139,11 @@ impl Admin {
                 Ok(AlterReplicaLogDirsRequest { dirs: dirs.collect(), ..AlterReplicaLogDirsRequest::default() })
             };
 
+            // `|_| false` means that no error code is retried.
             let call = Call::new("alter_replica_log_dirs", |_| false);
             let route = Route::Node(|replica: &TopicPartitionReplica| Some(replica.broker));
             self.rounds(call, route, moves.keys().cloned(), build, |replicas, response| {
+                // The response does not name the broker, but all replicas of one request are on the same one.
                 let broker = replicas.first().map_or(types::NO_NODE, |replica| replica.broker);
                 let moved = response.results.into_iter().flat_map(|topic| {
                     topic.partitions.into_iter().map(move |result| {
@@ -151,7 +158,9 @@ impl Admin {
     }
 }
 
+/// Converts one directory of a response to its path and its description or error.
 fn directory(result: wire::describe_log_dirs_response::Result) -> (String, Result<LogDir, AdminError>) {
+    // A broker that does not report a size sends -1, which becomes `None`.
     let bytes = |count: i64| u64::try_from(count).ok();
     let replicas = result.topics.iter().flat_map(|topic| {
         let name: &Str = &topic.name;

@@ -135,6 +135,7 @@ pub enum Execution {
 pub struct Admin {
     shared: Arc<Shared>,
     timeout: Duration,
+    /// Where calls record the parts of a result that they could not read. `None` if this client records nothing.
     unknowns: Option<Unknowns>,
 }
 
@@ -152,7 +153,8 @@ impl Admin {
             [] => (&config.client.bootstrap_servers, ServerKind::Broker),
             _ => (&config.bootstrap_controllers, ServerKind::Controller),
         };
-        let cluster = Cluster::new(&config.client, bootstrap, kind, false);
+        let creates_topics = false;
+        let cluster = Cluster::new(&config.client, bootstrap, kind, creates_topics);
         let timeout = config.api_timeout;
         Ok(Admin { shared: Arc::new(Shared { config, cluster }), timeout, unknowns: None })
     }

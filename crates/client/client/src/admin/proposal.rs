@@ -28,8 +28,10 @@ pub fn propose_reassignment(
     let ring = ring(brokers);
     let mut proposed = BTreeMap::new();
     let current: Vec<_> = current.iter().collect();
+    // The map is sorted by topic, so each chunk has the partitions of one topic.
     for partitions in current.chunk_by(|(a, _), (b, _)| a.topic == b.topic) {
         let topic = &partitions[0].0.topic;
+        // The first partition determines the topic's replication factor.
         let replicas = partitions.first().map_or(0, |(_, replicas)| replicas.len());
         if replicas > ring.len() {
             let count = ring.len();
@@ -40,9 +42,11 @@ pub fn propose_reassignment(
 
         let start = random() as usize;
         let shift = random() as usize;
-        for (number, &(key, _)) in partitions.iter().enumerate() {
-            let leader = start.wrapping_add(number) % ring.len().max(1);
-            let shift = shift.wrapping_add(number / ring.len().max(1));
+        for (index, &(key, _)) in partitions.iter().enumerate() {
+            // `leader` is a position in the ring. The shift grows with each pass around the ring, so that the
+            // partitions of one leader get different followers.
+            let leader = start.wrapping_add(index) % ring.len().max(1);
+            let shift = shift.wrapping_add(index / ring.len().max(1));
             proposed.insert(key.clone(), choose_replicas(&ring, leader, shift, replicas));
         }
     }
@@ -56,22 +60,27 @@ fn ring(brokers: &[Node]) -> Vec<&Node> {
         racks.entry(broker.rack.as_deref()).or_default().push(broker);
     }
     let longest = racks.values().map(Vec::len).max().unwrap_or(0);
+    // Each round takes the next broker of every rack that still has one.
     (0..longest).flat_map(|index| racks.values().filter_map(move |rack| rack.get(index).copied())).collect()
 }
 
+/// Chooses `replicas` brokers for one partition, with the leader first. `leader` is a position in `ring`, and `shift`
+/// selects which of the other brokers is the first candidate for a follower.
 fn choose_replicas(ring: &[&Node], leader: usize, shift: usize, replicas: usize) -> Vec<NodeId> {
     let others = ring.len().saturating_sub(1);
-    let mut order = vec![ring[leader]];
-    order.extend((0..others).map(|step| ring[(leader + 1 + (shift.wrapping_add(step)) % others) % ring.len()]));
+    let mut candidates = vec![ring[leader]];
+    // Every other broker follows once, in ring order from the shifted start.
+    candidates.extend((0..others).map(|step| ring[(leader + 1 + (shift.wrapping_add(step)) % others) % ring.len()]));
+
     let mut chosen: Vec<&Node> = Vec::new();
     // Choose one broker from each rack first, then add the remaining brokers.
-    for broker in &order {
+    for broker in &candidates {
         let is_new_rack = broker.rack.is_none() || chosen.iter().all(|other| other.rack != broker.rack);
         if chosen.len() < replicas && is_new_rack {
             chosen.push(broker);
         }
     }
-    for broker in &order {
+    for broker in &candidates {
         if chosen.len() < replicas && chosen.iter().all(|other| other.id != broker.id) {
             chosen.push(broker);
         }

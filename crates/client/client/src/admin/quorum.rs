@@ -58,15 +58,21 @@ impl Admin {
         self.describe_quorum_boxed().await
     }
 
+    /// The body of the public method, boxed so that it is compiled once, in this crate.
     fn describe_quorum_boxed(&self) -> Boxed<'_, Result<QuorumDescription, AdminError>> {
         Box::pin(async move {
             const CALL: &str = "describe_quorum";
+            // `build` gets the keys of one request and the request's version. This call has no keys of its own, so it
+            // uses the single key `()`, whose result `only` extracts.
             let build = |_: &[()], _| {
+                // The metadata log has only partition 0, which is the default.
                 let partitions = vec![Partition::default()];
                 let topics = vec![Topic { topic_name: CLUSTER_METADATA.into(), partitions, ..Topic::default() }];
                 Ok(DescribeQuorumRequest { topics, ..DescribeQuorumRequest::default() })
             };
 
+            // `rounds` sends the request that `build` makes, retries the error codes that `call` selects, and returns a
+            // result for each key.
             let call = Call::new(CALL, |code| code.is_retriable());
             let outcome = self.rounds(call, Route::Any, [()], build, |_, response| {
                 if let Some(rejection) = error_of(response.error_code, response.error_message.as_ref()) {
@@ -105,6 +111,7 @@ impl Admin {
                     };
                     ((), key_result(partition.error_code, partition.error_message.as_ref(), description))
                 });
+                // A response without the partition gives no result, which fails the call as unanswered.
                 described.into_iter().collect()
             });
             only(CALL, outcome.await)
@@ -112,6 +119,8 @@ impl Admin {
     }
 }
 
+/// `known` has the log end offset, the last fetch time and the last caught-up time. Each is -1 if the leader does not
+/// know it.
 fn replica(id: NodeId, directory_id: Uuid, known: [i64; 3]) -> QuorumReplica {
     let [log_end_offset, last_fetch_ms, last_caught_up_ms] = known.map(|value| Some(value).filter(|value| *value >= 0));
     QuorumReplica { id, directory_id, log_end_offset, last_fetch_ms, last_caught_up_ms }

@@ -34,6 +34,7 @@ impl Admin {
         self.add_raft_voter_boxed(voter_id, voter_directory_id, endpoints).await
     }
 
+    /// The body of the public method, boxed so that it is compiled once, in this crate.
     fn add_raft_voter_boxed<'a>(
         &'a self,
         voter_id: NodeId,
@@ -43,6 +44,8 @@ impl Admin {
         Box::pin(async move {
             const CALL: &str = "add_raft_voter";
             let timeout_ms = self.broker_timeout_ms();
+            // `build` gets the keys of one request and the request's version. This call has no keys of its own, so it
+            // uses the single key `()`, whose result `only` extracts.
             let build = |_: &[()], _| {
                 let listeners = endpoints.iter().map(|endpoint| Listener {
                     name: (&endpoint.name).into(),
@@ -50,6 +53,7 @@ impl Admin {
                     port: endpoint.port,
                     ..Listener::default()
                 });
+                // Without a cluster id, the leader skips the check that the request is meant for its cluster.
                 Ok(AddRaftVoterRequest {
                     cluster_id: None,
                     timeout_ms,
@@ -60,6 +64,8 @@ impl Admin {
                 })
             };
 
+            // `rounds` sends the request that `build` makes, retries the error codes that `call` selects, and returns a
+            // result for each key.
             let call = Call::new(CALL, is_quorum_leader_change);
             let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| {
                 vec![((), key_result(response.error_code, response.error_message.as_ref(), ()))]
@@ -80,6 +86,7 @@ impl Admin {
         Box::pin(async move {
             const CALL: &str = "remove_raft_voter";
             let build = |_: &[()], _| {
+                // Without a cluster id, the leader skips the check that the request is meant for its cluster.
                 Ok(RemoveRaftVoterRequest {
                     cluster_id: None,
                     voter_id,

@@ -50,11 +50,13 @@ impl Admin {
         self.alter_partition_reassignments_boxed(targets.into_iter().collect()).await
     }
 
+    /// The body of the public method, boxed so that it is compiled once, in this crate.
     fn alter_partition_reassignments_boxed(
         &self,
         targets: Vec<(TopicPartition, Option<Vec<NodeId>>)>,
     ) -> Boxed<'_, Each<TopicPartition, ()>> {
-        Box::pin(async move { self.reassign(targets.into_iter().collect_map(), true).await })
+        let may_change_factor = true;
+        Box::pin(async move { self.reassign(targets.into_iter().collect_map(), may_change_factor).await })
     }
 
     /// Reassigns partitions without changing their replication factor. The controller rejects a target with a different
@@ -71,10 +73,17 @@ impl Admin {
         targets: Vec<(TopicPartition, Vec<NodeId>)>,
     ) -> Boxed<'_, Each<TopicPartition, ()>> {
         Box::pin(async move {
-            self.reassign(targets.into_iter().map(|(key, replicas)| (key, Some(replicas))).collect_map(), false).await
+            let may_change_factor = false;
+            self.reassign(
+                targets.into_iter().map(|(key, replicas)| (key, Some(replicas))).collect_map(),
+                may_change_factor,
+            )
+            .await
         })
     }
 
+    /// Sends AlterPartitionReassignments. The target `None` cancels a reassignment. Unless `may_change_factor` is set,
+    /// the controller rejects a target with another number of replicas.
     async fn reassign(
         &self,
         targets: BTreeMap<TopicPartition, Option<Vec<NodeId>>>,
@@ -90,6 +99,7 @@ impl Admin {
                 });
                 Topic { partitions: partitions.collect(), name: name.clone(), ..Topic::default() }
             });
+            // Version 0 lacks the flag and always allows a change, so the flag keeps its default, true.
             Ok(AlterPartitionReassignmentsRequest {
                 timeout_ms,
                 allow_replication_factor_change: may_change_factor || version < FACTOR_CHECK_SINCE,
@@ -98,8 +108,11 @@ impl Admin {
             })
         };
 
+        // `rounds` sends the request, retries after a controller change or throttling, and returns a result for each
+        // partition.
         let call = Call::new("alter_partition_reassignments", is_controller_retry);
         self.rounds(call, Route::Controller, targets.keys().cloned(), build, |keys, response| {
+            // An error of the whole request applies to each of its partitions.
             if let Some(rejection) = error_of(response.error_code, response.error_message.as_ref()) {
                 return keys.iter().map(|key| (key.clone(), Err(rejection.clone()))).collect();
             }
@@ -132,6 +145,8 @@ impl Admin {
         Box::pin(async move {
             const CALL: &str = "list_partition_reassignments";
             let timeout_ms = self.broker_timeout_ms();
+            // `build` gets the keys of one request and the request's version. This call has no keys of its own, so it
+            // uses the single key `()`, whose result `only` extracts.
             let build = |_: &[()], _| {
                 let topics = partitions.map(|partitions| {
                     let topics = by_topic(partitions).into_iter();
@@ -187,6 +202,7 @@ impl Admin {
             const CALL: &str = "elect_leaders";
             let timeout_ms = self.broker_timeout_ms();
             let build = |_: &[()], version| {
+                // Version 0 has no election type, and always elects the preferred leader.
                 if version == 0 && election == ElectionType::Unclean {
                     return Err(AdminError::refused(ErrorCode::UnsupportedVersion));
                 }
@@ -215,6 +231,7 @@ impl Admin {
                         (key(&topic.topic, result.partition_id), outcome)
                     })
                 });
+                // An error of the whole request fails the call. Otherwise each partition has its own result.
                 vec![((), key_result(response.error_code, None, elected.collect_map()))]
             });
             only(CALL, outcome.await)

@@ -8,6 +8,7 @@ use flate2::write::GzEncoder;
 const MAGIC: [u8; 2] = [0x1f, 0x8b];
 
 pub(super) struct Unpacker<'a> {
+    /// The decoder of the current member, which is one gzip stream with its own header and trailer.
     member: GzDecoder<&'a [u8]>,
     is_portable: bool,
 }
@@ -31,6 +32,7 @@ impl Read for Unpacker<'_> {
             if read > 0 || buffer.is_empty() {
                 return Ok(read);
             }
+            // The member has ended. Another one follows if the remaining input starts with the magic number.
             let rest = *self.member.get_ref();
             self.is_portable &= rest.is_empty();
             if !rest.starts_with(&MAGIC) {
@@ -43,6 +45,7 @@ impl Read for Unpacker<'_> {
 
 pub(super) fn pack(input: &[u8], level: Option<i32>) -> io::Result<Vec<u8>> {
     let level = level.map_or(flate2::Compression::default(), |level| flate2::Compression::new(level.unsigned_abs()));
+    // The capacity is only an estimate: half of the input, and room for the header and the trailer.
     let mut encoder = GzEncoder::new(Vec::with_capacity(input.len() / 2 + 64), level);
     encoder.write_all(input)?;
     encoder.finish()

@@ -176,6 +176,7 @@ pub(crate) struct Unpacker<'a> {
     codec: Codec,
     input: &'a [u8],
     limit: u64,
+    /// How many more bytes may be decompressed.
     left: u64,
     stream: Stream<'a>,
     /// The stream has ended. Later bytes are ignored, because the LZ4 decoder would continue with another frame.
@@ -218,17 +219,21 @@ impl<'a> Unpacker<'a> {
             };
             match read {
                 Ok(read) => break read,
+                // The `Read` contract asks the caller to retry an interrupted read.
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                // Snappy rejects an oversized block before it allocates memory for it.
                 Err(error) if error.get_ref().is_some_and(|inner| inner.is::<BeyondLimit>()) => {
                     return Err(BatchError::UnpacksTooLarge { limit: self.limit });
                 }
                 Err(error) => return Err(unpack_error(self.codec, &error)),
             }
         };
+
         match self.left.checked_sub(read as u64) {
             Some(left) => self.left = left,
             None => return Err(BatchError::UnpacksTooLarge { limit: self.limit }),
         }
+        // A read into an empty buffer also returns 0, but is not the end.
         self.is_over = read == 0 && !buffer.is_empty();
         Ok(read)
     }

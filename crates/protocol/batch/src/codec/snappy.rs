@@ -7,6 +7,7 @@ use super::BeyondLimit;
 
 const MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 const VERSION: i32 = 1;
+/// The header's field for the lowest format version that can read the stream.
 const LOWEST_READER: i32 = 1;
 const HEADER_LENGTH: usize = 16;
 /// The uncompressed size of the blocks that are written.
@@ -15,6 +16,7 @@ const BLOCK: usize = 32 * 1024;
 const HIGHEST_RATIO: u64 = 22;
 
 pub(super) fn pack(input: &[u8]) -> io::Result<Vec<u8>> {
+    // The capacity is only an estimate: half of the input, and room for the framing.
     let mut output = Vec::with_capacity(input.len() / 2 + 64);
     output.extend_from_slice(&MAGIC);
     output.extend_from_slice(&VERSION.to_be_bytes());
@@ -32,12 +34,14 @@ pub(super) fn pack(input: &[u8]) -> io::Result<Vec<u8>> {
 /// Whether this is a raw block, or one framed stream with the usual header and no empty block. librdkafka cannot read a
 /// second header, and Java and kafka-python check the versions.
 pub(super) fn is_portable(input: &[u8]) -> bool {
+    // Input without the magic number is a raw block.
     let Some(rest) = input.strip_prefix(&MAGIC) else { return true };
     let blocks =
         rest.strip_prefix(&VERSION.to_be_bytes()).and_then(|rest| rest.strip_prefix(&LOWEST_READER.to_be_bytes()));
     let Some(mut rest) = blocks else { return false };
     while let Some((length, after)) = rest.split_first_chunk::<4>() {
-        // A second header reads as a length above 2 GiB. A block starts with its decompressed length.
+        // A second header reads as a length above 2 GiB, so the split fails. A block starts with its decompressed
+        // length, so a first byte of 0 means an empty block.
         match after.split_at_checked(u32::from_be_bytes(*length) as usize) {
             Some(([1..=u8::MAX, ..], after)) => rest = after,
             _ => return false,
@@ -47,7 +51,9 @@ pub(super) fn is_portable(input: &[u8]) -> bool {
 }
 
 /// The largest decompressed size that a block declares.
+/// `None` if the input is malformed.
 pub(super) fn largest_block(input: &[u8]) -> Option<usize> {
+    // Only `read` applies the limit, and nothing is decompressed here, so 0 has no effect.
     let mut blocks = Unpacker::new(input, 0);
     let mut largest = 0;
     while let Some(block) = blocks.next_block().ok()? {
@@ -59,8 +65,11 @@ pub(super) fn largest_block(input: &[u8]) -> Option<usize> {
 pub(super) struct Unpacker<'a> {
     rest: &'a [u8],
     framed: bool,
+    /// The current block, decompressed.
     block: Vec<u8>,
+    /// How many bytes of `block` have been returned.
     given: usize,
+    /// How many more bytes may be decompressed.
     left: u64,
 }
 
@@ -99,6 +108,7 @@ impl Read for Unpacker<'_> {
         while self.given == self.block.len() {
             let Some(packed) = self.next_block()? else { return Ok(0) };
             let length = snap::raw::decompress_len(packed)?;
+            // Both checks precede the allocation, because the client controls the declared length.
             if length as u64 > (packed.len() as u64).saturating_mul(HIGHEST_RATIO) {
                 return Err(invalid("a block declares a larger size than it can hold"));
             }
@@ -108,10 +118,11 @@ impl Read for Unpacker<'_> {
             self.given = 0;
             snap::raw::Decoder::new().decompress(packed, &mut self.block)?;
         }
-        let given = buffer.len().min(self.block.len() - self.given);
-        buffer[..given].copy_from_slice(&self.block[self.given..self.given + given]);
-        self.given += given;
-        Ok(given)
+
+        let count = buffer.len().min(self.block.len() - self.given);
+        buffer[..count].copy_from_slice(&self.block[self.given..self.given + count]);
+        self.given += count;
+        Ok(count)
     }
 }
 

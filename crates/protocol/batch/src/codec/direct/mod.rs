@@ -19,6 +19,7 @@ thread_local! {
 
 /// Decompresses up to `limit` bytes. `consume` gets the bytes that it has not consumed yet, and returns how many it
 /// consumes. It may leave `max_buffered` bytes for the next call, and none at the end.
+/// It returns `None` to stop. Input is portable if every supported client can decompress it.
 pub(crate) fn decompress(
     codec: Codec,
     input: &[u8],
@@ -26,20 +27,24 @@ pub(crate) fn decompress(
     max_buffered: usize,
     consume: &mut dyn FnMut(&[u8]) -> Option<usize>,
 ) -> Option<()> {
+    // `try_with` fails only while the thread is exiting.
     let buffer = BUFFER.try_with(Cell::take).ok()?;
     let mut output = Output { buffer, pending: 0, total: 0, limit: limit.0, max_buffered, consume };
     let decoded = match codec {
         Codec::Lz4 => lz4::decode(input, &mut output),
         Codec::Zstd => zstd::decode(input, &mut output),
+        // Snappy decompresses a whole block at once, so no block may exceed the memory limit.
         Codec::Snappy if snappy::largest_block(input).is_none_or(|bytes| bytes > max_buffered) => None,
         _ => decode_stream(codec, input, &mut output),
     };
+
     if output.buffer.capacity() <= MAX_KEPT_BUFFER {
         BUFFER.set(output.buffer);
     }
     decoded.filter(|()| output.pending == 0)
 }
 
+/// Decodes a codec that has no fast decoder with the general `Unpacker`, in chunks.
 fn decode_stream(codec: Codec, input: &[u8], output: &mut Output<'_>) -> Option<()> {
     let mut stream = Unpacker::new(codec, input, DecompressionLimit(output.limit)).ok()?;
     loop {
@@ -50,10 +55,12 @@ fn decode_stream(codec: Codec, input: &[u8], output: &mut Output<'_>) -> Option<
     }
 }
 
+/// Receives a decoder's output, and passes it on to `consume`.
 struct Output<'a> {
     buffer: Vec<u8>,
     /// Bytes at the front of the buffer that are not consumed yet. What follows them is stale.
     pending: usize,
+    /// The bytes decompressed so far, which must not exceed `limit`.
     total: u64,
     limit: u64,
     max_buffered: usize,
@@ -71,6 +78,7 @@ impl Output<'_> {
     }
 
     /// Passes on the first `length` bytes of the space.
+    /// Unconsumed bytes move to the front of the buffer. `None` if `consume` stops or a limit is exceeded.
     fn commit(&mut self, length: usize) -> Option<()> {
         self.total += length as u64;
         let end = self.pending + length;

@@ -22,13 +22,18 @@ thread_local! {
     static CONTEXT: Cell<Option<DCtx<'static>>> = const { Cell::new(None) };
 }
 
+/// Decodes the frame into `output`. `None` if it is corrupt, needs too much memory, or is followed by other bytes. The
+/// caller then falls back on the general decoder.
 pub(super) fn decode(frame: &[u8], output: &mut Output<'_>) -> Option<()> {
     let Sizes { window, content, bound } = Sizes::of(frame)?;
+    // The decoder fills no more of its window than the content needs. `max_buffered` is the caller's memory limit.
     if window > MAX_WINDOW || window.min(bound) / WINDOW_FACTOR > output.max_buffered as u64 {
         return None;
     }
 
     // A context that once had a larger window would accept matches that reach beyond this frame's window.
+    // So the thread's context is used only if the whole content fits into the window, where no match can reach that
+    // far.
     let reuses = bound <= window.min(MAX_KEPT_OUTPUT);
     let kept = if reuses { CONTEXT.try_with(Cell::take).ok()? } else { None };
     let mut context = kept.or_else(DCtx::try_create)?;
@@ -37,12 +42,14 @@ pub(super) fn decode(frame: &[u8], output: &mut Output<'_>) -> Option<()> {
     output.limit = output.limit.min(bound);
     loop {
         let mut space = OutBuffer::around(output.space(UNPACK_CHUNK));
+        // The decoder returns 0 once the frame is complete and all its output is flushed.
         let is_complete = context.decompress_stream(&mut space, &mut input).ok()? == 0;
         let length = space.pos();
         output.commit(length)?;
         if is_complete {
             break;
         }
+        // No output despite free space means that the frame is truncated.
         if length == 0 {
             return None;
         }
@@ -57,31 +64,42 @@ pub(super) fn decode(frame: &[u8], output: &mut Output<'_>) -> Option<()> {
 
 /// What the headers of a frame and its blocks declare (RFC 8878, section 3.1.1).
 struct Sizes {
+    /// How far back a match may reach, in bytes.
     window: u64,
+    /// The decompressed size, if the frame declares it.
     content: Option<u64>,
     /// The content is at most this long.
     bound: u64,
 }
 
 impl Sizes {
+    /// Reads the headers without decompressing. `None` if the frame is truncated or has another magic number.
     fn of(frame: &[u8]) -> Option<Sizes> {
         const SINGLE_SEGMENT: u8 = 0x20;
         const RLE_BLOCK: u64 = 1;
 
         let (&flags, mut rest) = frame.strip_prefix(&MAGIC)?.split_first()?;
-        let window = if flags & SINGLE_SEGMENT == 0 { Some(take_number(&mut rest, 1)?) } else { None };
+        // A single-segment frame has no window descriptor, and its window is its content size.
+        let window_descriptor = if flags & SINGLE_SEGMENT == 0 { Some(take_number(&mut rest, 1)?) } else { None };
+        // The two lowest flag bits give the size of the dictionary id, which is skipped.
         let _dictionary = take_number(&mut rest, [0, 1, 2, 4][usize::from(flags & 3)])?;
+        // The two highest flag bits give the size of the content size field. Its two-byte form is stored minus 256.
         let content = match flags >> 6 {
-            0 if window.is_some() => None,
+            0 if window_descriptor.is_some() => None,
             1 => Some(take_number(&mut rest, 2)? + 256),
             code => Some(take_number(&mut rest, 1 << code)?),
         };
-        let window = window.map(|code| (8 + (code & 7)) << (7 + (code >> 3))).or(content)?;
+        // The descriptor has five bits of exponent and three of mantissa: 2^(10 + exponent) * (1 + mantissa / 8).
+        let window = window_descriptor.map(|code| (8 + (code & 7)) << (7 + (code >> 3))).or(content)?;
+
         let mut bound = 0;
         loop {
+            // A block header has a bit that marks the last block, two bits of type, and the size.
             let header = take_number(&mut rest, 3)?;
+            // A run-length block stores one byte, and its size is the number of repetitions.
             let stored = if (header >> 1) & 3 == RLE_BLOCK { 1 } else { header >> 3 };
             rest = rest.get(stored as usize..)?;
+            // The format limits a block's output to the window and to `MAX_BLOCK`.
             bound += if stored == 0 { 0 } else { window.min(MAX_BLOCK) };
             if header & 1 == 1 {
                 return Some(Sizes { window, content, bound: content.unwrap_or(bound) });
