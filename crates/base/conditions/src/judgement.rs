@@ -1,5 +1,8 @@
 //! Groups findings by their cause, so that one dead node is one problem.
 //!
+//! A finding is the result of one check, which is a row of the table of conditions. It summarizes the conditions that
+//! nodes or services have raised under that name, or comes from the state of the whole cluster.
+//!
 //! A finding says that some parts of the cluster are broken, and it may follow from other broken parts. It is an effect
 //! if earlier findings have broken *all* parts that it follows from. So partitions that lack a replica on a dead broker
 //! and another on a running one remain a problem of their own.
@@ -156,6 +159,7 @@ const RULES: &[Rule] = {
     ]
 };
 
+/// The parts of the cluster that `scope` selects for this finding. A scope without parts explains and breaks nothing.
 fn parts(finding: &Finding, scope: Scope) -> Vec<Part<'_>> {
     let nodes = finding.nodes.iter().copied();
     let conditions = finding.conditions.iter();
@@ -168,6 +172,8 @@ fn parts(finding: &Finding, scope: Scope) -> Vec<Part<'_>> {
         Scope::ReporterReplicas => {
             conditions.filter_map(|condition| condition.reporting_node).map(Part::Replicas).collect()
         }
+        // If any condition names no broker, the scope has no parts, because broken links cannot explain the whole
+        // finding.
         Scope::Links => {
             let links: Option<Vec<Part<'_>>> = subjects.map(|subject| subject.node.map(Part::Links)).collect();
             links.unwrap_or_default()
@@ -185,6 +191,7 @@ fn parts(finding: &Finding, scope: Scope) -> Vec<Part<'_>> {
             let of_partitions = finding.partitions.iter().map(|partition| &*partition.topic);
             subjects.filter_map(|subject| subject.topic.as_deref()).chain(of_partitions).map(Part::Topic).collect()
         }
+        // The value `INPUT` names the topic for which a connector's task waits.
         Scope::Inputs => {
             let inputs: Option<Vec<Part<'_>>> =
                 conditions.map(|condition| Some(Part::Topic(condition.values.get(INPUT)?))).collect();
@@ -198,6 +205,7 @@ fn parts(finding: &Finding, scope: Scope) -> Vec<Part<'_>> {
     }
 }
 
+/// Whether the finding has conditions, and a failed request to the object store is the cause of each.
 fn awaits_store(finding: &Finding) -> bool {
     !finding.conditions.is_empty()
         && finding.conditions.iter().all(|condition| condition.values.contains_key(WAITS_FOR_STORE))
@@ -205,31 +213,35 @@ fn awaits_store(finding: &Finding) -> bool {
 
 /// Puts each finding of a health check into exactly one problem. Errors come first, and otherwise the order stays.
 pub fn group(findings: &[Finding]) -> Vec<Problem> {
+    // For each finding, the index of the finding that is its root cause. Without one, that is its own index.
     let mut cause_of: Vec<usize> = (0..findings.len()).collect();
     // For each broken part, the cause behind it.
     let mut broken: BTreeMap<Part<'_>, usize> = BTreeMap::new();
     // Several causes can share an effect. It is listed under the first, but its clients notice each.
-    let mut shared: Vec<(usize, ClientImpact)> = Vec::new();
+    let mut impact_by_cause: Vec<(usize, ClientImpact)> = Vec::new();
 
+    // The rules list causes before effects, so one pass is enough.
     for (checks, follows, breaks) in RULES {
         for (index, finding) in findings.iter().enumerate().filter(|(_, finding)| checks.contains(&finding.check)) {
+            // The causes behind the first scope whose parts are all broken already, one for each part.
             let causes = follows.iter().find_map(|scope| {
                 let causes: Option<Vec<usize>> =
                     parts(finding, *scope).iter().map(|part| broken.get(part).copied()).collect();
                 causes.filter(|cause| !cause.is_empty())
             });
-            let explained = causes.as_ref().map(|cause| cause[0]);
-            shared.extend(causes.into_iter().flatten().map(|cause| (cause, finding.clients)));
-            cause_of[index] = explained.unwrap_or(index);
+            let first_cause = causes.as_ref().map(|cause| cause[0]);
+            impact_by_cause.extend(causes.into_iter().flatten().map(|cause| (cause, finding.clients)));
+            cause_of[index] = first_cause.unwrap_or(index);
 
             // A report with a cause of its own says nothing about the reports of other nodes.
-            let scopes = breaks.iter().filter(|scope| !scope.is_shared() || explained.is_none());
+            let scopes = breaks.iter().filter(|scope| !scope.is_shared() || first_cause.is_none());
             for part in scopes.flat_map(|scope| parts(finding, *scope)) {
                 broken.entry(part).or_insert(cause_of[index]);
             }
         }
     }
 
+    // Create one problem for each root cause. `positions` maps the cause's index to its place in `problems`.
     let mut problems: Vec<Problem> = Vec::new();
     let mut positions: BTreeMap<usize, usize> = BTreeMap::new();
     for (index, cause) in cause_of.into_iter().enumerate() {
@@ -239,6 +251,7 @@ pub fn group(findings: &[Finding]) -> Vec<Problem> {
             problems.len() - 1
         });
         let problem = &mut problems[position];
+        // Both enums list the worst variant first, so `min` selects the worse one.
         problem.severity = problem.severity.min(findings[index].severity);
         problem.clients = problem.clients.min(findings[index].clients);
         if index != cause {
@@ -246,13 +259,14 @@ pub fn group(findings: &[Finding]) -> Vec<Problem> {
         }
     }
 
-    for (cause, clients) in shared {
+    for (cause, clients) in impact_by_cause {
         let problem = &mut problems[positions[&cause]];
         problem.clients = problem.clients.min(clients);
     }
 
     for problem in &mut problems {
-        // The case that a cause names includes those of its effects.
+        // If the cause affects clients only in a stated case, that case includes those of its effects. So it is
+        // the one to show, unless an effect affects clients unconditionally.
         if let own @ ClientImpact::AffectedIf(_) = findings[problem.cause].clients
             && problem.clients != ClientImpact::Affected
         {
@@ -260,6 +274,7 @@ pub fn group(findings: &[Finding]) -> Vec<Problem> {
         }
     }
 
+    // This is a stable sort, and `Severity::Error` sorts first.
     problems.shared_sort_by_key(|problem| problem.severity);
     problems
 }
@@ -273,6 +288,7 @@ impl Problem {
             return Vec::new();
         }
 
+        // `Finding::cause` is the text that describes the cause. Each distinct text is selected once.
         let mut known = BTreeSet::from([cause.cause.as_str()]);
         self.effects.iter().copied().filter(|index| known.insert(&findings[*index].cause)).collect()
     }
@@ -281,7 +297,7 @@ impl Problem {
     /// assumes that it has a cause of its own, and could contradict the problem's.
     pub fn effects_with_own_remedy(&self, findings: &[Finding]) -> Vec<usize> {
         let cause = &findings[self.cause];
-        // Each such command needs the controller.
+        // Each command of such a remedy needs the controller, so none works without a quorum.
         if cause.check == NO_QUORUM.name {
             return Vec::new();
         }
@@ -290,6 +306,8 @@ impl Problem {
         let mut selected = Vec::new();
         for index in &self.effects {
             let effect = &findings[*index];
+            // A stopgap is a way to continue before the cause is repaired. It is selected only if it adds a `vltava`
+            // command that has not been shown.
             let has_stopgap = table::kind(effect.check).is_some_and(|kind| kind.has_stopgap);
             if has_stopgap && effect.commands().any(|command| !known.contains(&command)) {
                 selected.push(*index);
@@ -302,7 +320,9 @@ impl Problem {
 
 /// Prints the problems among the findings of one node, and the checks of which it has only effects.
 pub fn print(findings: &[Finding], page: &mut Page) {
+    // For each check, the number of problems that it causes, and their worst severity and client impact.
     let mut causes: BTreeMap<&str, (usize, Severity, ClientImpact)> = BTreeMap::new();
+    // Each pair is the check of an effect and the check of its cause.
     let mut effects: BTreeSet<(&str, &str)> = BTreeSet::new();
     for problem in group(findings) {
         let name = findings[problem.cause].check;
@@ -317,6 +337,8 @@ pub fn print(findings: &[Finding], page: &mut Page) {
         let labels = [("name", *name), ("severity", severity.name()), ("clients", clients.name())];
         page.gauge("vltava_problem", &labels, *count as f64);
     }
+
+    // The alert rules omit a check that is printed as an effect, so a check that also causes a problem is left out.
     for (name, cause) in effects.into_iter().filter(|(name, _)| !causes.contains_key(name)) {
         page.gauge("vltava_problem_effect", &[("name", name), ("cause", cause)], 1.0);
     }
@@ -331,7 +353,8 @@ pub(crate) fn causes_by_problem(findings: &[Finding]) -> BTreeMap<(&str, &str), 
         }
     }
 
-    // A service reports to one broker, which may not be the one that has noticed the outage.
+    // A service reports to one broker, which may not be the one that has noticed the outage. So a finding that waits
+    // for the object store counts as covered by every check for an outage, even if this node has no such finding.
     let of_bucket = RULES.iter().filter(|(.., breaks)| breaks.contains(&Scope::Bucket));
     let of_bucket = of_bucket.flat_map(|(checks, ..)| checks.iter().copied());
     for finding in findings.iter().filter(|finding| awaits_store(finding)) {
@@ -340,6 +363,7 @@ pub(crate) fn causes_by_problem(findings: &[Finding]) -> BTreeMap<(&str, &str), 
     causes
 }
 
+/// The position in `RULES` and the rule of a check, if it has one.
 fn rule_of(check: &str) -> Option<(usize, &'static Rule)> {
     RULES.iter().enumerate().find(|(_, (checks, ..))| checks.contains(&check))
 }
@@ -353,6 +377,7 @@ pub(crate) fn is_shared(check: &str) -> bool {
 pub(crate) fn causes_on_other_nodes(check: &str) -> Vec<&'static str> {
     let Some((position, (_, follows, _))) = rule_of(check) else { return Vec::new() };
     let is_elsewhere = |scope: &Scope| match scope {
+        // Another node's report of a lost quorum or a store outage explains any check that follows from that scope.
         Scope::Quorum | Scope::Bucket => follows.contains(scope),
         // A leader sees that a replica is missing, and only the follower knows why.
         Scope::ReporterReplicas => check == UNDER_REPLICATED.name,
@@ -362,7 +387,8 @@ pub(crate) fn causes_on_other_nodes(check: &str) -> Vec<&'static str> {
     causes.flat_map(|(checks, ..)| checks.iter().copied()).collect()
 }
 
-/// The same for checks that each explain only the partitions which they name.
+/// Like `causes_on_other_nodes`, for causes that each explain only the partitions which they name. Only
+/// `under-replicated` has such causes.
 pub(crate) fn causes_in_single_logs(check: &str) -> Vec<&'static str> {
     let causes = RULES.iter().filter(|(.., breaks)| check == UNDER_REPLICATED.name && breaks.contains(&Scope::Logs));
     causes.flat_map(|(checks, ..)| checks.iter().copied()).collect()

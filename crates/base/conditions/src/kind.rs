@@ -114,6 +114,8 @@ pub struct Kind {
 }
 
 impl Kind {
+    /// Starts a row for an error that a node raises at once and that clients do not notice. The methods below change
+    /// these defaults.
     pub(crate) const fn error(name: &'static str) -> Kind {
         Kind {
             name,
@@ -202,6 +204,7 @@ impl Kind {
 
     /// The remedy with upper-case placeholders, such as `TOPIC`.
     pub fn general_remedy(&self) -> String {
+        // `render` writes a placeholder that has no value in upper case.
         template::render(self.remedy, &|_| None)
     }
 }

@@ -25,6 +25,9 @@ struct Series {
 }
 
 impl Problems {
+    /// Counts one condition in the series of its problem, and keeps at most `MAX_SERIES` series. `subject` is what the
+    /// condition is about, `problem` is the text of the kind's template with its placeholders filled, and `causes` are
+    /// the checks that explain it. With any causes, it is an effect.
     pub(crate) fn add(&mut self, kind: &Kind, subject: &Subject, mut problem: String, causes: BTreeSet<&'static str>) {
         // A problem without placeholders does not identify its subject.
         if template::placeholders(kind.problem).next().is_none()
@@ -37,6 +40,7 @@ impl Problems {
         self.0.entry((problem, subject.node)).or_insert(Series { count: 0, causes }).count += 1;
         // The first ones in this order stay, so an alert keeps its series from one scrape to the next. Effects have no
         // alert, so they must not take the place of a problem that has one.
+        // `max_by_key` returns the last of equal items: the last effect, or the last series if there is no effect.
         if self.0.len() > MAX_SERIES
             && let Some((last, _)) = self.0.iter().max_by_key(|(_, series)| !series.causes.is_empty())
         {
@@ -44,7 +48,9 @@ impl Problems {
         }
     }
 
+    /// Prints one gauge for each series, and one for each pair of a problem and a check that explains it.
     pub(crate) fn print(&self, kind: &Kind, page: &mut Page) {
+        // Series that differ only in their broker give the same pair, which must be printed once.
         let mut effects = BTreeSet::new();
         for ((problem, broker), series) in &self.0 {
             let broker = broker.map(|id| id.to_string());

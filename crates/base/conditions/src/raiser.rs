@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use crate::board::{Held, Line};
 use crate::{Condition, Conditions, Kind, Subject};
 
+/// Identifies a condition: the name of its kind, and what it is about, such as a topic or a node.
 type Key = (&'static str, Subject);
 
 /// Raises and clears conditions. Dropping it clears them.
@@ -15,8 +16,11 @@ type Key = (&'static str, Subject);
 /// Raising a condition again updates its cause and keeps its start time. One that several raisers hold ends with the last.
 #[derive(Debug)]
 pub struct Raiser {
+    /// The conditions of the whole process, which all raisers share.
     conditions: Conditions,
+    /// This raiser's conditions. `Held` says whether each is listed, or only counted because the list is full.
     held: Mutex<BTreeMap<Key, Held>>,
+    /// Logs that conditions have begun or ended. For a thread that must not wait for a disk, it only queues the lines.
     write: fn(&Conditions, Vec<Line>),
 }
 
@@ -68,21 +72,26 @@ impl Raiser {
         self.release(|name, subject| name != kept.kind.name || *subject != kept.subject);
     }
 
+    /// Adds or updates a condition. If `is_urgent`, it is announced (logged and listed) without its grace period.
     fn hold(&self, condition: Condition, is_urgent: bool) {
         let key = (condition.kind.name, condition.subject.clone());
-        let mut all = self.held.lock();
-        let (held, line) = self.conditions.hold(condition, all.get(&key).copied(), is_urgent);
-        all.insert(key, held);
-        drop(all);
+        let mut own = self.held.lock();
+        // There is a log line only if this call announces the condition.
+        let (held, line) = self.conditions.hold(condition, own.get(&key).copied(), is_urgent);
+        own.insert(key, held);
+        // Unlock before logging, because the log may be on a disk that hangs.
+        drop(own);
         (self.write)(&self.conditions, Vec::from_iter(line));
     }
 
+    /// Gives up this raiser's conditions that `has_ended` selects, and logs those that end as a result.
     fn release(&self, has_ended: impl Fn(&'static str, &Subject) -> bool) {
-        let mut all = self.held.lock();
-        let ended = all.extract_if(.., |(name, subject), _| has_ended(name, subject));
+        let mut own = self.held.lock();
+        let ended = own.extract_if(.., |(name, subject), _| has_ended(name, subject));
         let lines: Vec<_> =
             ended.filter_map(|((name, subject), held)| self.conditions.release(name, &subject, held)).collect();
-        drop(all);
+        // Unlock before logging, because the log may be on a disk that hangs.
+        drop(own);
         (self.write)(&self.conditions, lines);
     }
 }

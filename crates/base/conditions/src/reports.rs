@@ -49,6 +49,7 @@ pub struct Report {
 #[error("the services' reports have reached their memory limit")]
 pub struct Rejected;
 
+/// The latest report of each process, by its owner and its reporter's name.
 #[derive(Debug, Default)]
 pub(crate) struct Reports(BTreeMap<(Owner, String), Kept>);
 
@@ -60,20 +61,23 @@ struct Kept {
 }
 
 impl Reports {
+    /// Replaces the previous report of the same process. At a memory limit, it keeps the conditions that fit and
+    /// returns `Rejected`.
     pub(crate) fn accept(&mut self, report: Report, now: Duration) -> Result<(), Rejected> {
         self.expire(now);
         let Report { owner, reporter, conditions } = report;
         let key = (owner, reporter);
+        // Remove the previous report first, so that its memory is available to this one.
         self.0.remove(&key);
 
         let of_owner: usize = self.0.iter().filter(|((owner, _), _)| *owner == key.0).map(|(_, kept)| kept.bytes).sum();
         let of_all: usize = self.0.values().map(|kept| kept.bytes).sum();
-        let room = MAX_OWNER_BYTES.saturating_sub(of_owner).min(MAX_BYTES.saturating_sub(of_all));
+        let available_bytes = MAX_OWNER_BYTES.saturating_sub(of_owner).min(MAX_BYTES.saturating_sub(of_all));
 
         let mut kept = Kept { conditions: Vec::new(), bytes: 0, expires: now + LIFETIME };
         let mut result = Ok(());
         for active in conditions.into_iter().filter_map(|condition| rendered(condition, &key)) {
-            if kept.bytes + bytes(&active) > room {
+            if kept.bytes + bytes(&active) > available_bytes {
                 result = Err(Rejected);
                 break;
             }
@@ -96,13 +100,16 @@ impl Reports {
     }
 }
 
+/// Rebuilds a reported condition with the severity, problem and remedy of this broker's own table.
 /// `None` for a name that is not a service's, or that this version does not know.
 fn rendered(reported: Active, (owner, reporter): &(Owner, String)) -> Option<Active> {
     let kind = table::kind(&reported.name).filter(|kind| kind.source == Source::Service || kind.is_also_in_services)?;
     let condition = Condition { subject: reported.subject, values: reported.values, ..kind.because(reported.cause) };
+    // `describe` fills the row's templates. The reporter is a service, so it has no node id.
     Some(Active { owner: Some(owner.clone()), ..condition.describe(reporter, None, reported.since_ms) })
 }
 
+/// Estimates the memory of a condition. `rendered` gives every stored condition an owner.
 fn bytes(active: &Active) -> usize {
     let (Some(Owner::Group(owner)) | Some(Owner::Topic(owner))) = &active.owner else { return CONDITION_BYTES };
     let texts = [owner, &active.reporter, &active.problem, &active.cause, &active.remedy, &active.command];

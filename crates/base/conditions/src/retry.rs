@@ -23,6 +23,8 @@ impl Retry {
     /// Counts a failure that may be transient, such as a timeout. The condition is announced if no attempt succeeds
     /// within the grace period of its kind. Returns the delay before the next attempt.
     pub fn passing(&mut self, condition: Condition) -> Duration {
+        // This failure replaces an earlier one of another kind or subject. If it is the same, it keeps its start time,
+        // so the grace period continues.
         self.raiser.clear_except(&condition);
         self.raiser.raise(condition);
         self.expected()
@@ -38,6 +40,7 @@ impl Retry {
 
     /// Counts a failure that another condition or a check already names. Returns the delay before the next attempt.
     pub fn expected(&mut self) -> Duration {
+        // The random number gives the delay its jitter.
         self.backoff.next_delay(self.random.next_u64())
     }
 

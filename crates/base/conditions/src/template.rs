@@ -4,14 +4,17 @@
 
 use config::shell_word;
 
+/// Returns the value of a placeholder by its name, if it has one.
 type Values<'v> = &'v dyn Fn(&str) -> Option<String>;
 
+/// The suffix of a placeholder whose value is several arguments.
 const WORDS: &str = "...";
 /// Its value can be the flag `--from-env`.
 const FILE: &str = "{file}";
 
-/// A placeholder without a value becomes its name in upper case.
+/// Fills all placeholders of a template. A placeholder without a value becomes its name in upper case.
 pub(crate) fn render(template: &str, values: Values<'_>) -> String {
+    // Backticks enclose commands, so the parts alternate between prose and a command, and begin with prose.
     let parts = template.split('`').enumerate().map(|(index, part)| match index % 2 {
         0 => fill(part, false, values),
         _ => fill_command(part, values),
@@ -36,19 +39,26 @@ pub(crate) fn placeholders(template: &str) -> impl Iterator<Item = &str> {
     template.split('{').skip(1).filter_map(|rest| Some(rest.split_once('}')?.0.trim_end_matches(WORDS)))
 }
 
+/// Fills the placeholders of one shell command.
+///
 /// A name can start with `-`, and must not be taken for a flag. It is joined to its flag with `=`, or moved after `--`.
 fn fill_command(template: &str, values: Values<'_>) -> String {
     let mut words: Vec<String> = Vec::new();
+    // The positional arguments that go after `--`.
     let mut operands = Vec::new();
     let mut previous = "";
     for word in template.split(' ') {
         let text = fill(word, true, values);
+        // A name is a single value, such as a topic or a group, that is never meant as a flag.
         let is_name = word.starts_with('{') && word != FILE && !word.contains(WORDS);
+        // `fill` may have put the value in quotes.
         let looks_like_flag = is_name && text.trim_start_matches('\'').starts_with('-');
+        // This is `Some` with the flag if the word follows one, and `None` if the word is a flag or a positional
+        // argument.
         match words.last_mut().filter(|_| previous.starts_with("--")) {
             _ if text.is_empty() => {}
             Some(flag) if looks_like_flag => *flag += &format!("={text}"),
-            // The operands keep their order.
+            // Once one positional argument has moved, the later ones move too, so that they keep their order.
             None if looks_like_flag || is_name && !operands.is_empty() => operands.push(text),
             _ => words.push(text),
         }
@@ -61,6 +71,7 @@ fn fill_command(template: &str, values: Values<'_>) -> String {
     words.join(" ")
 }
 
+/// Replaces each `{name}` with its value. If `is_command`, `shell_word` quotes the values that a shell would interpret.
 fn fill(mut template: &str, is_command: bool, values: Values<'_>) -> String {
     let mut text = String::new();
     while let Some((before, rest)) = template.split_once('{')

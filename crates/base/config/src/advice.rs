@@ -17,15 +17,20 @@ const INTERNAL_TOPIC_KEYS: [&str; 3] =
     ["offsets.topic.replication.factor", "transaction.state.log.replication.factor", "transaction.state.log.min.isr"];
 
 /// The error for a configuration in ZooKeeper mode, with the lines that make it a single KRaft node.
+/// `explicit` has the keys that the file sets. `None` if the file is not for ZooKeeper mode.
 pub(crate) fn zookeeper_mode(explicit: &BTreeMap<String, String>) -> Option<ConfigError> {
     let roles = explicit.get("process.roles").map_or("", |roles| roles.trim());
     if !explicit.contains_key("zookeeper.connect") || !roles.is_empty() {
         return None;
     }
+
     let value = |key: &str| explicit.get(key).map(|value| value.trim());
+    // The suggested lines keep the file's id and listeners. `broker.id=-1`, which requests a generated id, becomes 1.
     let id = value("node.id").or(value("broker.id")).and_then(|id| id.parse::<u32>().ok()).unwrap_or(1);
     let listeners = value("listeners").unwrap_or("PLAINTEXT://:9092");
+    // The controller gets the first port from 9093 on that no listener uses.
     let port = (9093..u16::MAX).find(|port| !listeners.contains(&format!(":{port}"))).unwrap_or(9093);
+
     let mut lines = vec![
         "process.roles=broker,controller".to_owned(),
         format!("node.id={id}"),
@@ -35,6 +40,7 @@ pub(crate) fn zookeeper_mode(explicit: &BTreeMap<String, String>) -> Option<Conf
     ];
     let map = "listener.security.protocol.map";
     lines.extend(value(map).map(|entries| format!("{map}={entries},CONTROLLER:PLAINTEXT")));
+
     let remedy = format!(
         "this configuration is for ZooKeeper mode, and Vltava supports only KRaft. For a single new node, remove \
          broker.id and the zookeeper.* keys, and set these lines (in a container, as KAFKA_* variables):\n  {}\n\
@@ -46,16 +52,17 @@ pub(crate) fn zookeeper_mode(explicit: &BTreeMap<String, String>) -> Option<Conf
 
 /// Warnings about values that are read literally, although they look like a comment, shell syntax or a Windows path.
 pub(crate) fn doubtful_values(explicit: &BTreeMap<String, String>) -> Vec<Warning> {
-    let doubt = |(key, value): (&String, &String)| {
+    let warning_for = |(key, value): (&String, &String)| {
         let advice = match key.as_str() {
             _ if has_comment(key, value) => COMMENT_ADVICE,
+            // Where a check has no advice, `?` ends the closure without a warning.
             "listener.security.protocol.map" => conflicting_protocols(value)?,
             key if DIRECTORY_KEYS.contains(&key) => list(value).iter().find_map(|path| doubtful_path(path))?,
             _ => return None,
         };
         Some(Warning::Doubtful { key: key.clone(), advice: advice.to_owned() })
     };
-    explicit.iter().filter_map(doubt).collect()
+    explicit.iter().filter_map(warning_for).collect()
 }
 
 /// A warning for each value that seems to have a trailing comment, in a file other than a node's.
@@ -64,12 +71,14 @@ pub fn comments_behind_values(pairs: &[(String, String)]) -> Vec<Warning> {
     commented.map(|(key, _)| Warning::Doubtful { key: key.clone(), advice: COMMENT_ADVICE.to_owned() }).collect()
 }
 
-/// A password may contain anything.
+/// Whether the value seems to have a trailing comment. Secrets are exempt, because a password may contain ` #`.
 fn has_comment(key: &str, value: &str) -> bool {
+    // `base_key` finds a broker key's definition, also behind a listener prefix. Other keys are judged by their name.
     let is_secret = || base_key(key).map_or_else(|| is_secret_name(key), |key| key.kind == Kind::Password);
     units::has_comment(value) && !is_secret()
 }
 
+/// The advice for a directory name that relies on a shell or on Windows. `None` for an ordinary path.
 fn doubtful_path(path: &str) -> Option<&'static str> {
     let has_drive = matches!(path.as_bytes(), [letter, b':', ..] if letter.is_ascii_alphabetic());
     if has_drive || path.contains(|character: char| character.is_control() || character == '\\') {
@@ -85,6 +94,7 @@ fn doubtful_path(path: &str) -> Option<&'static str> {
     }
 }
 
+/// The advice if `listener.security.protocol.map` gives one listener name two different protocols.
 fn conflicting_protocols(map: &str) -> Option<&'static str> {
     let entries = list(&map.to_uppercase());
     let mut seen = BTreeMap::new();
@@ -105,6 +115,7 @@ impl Settings {
     pub fn internal_topics_warning(&self) -> Option<Warning> {
         let too_high: Vec<&str> = INTERNAL_TOPIC_KEYS.into_iter().filter(|key| self.get_long(key) > 1).collect();
         let key = *too_high.first().filter(|_| self.is_single_node())?;
+        // The first key is for the offsets topic, and the others are for the transaction state topic.
         let users = if key == INTERNAL_TOPIC_KEYS[0] { "consumer groups" } else { "transactions" };
         let advice = format!(
             "one node cannot hold {} replicas of the internal topics, so {users} fail until more brokers join; for a \

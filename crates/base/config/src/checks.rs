@@ -28,20 +28,24 @@ fn check_backup(settings: &Settings, errors: &mut Vec<ConfigError>) {
     }
 }
 
+/// Checks the node's roles, and that `broker.id`, the legacy name of `node.id`, agrees with it.
 fn check_node(settings: &Settings, errors: &mut Vec<ConfigError>) {
     let roles = settings.get_list("process.roles");
+    // The key's own check admits only `broker` and `controller`, so more than two roles include a duplicate.
     if roles.is_empty() || (roles.len() > 1 && roles.iter().all(|role| *role == roles[0])) || roles.len() > 2 {
         let reason = "specify `broker`, `controller` or both, without duplicates";
         errors.push(ConfigError::conflict("process.roles", roles.join(","), reason));
     }
-    if let Some(older) = settings.explicit("broker.id")
+    // `explicit` returns a value only if the file sets the key, so the default of -1 is not compared.
+    if let Some(broker_id) = settings.explicit("broker.id")
         && settings.get_int("broker.id") != settings.node_id()
     {
         let reason = format!("node.id is {}; set both to the same value, or set only node.id", settings.node_id());
-        errors.push(ConfigError::conflict("broker.id", older, reason));
+        errors.push(ConfigError::conflict("broker.id", broker_id, reason));
     }
 }
 
+/// Checks that the node can find the controllers, and that a static voter list agrees with the node's role.
 fn check_quorum(settings: &Settings, errors: &mut Vec<ConfigError>) {
     let key = "controller.quorum.voters";
     let text = settings.get_list(key).join(",");
@@ -55,6 +59,7 @@ fn check_quorum(settings: &Settings, errors: &mut Vec<ConfigError>) {
         errors.push(ConfigError::conflict(key, text.as_str(), "it contains a duplicate id"));
     }
 
+    // Without static voters the quorum is dynamic. A controller can be its only member, so it needs no addresses.
     if voters.is_empty() {
         let bootstrap = settings.get_list("controller.quorum.bootstrap.servers");
         if !settings.is_controller() && bootstrap.is_empty() {
@@ -74,6 +79,7 @@ fn check_quorum(settings: &Settings, errors: &mut Vec<ConfigError>) {
     }
 }
 
+/// Checks the log directories and the default retention time.
 fn check_directories(settings: &Settings, errors: &mut Vec<ConfigError>) {
     let key = if settings.explicit("log.dirs").is_some() { "log.dirs" } else { "log.dir" };
     let directories = settings.get_list(key);
@@ -81,39 +87,44 @@ fn check_directories(settings: &Settings, errors: &mut Vec<ConfigError>) {
     if directories.iter().any(String::is_empty) || directories.is_empty() {
         errors.push(ConfigError::conflict(key, text.as_str(), "a directory name must not be empty"));
     }
-    let twice = |(index, directory): (usize, &String)| directories[..index].contains(directory);
-    if directories.iter().enumerate().any(twice) {
+    let is_duplicate = |(index, directory): (usize, &String)| directories[..index].contains(directory);
+    if directories.iter().enumerate().any(is_duplicate) {
         errors.push(ConfigError::conflict(key, text.as_str(), "it contains a duplicate directory"));
     }
+
+    // `retention_ms` is `log.retention.ms`, or else the key in minutes or hours.
     if settings.retention_ms() == 0 {
         let reason = "the retention time must be at least 1 ms, or -1 for no limit";
         errors.push(ConfigError::conflict("log.retention.ms", "0", reason));
     }
 }
 
+/// Checks that the largest request fits in the request memory, and that the per-address connection limits are usable.
 fn check_limits(settings: &Settings, errors: &mut Vec<ConfigError>) {
     let queued = settings.get_long("queued.max.request.bytes");
     let request = settings.get_long("socket.request.max.bytes");
+    // Zero or a negative value turns this limit off.
     if queued > 0 && queued < request {
         let reason = format!("it is less than the maximum request size of {request} bytes (socket.request.max.bytes)");
         errors.push(ConfigError::conflict("queued.max.request.bytes", queued.to_string(), reason));
     }
 
     let memory = settings.get_long("vltava.request.memory.bytes");
+    // A default that is too small is no error, because `Settings::request_memory_bytes` raises it to one request.
     if memory < request && settings.explicit("vltava.request.memory.bytes").is_some() {
         let reason = format!("it is less than the maximum request size of {request} bytes (socket.request.max.bytes)");
         errors.push(ConfigError::conflict("vltava.request.memory.bytes", memory.to_string(), reason));
     }
 
     let overrides = settings.get_str("max.connections.per.ip.overrides");
-    for one in list(overrides) {
-        let count = one.rsplit_once(':').filter(|(address, _)| !address.is_empty()).map(|(_, count)| count.trim());
+    for entry in list(overrides) {
+        let count = entry.rsplit_once(':').filter(|(address, _)| !address.is_empty()).map(|(_, count)| count.trim());
         let is_readable = count.is_some_and(|count| count.parse::<u32>().is_ok());
         if !is_readable {
             let allowed = "a list of `address:count`".to_owned();
             errors.push(ConfigError::Invalid {
                 key: "max.connections.per.ip.overrides".to_owned(),
-                value: one,
+                value: entry,
                 allowed,
             });
         }
@@ -135,12 +146,16 @@ fn check_replication(settings: &Settings, errors: &mut Vec<ConfigError>) {
     }
 }
 
+/// Checks that the classic protocol is enabled, and that the consumer protocol's default timings are within their
+/// bounds and consistent with each other.
 fn check_groups(settings: &Settings, errors: &mut Vec<ConfigError>) {
     let key = "group.coordinator.rebalance.protocols";
     let protocols = settings.get_list(key);
     if !protocols.iter().any(|protocol| protocol == "classic") {
         errors.push(ConfigError::conflict(key, protocols.join(","), "it must include `classic`"));
     }
+
+    // Each entry is a key, the key of its minimum, and the key of its maximum.
     let bounds = [
         (
             "group.consumer.session.timeout.ms",
@@ -153,13 +168,14 @@ fn check_groups(settings: &Settings, errors: &mut Vec<ConfigError>) {
             "group.consumer.max.heartbeat.interval.ms",
         ),
     ];
-    for (key, least, most) in bounds {
+    for (key, min_key, max_key) in bounds {
         let value = settings.get_int(key);
-        if value < settings.get_int(least) || value > settings.get_int(most) {
-            let reason = format!("it must be between {least} and {most}");
+        if value < settings.get_int(min_key) || value > settings.get_int(max_key) {
+            let reason = format!("it must be between {min_key} and {max_key}");
             errors.push(ConfigError::conflict(key, value.to_string(), reason));
         }
     }
+
     let heartbeat = settings.get_int("group.consumer.heartbeat.interval.ms");
     if heartbeat >= settings.get_int("group.consumer.session.timeout.ms") {
         let key = "group.consumer.heartbeat.interval.ms";

@@ -66,16 +66,20 @@ enum Unit {
     Minute,
     Second,
     Millisecond,
+    /// The decimal digits of a second, as in Joda-Time. In `SimpleDateFormat`, the same letter counts milliseconds.
     Fraction,
     ZoneName,
     ZoneId,
     Offset {
+        /// The separator between the hours and the minutes. `None` omits the minutes.
         minutes: Option<&'static str>,
+        /// Whether an offset of zero is written as `Z`.
         zero_is_z: bool,
     },
 }
 
 impl Unit {
+    /// The unit of a letter that is repeated `count` times. `None` if it is not supported in this dialect.
     fn of(letter: char, count: usize, is_joda: bool) -> Option<Unit> {
         let offset = |minutes, zero_is_z| Unit::Offset { minutes, zero_is_z };
         Some(match (letter, is_joda, count) {
@@ -104,6 +108,7 @@ impl Unit {
             ('S', true, _) => Unit::Fraction,
             ('z', ..) => Unit::ZoneName,
             ('Z', true, 3..) => Unit::ZoneId,
+            // The offsets look like `+01:00` for `ZZ` and `XXX`, `+0100` for `Z` and `XX`, and `+01` for `X`.
             ('Z', true, 2) => offset(Some(":"), false),
             ('Z', ..) => offset(Some(""), false),
             ('X', false, 1) => offset(None, true),
@@ -144,16 +149,20 @@ impl DatePattern {
         DatePattern::compile(pattern, true)
     }
 
+    /// Splits a pattern into literal characters and runs of one letter.
     fn compile(pattern: &str, is_joda: bool) -> Result<DatePattern, String> {
         let mut parts = Vec::new();
         let mut letters = pattern.chars().peekable();
         let mut is_quoted = false;
         while let Some(letter) = letters.next() {
             match letter {
+                // A single quote starts or ends quoted text. Of two quotes, the guard consumes one and the next arm
+                // keeps the other as a literal.
                 '\'' if letters.next_if_eq(&'\'').is_none() => is_quoted = !is_quoted,
                 _ if is_quoted || !letter.is_ascii_alphabetic() => parts.push(Part::Literal(letter)),
                 _ => {
                     let count = 1 + std::iter::from_fn(|| letters.next_if_eq(&letter)).count();
+                    // The count becomes the width to which a number is padded, so it is bounded.
                     let unit = Unit::of(letter, count, is_joda).filter(|_| count <= usize::from(u8::MAX));
                     let unknown =
                         || format!("`{letter}` is not valid in the date pattern `{pattern}`; quote text: 'T'");
@@ -171,6 +180,7 @@ impl DatePattern {
     pub fn format(&self, timestamp_ms: i64, zone: &TimeZone) -> Result<String, String> {
         let out_of_range = || format!("the timestamp {timestamp_ms} ms is outside the years ±9999");
         let instant = Timestamp::from_millisecond(timestamp_ms).map_err(|_| out_of_range())?;
+        // The extra capacity is for fields that are longer than their letters, such as names.
         let mut out = String::with_capacity(self.text.len() + 8);
         let time = zone.to_datetime(instant);
         for part in &self.parts {
@@ -198,6 +208,7 @@ impl DatePattern {
         parsed.ok_or_else(|| format!("the text does not match the date pattern `{}`", self.text))
     }
 
+    /// Reads the fields that the pattern names. `None` if the text does not match.
     fn read(&self, mut text: &str) -> Option<Fields> {
         let mut fields = Fields::default();
         for (index, part) in self.parts.iter().enumerate() {
@@ -206,6 +217,7 @@ impl DatePattern {
                 Part::Unit(unit, count) if unit.is_number() => {
                     // The count limits the digits only where two numbers touch.
                     let touches = matches!(self.parts.get(index + 1), Some(Part::Unit(next, _)) if next.is_number());
+                    // Otherwise a number has up to nine digits, which always fit a `u32`.
                     let (digits, rest) = split_digits(text.trim_start(), if touches { count } else { 9 });
                     fields.set_number(unit, count, digits)?;
                     rest
@@ -218,6 +230,7 @@ impl DatePattern {
     }
 }
 
+/// Appends one field. `count` is the number of its letters in the pattern, and `time` is `instant` in `zone`.
 fn format_unit(
     out: &mut String,
     unit: Unit,
@@ -226,10 +239,18 @@ fn format_unit(
     (zone, instant): (&TimeZone, Timestamp),
 ) -> std::fmt::Result {
     let date = time.date();
+    // Up to three letters select the abbreviated name.
     let name = |name: &'static str| if count < 4 { &name[..3] } else { name };
+    // Years are printed within their era, so the year 0 is 1 BC. Two letters select the last two digits, and the
+    // remainder by `i64::MAX` keeps all of them.
     let year = |year: i16| i64::from(if year < 1 { 1 - year } else { year }) % if count == 2 { 100 } else { i64::MAX };
+    // A US week runs from Sunday to Saturday, and week 1 contains January 1. So its Saturday decides the week's year
+    // and number.
     let days_to_saturday = || 6 - i64::from(date.weekday().to_sunday_zero_offset());
     let saturday = || date.saturating_add(Span::new().days(days_to_saturday()));
+
+    // Numeric units share the zero padding at the end, and the others return early. `(n + 6) / 7` rounds days up to
+    // weeks.
     let number = match unit {
         Unit::Year => year(date.year()),
         Unit::WeekYear => year(saturday().year()),
@@ -246,6 +267,7 @@ fn format_unit(
         Unit::Minute => time.minute().into(),
         Unit::Second => time.second().into(),
         Unit::Millisecond => time.millisecond().into(),
+        // The three digits of the milliseconds are truncated, or padded with zeros on the right, to `count` digits.
         Unit::Fraction => return write!(out, "{:0<count$.count$}", format!("{:03}", time.millisecond())),
         Unit::Era => return out.write_str(if date.year() < 1 { "BC" } else { "AD" }),
         Unit::MonthName => return out.write_str(name(MONTHS[date.month() as usize - 1])),
@@ -254,17 +276,18 @@ fn format_unit(
         Unit::ZoneName => return out.write_str(zone.to_offset_info(instant).abbreviation()),
         Unit::ZoneId => return out.write_str(zone.iana_name().unwrap_or(zone.to_offset_info(instant).abbreviation())),
         Unit::Offset { minutes, zero_is_z } => {
-            let offset = zone.to_offset(instant).seconds() / 60;
-            if offset == 0 && zero_is_z {
+            let offset_minutes = zone.to_offset(instant).seconds() / 60;
+            if offset_minutes == 0 && zero_is_z {
                 return out.write_str("Z");
             }
-            write!(out, "{}{:02}", if offset < 0 { '-' } else { '+' }, offset.abs() / 60)?;
-            return minutes.map_or(Ok(()), |separator| write!(out, "{separator}{:02}", offset.abs() % 60));
+            write!(out, "{}{:02}", if offset_minutes < 0 { '-' } else { '+' }, offset_minutes.abs() / 60)?;
+            return minutes.map_or(Ok(()), |separator| write!(out, "{separator}{:02}", offset_minutes.abs() % 60));
         }
     };
     write!(out, "{number:0count$}")
 }
 
+/// Splits off at most `limit` leading digits. Returns them and the rest of the text.
 fn split_digits(text: &str, limit: usize) -> (&str, &str) {
     text.split_at(text.bytes().take(limit).take_while(u8::is_ascii_digit).count())
 }
@@ -283,20 +306,25 @@ struct Fields {
     /// The unit of the year, if it is that of a week.
     week_year: Option<Unit>,
     month: i64,
+    /// The day of the month or of the year.
     day: Option<i64>,
     week: Option<i64>,
     /// Days since Monday.
     weekday: Option<i64>,
     hour: i64,
+    /// The hour is on a 24-hour clock, so `is_afternoon` does not apply.
     has_24_hours: bool,
     is_afternoon: bool,
+    /// The time since the full hour.
     milliseconds: i64,
     has_day_of_month: bool,
+    /// Text was ignored, a field was out of range, or digits of a second's fraction were misread or lost.
     is_inexact: bool,
     zone: Option<TimeZone>,
 }
 
 impl Fields {
+    /// Stores a numeric field, whose letter the pattern has `count` times. `None` if `digits` is empty or too large.
     fn set_number(&mut self, unit: Unit, count: usize, digits: &str) -> Option<()> {
         let number = i64::from(digits.parse::<u32>().ok()?);
         self.has_day_of_month |= unit == Unit::Day;
@@ -304,13 +332,17 @@ impl Fields {
             Unit::Month => !(1..=12).contains(&number),
             Unit::Hour { hours, first } => !(first..first + hours).contains(&number),
             Unit::Minute | Unit::Second => number > 59,
+            // `SimpleDateFormat` reads the `5` of `12.5` as 5 ms, although the writer meant 500 ms.
             Unit::Millisecond => number != 0 && digits.len() != 3,
+            // Digits below a millisecond are lost.
             Unit::Fraction => digits.trim_end_matches('0').len() > 3,
             _ => false,
         };
+
         match unit {
             Unit::Year | Unit::WeekYear | Unit::IsoWeekYear => {
                 let is_short = count <= 2 && digits.len() == 2;
+                // Two-digit years are 1950 to 2049.
                 self.year = Some(if is_short { 1950 + (number + 50) % 100 } else { number });
                 self.week_year = Some(unit).filter(|unit| *unit != Unit::Year);
             }
@@ -319,19 +351,22 @@ impl Fields {
             Unit::Week | Unit::IsoWeek => self.week = Some(number - 1),
             Unit::Weekday => self.weekday = Some(number - 1),
             Unit::Hour { hours, first } => {
+                // On a clock that starts at 1, the last hour (12 or 24) is hour 0.
                 self.hour = if first == 1 && number == hours { 0 } else { number };
                 self.has_24_hours = hours == 24;
             }
             Unit::Minute => self.milliseconds += number * 60_000,
             Unit::Second => self.milliseconds += number * 1000,
             Unit::Millisecond => self.milliseconds += number,
+            // Pad or truncate the fraction to three digits, which are its milliseconds.
             Unit::Fraction => self.milliseconds += format!("{digits:0<3.3}").parse::<i64>().ok()?,
+            // The week of the month and the weekday's number in the month do not affect the result.
             _ => {}
         }
         Some(())
     }
 
-    /// Returns the text after the field.
+    /// Stores a field that is a name or a time zone. Returns the text after the field, or `None` if it does not match.
     fn set_text<'a>(&mut self, unit: Unit, text: &'a str) -> Option<&'a str> {
         let names: &[&str] = match unit {
             Unit::Era => &["AD", "BC"],
@@ -356,13 +391,15 @@ impl Fields {
     }
 
     /// Reads `Z`, `PST`, `+01`, `+0100`, `+01:00` or `GMT+1:00`.
+    /// Returns the text after it, or `None` if the text begins with no zone.
     fn set_offset<'a>(&mut self, text: &'a str) -> Option<&'a str> {
         let named = ZONES.iter().find_map(|(name, hours)| Some((hours * 60, text.strip_prefix(name)?)));
         let (mut minutes, mut rest) = named.unwrap_or((0, text));
+        // A numeric offset may stand alone, or follow a name for UTC.
         if let Some(unsigned) = rest.strip_prefix(['+', '-']).filter(|_| minutes == 0) {
             let (hours, after) = split_digits(unsigned, 2);
-            let (extra, after) = split_digits(after.strip_prefix(':').unwrap_or(after), 2);
-            minutes = hours.parse::<i32>().ok()? * 60 + extra.parse().unwrap_or(0);
+            let (minute_digits, after) = split_digits(after.strip_prefix(':').unwrap_or(after), 2);
+            minutes = hours.parse::<i32>().ok()? * 60 + minute_digits.parse().unwrap_or(0);
             minutes *= if rest.starts_with('-') { -1 } else { 1 };
             rest = after;
         }
@@ -370,20 +407,32 @@ impl Fields {
         Some(rest).filter(|rest| rest.len() < text.len())
     }
 
+    /// The milliseconds since 1970 UTC, and whether all fields were read exactly. `zone` applies if the text named
+    /// none. `None` if the time is out of range.
     fn timestamp_ms(&self, zone: &TimeZone) -> Option<(i64, bool)> {
         let year = self.year.map_or(1970, |year| if self.is_before_christ { 1 - year } else { year });
         let new_year = Date::new(year.try_into().ok()?, 1, 1).ok()?;
-        let weekday = i64::from(new_year.weekday().to_monday_zero_offset());
+        let new_year_weekday = i64::from(new_year.weekday().to_monday_zero_offset());
+
+        // The date as months and days after January 1. The week counts only if the text has no day.
         let (months, days) = match (self.week.filter(|_| self.day.is_none()), self.week_year) {
-            (Some(week), Some(Unit::IsoWeekYear)) => (0, week * 7 + self.weekday.unwrap_or(0) + 3 - (weekday + 3) % 7),
-            (Some(week), _) => (0, week * 7 + self.weekday.map_or(0, |day| (day + 1) % 7) - (weekday + 1) % 7),
+            // ISO week 1 contains the year's first Thursday. The last two terms are the days from January 1 to its
+            // Monday.
+            (Some(week), Some(Unit::IsoWeekYear)) => {
+                (0, week * 7 + self.weekday.unwrap_or(0) + 3 - (new_year_weekday + 3) % 7)
+            }
+            // US week 1 contains January 1 and begins on Sunday, so both weekdays are converted to days since Sunday.
+            (Some(week), _) => (0, week * 7 + self.weekday.map_or(0, |day| (day + 1) % 7) - (new_year_weekday + 1) % 7),
             (None, _) => (self.month, self.day.unwrap_or(0)),
         };
+
+        // Adding the fields as durations carries one that is too large into the next, as Java does.
         let hours = days * 24 + self.hour + if self.is_afternoon && !self.has_24_hours { 12 } else { 0 };
         let month = new_year.checked_add(Span::new().try_months(months).ok()?).ok()?.at(0, 0, 0, 0);
         let time = month.checked_add(SignedDuration::from_millis(hours * 3_600_000 + self.milliseconds)).ok()?;
-        let length = if self.has_day_of_month { month.days_in_month().into() } else { month.days_in_year().into() };
-        let is_exact = !self.is_inexact && self.day.is_none_or(|day| (0i64..length).contains(&day));
+
+        let day_count = if self.has_day_of_month { month.days_in_month().into() } else { month.days_in_year().into() };
+        let is_exact = !self.is_inexact && self.day.is_none_or(|day| (0i64..day_count).contains(&day));
         Some((self.zone.as_ref().unwrap_or(zone).to_timestamp(time).ok()?.as_millisecond(), is_exact))
     }
 }

@@ -34,6 +34,8 @@ Vltava accepts these keys, so that existing Kafka configurations load, but ignor
 pub fn markdown() -> String {
     let mut page = INTRODUCTION.to_owned();
     for family in FAMILIES {
+        // `Acted::Yes` marks the keys that take effect. The others are listed at the end, by the reason why they do
+        // not.
         let rows: String = family.keys.iter().filter(|key| matches!(key.acted_on, Acted::Yes)).map(row).collect();
         if !rows.is_empty() {
             page.push_str(&format!("\n## {}\n\n{}\n\n{TABLE_HEAD}{rows}", family.title, family.words));
@@ -76,6 +78,7 @@ fn name_with_scope(key: &Key) -> String {
     }
 }
 
+/// One line of a Markdown table, with the columns of `TABLE_HEAD`.
 fn row(key: &Key) -> String {
     let allowed = match key.valid {
         Valid::Any => String::new(),
@@ -112,6 +115,7 @@ fn changes(key: &Key) -> &'static str {
 /// The key's description, followed by any notes about it.
 fn meaning(key: &Key) -> String {
     let mut text = key.words.to_owned();
+    // A key's synonyms are the broker keys that it falls back to if it is not set.
     if key.scope != Scope::Broker && !key.synonyms.is_empty() {
         let names: Vec<String> = key.synonyms.iter().map(|synonym| format!("`{}`", synonym.key)).collect();
         text.push_str(&format!(" Fallback: {}.", names.join(", ")));

@@ -13,13 +13,16 @@ use crate::value::{Value, parse};
 /// Checks that the key allows this value.
 pub fn validate(scope: Scope, name: &str, value: &str) -> Result<(), ConfigError> {
     let key = row(scope, name)?;
+    // Only the error matters. `renamed` puts the requested name into it, which may have a listener prefix.
     parse(key, value).map_err(|error| error.renamed(name))?;
     Ok(())
 }
 
 /// Rejects a new value that asks for a feature which is not supported. A key's default asks for nothing.
 pub fn check_supported(scope: Scope, name: &str, value: &str) -> Result<(), ConfigError> {
+    // An unknown key is for `validate` to reject.
     let Ok(key) = row(scope, name) else { return Ok(()) };
+    // `NotYet` marks a key that Kafka has and Vltava does not implement.
     let Acted::NotYet(reason) = key.acted_on else { return Ok(()) };
     let parsed = parse(key, value).map_err(|error| error.renamed(name))?;
     if asks_for_nothing(key, &parsed) {
@@ -29,6 +32,7 @@ pub fn check_supported(scope: Scope, name: &str, value: &str) -> Result<(), Conf
     Err(if key.is_sensitive() { error.without_value() } else { error })
 }
 
+/// Whether the value equals the key's default, or is empty for a key that has none.
 fn asks_for_nothing(key: &Key, value: &Value) -> bool {
     parse(key, key.default_text().unwrap_or_default()).is_ok_and(|default| default == *value)
 }
@@ -45,6 +49,7 @@ pub fn validate_broker_change(name: &str, value: &str, for_all_brokers: bool) ->
     match key.update {
         Update::ReadOnly => return not_dynamic("it is read-only; change the configuration file and restart the node"),
         Update::PerBroker if for_all_brokers => return not_dynamic("it can only be set per broker"),
+        // `key.name` has no listener prefix, so the names differ only if the request has one.
         _ if for_all_brokers && key.name != name => {
             return not_dynamic("with a listener prefix it can only be set per broker");
         }
@@ -59,6 +64,7 @@ pub fn validate_broker_change(name: &str, value: &str, for_all_brokers: bool) ->
 /// Whether the value names a custom class, which a request must never do. The default value is exempt, because it
 /// describes the built-in behaviour.
 fn names_custom_class(key: &Key, value: &str) -> bool {
+    // `metric.reporters` has the type list, but its items are classes.
     let names_classes = key.kind == Kind::Class || key.name == "metric.reporters";
     names_classes && !value.trim().is_empty() && Some(value.trim()) != key.default_text()
 }
@@ -110,10 +116,12 @@ const GROUP_BOUNDS: [(&str, &str, &str); 13] = [
 ];
 
 /// Checks a group's overrides against each other and against the broker's bounds.
+/// `broker_value` returns the effective value of a broker key on this node.
 pub fn validate_group(
     overrides: &BTreeMap<String, String>,
     broker_value: impl Fn(&str) -> Option<String>,
 ) -> Result<(), ConfigError> {
+    // `least` and `most` are the names of broker keys, and the messages quote those names.
     for (name, least, most) in GROUP_BOUNDS {
         let Some(value) = overrides.get(name).and_then(|value| value.trim().parse::<i64>().ok()) else { continue };
         let bound = |key: &str| {
@@ -130,6 +138,7 @@ pub fn validate_group(
         }
     }
 
+    // The options combine the overrides with the broker's defaults, so this also finds a conflict between the two.
     let options = GroupOptions::resolve(overrides, broker_value);
     if options.consumer_heartbeat_interval_ms >= options.consumer_session_timeout_ms {
         let name = "consumer.heartbeat.interval.ms";
@@ -137,6 +146,7 @@ pub fn validate_group(
         return Err(ConfigError::conflict(name, value.to_string(), "it must be less than consumer.session.timeout.ms"));
     }
 
+    // A group that sets neither key is not rejected for a conflict between the broker's own defaults.
     let sets_streams_timing =
         overrides.contains_key("streams.heartbeat.interval.ms") || overrides.contains_key("streams.session.timeout.ms");
     if sets_streams_timing && options.streams_heartbeat_interval_ms >= options.streams_session_timeout_ms {
@@ -147,6 +157,7 @@ pub fn validate_group(
     validate_share_group(overrides, &options)
 }
 
+/// Checks a share group's heartbeat interval, if the group overrides its timing, and its dead-letter topic.
 fn validate_share_group(overrides: &BTreeMap<String, String>, options: &GroupOptions) -> Result<(), ConfigError> {
     let name = "share.heartbeat.interval.ms";
     let interval = options.share_heartbeat_interval_ms;
@@ -154,7 +165,9 @@ fn validate_share_group(overrides: &BTreeMap<String, String>, options: &GroupOpt
     if sets_timing && interval >= options.share_session_timeout_ms {
         return Err(ConfigError::conflict(name, interval.to_string(), "it must be less than share.session.timeout.ms"));
     }
+
     let topic = options.errors_deadletterqueue_topic_name.as_str();
+    // An empty name means no dead-letter topic. The prefix `__` marks internal topics.
     if !topic.is_empty() && (topic.starts_with("__") || types::validate_topic_name(topic).is_err()) {
         let reason = "it must be a valid topic name that does not start with `__`";
         return Err(ConfigError::conflict("errors.deadletterqueue.topic.name", topic, reason));
@@ -177,9 +190,11 @@ pub fn validate_topic(
         let reason = format!("it must not exceed max.compaction.lag.ms, which is {}", options.max_compaction_lag_ms);
         return Err(ConfigError::conflict("min.compaction.lag.ms", options.min_compaction_lag_ms.to_string(), reason));
     }
+    // Tiered and diskless topics have further rules, about their local retention and copy lag.
     crate::remote_options::check(overrides, &options, &broker_value)
 }
 
+/// The definition of a key. The name of a broker key may have a listener prefix, which `base_key` ignores.
 fn row(scope: Scope, name: &str) -> Result<&'static Key, ConfigError> {
     let key = if scope == Scope::Broker { base_key(name) } else { find(scope, name) };
     key.ok_or_else(|| ConfigError::unknown(scope, name))

@@ -89,6 +89,8 @@ impl ConfigError {
         self
     }
 
+    /// The error for a value that the key does not allow. It hides a secret, and adds a hint for a common mistake, such
+    /// as a trailing comment or a thousands separator.
     pub(crate) fn invalid(key: &Key, value: &str, allowed: impl Into<String>) -> ConfigError {
         let value = if key.is_sensitive() { MASK } else { value };
         let allowed = match crate::units::mistake(key.name, value) {

@@ -102,6 +102,7 @@ impl GroupOptions {
         overrides: &BTreeMap<String, String>,
         broker_value: impl Fn(&str) -> Option<String>,
     ) -> GroupOptions {
+        // `Layered` reads the group's override, then the broker key that it falls back to, then the default.
         let group = Layered { scope: Scope::Group, overrides, broker_value };
         GroupOptions {
             consumer_assignment_interval_ms: group.int("consumer.assignment.interval.ms"),
@@ -135,6 +136,7 @@ impl GroupOptions {
 impl Default for GroupOptions {
     /// The settings of a group when all keys have their defaults.
     fn default() -> GroupOptions {
+        // With no overrides and no broker values, only the defaults remain.
         GroupOptions::resolve(&BTreeMap::new(), |_| None)
     }
 }

@@ -9,6 +9,7 @@ const MAX_FLOAT: f64 = 1e9;
 /// and each number may have a fraction. The milliseconds of the result fit an `i64`.
 pub fn iso_duration(text: &str) -> Option<Duration> {
     let text = text.to_ascii_uppercase();
+    // `P` alone, or a `T` without a time after it, is not a duration.
     let parts = text.strip_prefix('P').filter(|parts| !parts.is_empty() && !parts.ends_with('T'))?;
     let (days, time) = parts.split_once('T').unwrap_or((parts, ""));
 
@@ -26,18 +27,22 @@ fn sum(mut text: &str, units: &[(char, u32)]) -> Option<Duration> {
             text = rest;
         }
     }
+    // Any remaining text has an unknown unit, or has its units in the wrong order.
     text.is_empty().then_some(total)
 }
 
+/// The duration of `number` units. `None` if the number is malformed, negative or too large.
 fn amount(number: &str, unit_seconds: u32) -> Option<Duration> {
     let float: f64 = number.parse().ok()?;
     let scaled = |count: f64| Duration::from_secs_f64(count * f64::from(unit_seconds));
+    // A number with a sign or an exponent is read as a float. The range keeps `from_secs_f64` from panicking.
     if !number.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
         return (0.0..=MAX_FLOAT).contains(&float).then(|| scaled(float));
     }
 
     // The parts are converted separately, because one float would round a long number.
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    // The added zeros allow an empty part, as in `.5` or `5.`.
     let whole: u64 = format!("0{whole}").parse().ok()?;
     let fraction: f64 = format!("0.{fraction}0").parse().ok()?;
     Duration::from_secs(whole).checked_mul(unit_seconds)?.checked_add(scaled(fraction))

@@ -19,7 +19,9 @@ const UNICODE_FLAG: &str = "(?U)";
 pub struct JavaPattern {
     /// For the `regex` crate, which matches in linear time.
     linear: String,
+    /// For the `fancy-regex` crate.
     backtracking: String,
+    /// False if the pattern has syntax that the `regex` crate reads differently from Java.
     is_exact: bool,
 }
 
@@ -34,9 +36,12 @@ impl JavaPattern {
         JavaPattern::translate(pattern, true)
     }
 
+    /// Rewrites the escapes that differ in Rust, and copies all other characters. With `is_unicode`, classes such as
+    /// `\w` keep Rust's Unicode meaning.
     fn translate(pattern: &str, is_unicode: bool) -> JavaPattern {
         let mut translated = JavaPattern { linear: String::new(), backtracking: String::new(), is_exact: true };
         let mut rest = pattern.strip_prefix(UNICODE_FLAG).unwrap_or(pattern);
+        // The number of open character classes (`[...]`), which can be nested.
         let mut class_depth = 0usize;
 
         while let Some(character) = next(&mut rest) {
@@ -47,7 +52,7 @@ impl JavaPattern {
             translated.is_exact &= match character {
                 // The `regex` crate reads a possessive quantifier as two greedy ones.
                 '*' | '+' | '?' | '}' if class_depth == 0 => !rest.starts_with('+'),
-                // These are set operations and classes only in Rust.
+                // Only Rust reads `--` and `~~` as set operations, and `[:` as the start of a POSIX class.
                 '-' | '~' if class_depth > 0 => !rest.starts_with(character),
                 '[' if class_depth > 0 => !rest.starts_with(':'),
                 _ => true,
@@ -64,10 +69,13 @@ impl JavaPattern {
         self.backtracking.push_str(text);
     }
 
-    /// `rest` follows a backslash.
+    /// Translates the escape at the start of `rest`, which follows a backslash, and advances `rest` past it.
     fn push_escape(&mut self, rest: &mut &str, is_unicode: bool) {
+        // A trailing backslash is kept, so that the pattern fails to compile.
         let Some(escaped) = next(rest) else { return self.push("\\") };
+        // An upper-case letter negates a class, as `\W` does `\w`.
         let negation = if escaped.is_ascii_uppercase() { "^" } else { "" };
+        // The name in braces and the text after it, for `\p{Name}`.
         let class = rest.strip_prefix('{').and_then(|rest| rest.split_once('}'));
         match (escaped, class) {
             ('w' | 'W', _) if !is_unicode => self.push(&format!("[[:{negation}word:]]")),
@@ -75,7 +83,8 @@ impl JavaPattern {
             ('s' | 'S', _) if !is_unicode => self.push(&format!("[[:{negation}space:]]")),
             ('b' | 'B', _) if !is_unicode => {
                 self.linear.push_str(&format!("(?-u:\\{escaped})"));
-                // That engine has no ASCII boundary. Neither has Java before version 19.
+                // The backtracking engine has no ASCII word boundary, so it keeps the Unicode one. Java before version 19
+                // does the same.
                 self.backtracking.push_str(&format!("\\{escaped}"));
             }
             ('p' | 'P', Some((name, after))) => {
@@ -86,14 +95,16 @@ impl JavaPattern {
                     self.push(&format!("\\{escaped}{{{name}}}"));
                 }
             }
+            // `\Q` starts literal text, which extends to `\E` or to the end of the pattern.
             ('Q', _) => {
                 let (quoted, after) = rest.split_once("\\E").unwrap_or((rest, ""));
                 *rest = after;
                 self.push(&regex::escape(quoted));
             }
-            // Rust reads these as word boundaries.
+            // Rust reads `\<` and `\>` as word boundaries, and Java as literals. A hexadecimal escape is a literal in both.
             ('<' | '>', _) => self.push(&format!("\\x{:x}", u32::from(escaped))),
             _ if escaped.is_ascii_graphic() || escaped == ' ' => self.push(&format!("\\{escaped}")),
+            // Java allows a backslash before any other character, and Rust does not, so the backslash is dropped.
             _ => self.push(escaped.encode_utf8(&mut [0; 4])),
         }
     }
@@ -125,6 +136,7 @@ fn build(pattern: &str) -> Option<Regex> {
     RegexBuilder::new(pattern).size_limit(MAX_PATTERN_BYTES).build().ok()
 }
 
+/// Removes the first character from `rest` and returns it.
 fn next(rest: &mut &str) -> Option<char> {
     let character = rest.chars().next()?;
     *rest = &rest[character.len_utf8()..];
@@ -184,7 +196,8 @@ impl Replacement {
     }
 }
 
-/// Takes digits for as long as they name one of `count` groups.
+/// Takes digits for as long as they name one of `count` groups, so with three groups `$12` is group 1 and a `2`.
+/// `None` if not even the first digit names a group.
 fn group_number(text: &mut &str, count: usize) -> Option<usize> {
     let mut number = None;
     while let Some(digit) = text.chars().next().and_then(|character| character.to_digit(10)) {
@@ -200,8 +213,10 @@ fn group_number(text: &mut &str, count: usize) -> Option<usize> {
 
 /// Java's `replaceFirst`, or with `all`, its `replaceAll`. `None` if there is a match and the replacement is malformed.
 pub fn replace(pattern: &Regex, text: &str, replacement: &str, unknown: UnknownGroup, all: bool) -> Option<String> {
+    // A malformed replacement is an error only at the first match, as in Java.
     let replacement = Replacement::parse(replacement, &Vec::from_iter(pattern.capture_names()), unknown);
     let mut result = String::new();
+    // `text` is in the result up to `copied`, and the next search starts at `position`.
     let mut copied = 0;
     let mut position = 0;
 
@@ -211,6 +226,7 @@ pub fn replace(pattern: &Regex, text: &str, replacement: &str, unknown: UnknownG
         replacement.as_ref()?.expand(|number| Some(groups.get(number)?.as_str()), &mut result);
         copied = found.end();
         position = found.end();
+        // After an empty match, search from the next character, or the same match would be found again.
         if found.is_empty() {
             let Some(skipped) = text[position..].chars().next() else { break };
             position += skipped.len_utf8();

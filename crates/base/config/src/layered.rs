@@ -10,6 +10,7 @@ use crate::value::{Value, parse};
 /// Where the values of one topic or group come from.
 pub(crate) struct Layered<'a, F> {
     pub(crate) scope: Scope,
+    /// The keys that are set for this topic or group.
     pub(crate) overrides: &'a BTreeMap<String, String>,
     /// The value a broker key has on this node, its default included.
     pub(crate) broker_value: F,
@@ -20,8 +21,12 @@ impl<F: Fn(&str) -> Option<String>> Layered<'_, F> {
     /// from a node with different rules.
     fn value(&self, name: &str) -> Value {
         let key = find(self.scope, name).unwrap_or_else(|| panic!("`{name}` is no key of {:?}", self.scope));
+        // A diskless topic, which replicates through the object store, has its own defaults for a few keys. They take
+        // precedence over the broker's values.
         let own =
             self.overrides.get(name).cloned().or_else(|| diskless_default(name, self.overrides, &self.broker_value));
+        // The synonyms are the broker keys that this key falls back to. `scaled` converts their units, such as hours to
+        // ms.
         let inherited =
             key.synonyms.iter().filter_map(|synonym| Some(synonym.scaled(&(self.broker_value)(synonym.key)?)));
         let default = key.default_text().map(str::to_owned);
@@ -84,9 +89,10 @@ pub(crate) fn bounded(key: &Key, text: String) -> String {
         return text;
     }
     match (key.name, text.trim().parse::<i64>(), &key.valid) {
-        // The broker's retention time may be any negative number, the topic's only -1.
+        // The broker's retention time may be any negative number, the topic's only -1. All of them mean no limit.
         ("retention.ms", Ok(..-1), _) => "-1".to_owned(),
-        // Apache Kafka 3 stored sizes from 14 bytes on. The default of 1 GiB would delay retention and compaction.
+        // Apache Kafka 3 stored sizes from 14 bytes on, and these are raised to the minimum. Skipped as invalid, they
+        // would yield to the default of 1 GiB, which would delay retention and compaction.
         ("segment.bytes", Ok(bytes @ 14..), Valid::AtLeast(least)) => bytes.max(*least).to_string(),
         _ => text,
     }

@@ -10,6 +10,7 @@ impl Settings {
     /// `listener.name.<listener>.<mechanism>.` takes precedence, then `listener.name.<listener>.`, then the plain key.
     pub fn listener_value(&self, listener: &str, mechanism: Option<&str>, name: &str) -> Value {
         let listener = listener.to_lowercase();
+        // `explicit` returns the text that the configuration has under exactly this name, without any default.
         let of_mechanism = mechanism.and_then(|mechanism| {
             self.explicit(&format!("listener.name.{listener}.{}.{name}", mechanism.to_lowercase()))
         });

@@ -114,6 +114,7 @@ pub(crate) struct ListenerTexts<'a> {
     pub(crate) listeners: &'a str,
     pub(crate) advertised: Option<&'a str>,
     pub(crate) protocol_map: &'a str,
+    /// Whether the operator has set the map. Otherwise `protocol_map` is its default.
     pub(crate) protocol_map_is_set: bool,
     pub(crate) controller_names: &'a str,
     pub(crate) inter_broker_name: Option<&'a str>,
@@ -128,12 +129,12 @@ pub(crate) fn resolve(texts: &ListenerTexts<'_>) -> Result<Listeners, Vec<Config
     let controller_names: Vec<String> = list(texts.controller_names).iter().map(|name| name.to_uppercase()).collect();
     let protocols = protocols(texts, &controller_names).map_err(|error| vec![error])?;
     let all = parse("listeners", texts.listeners, &protocols)?;
-    let told = match texts.advertised {
+    let all_advertised = match texts.advertised {
         Some(advertised) => parse("advertised.listeners", advertised, &protocols)?,
         None => all.clone(),
     };
     let (advertised_controllers, advertised): (Vec<Listener>, Vec<Listener>) =
-        told.into_iter().partition(|listener| controller_names.contains(&listener.name));
+        all_advertised.into_iter().partition(|listener| controller_names.contains(&listener.name));
     let inter_broker_name = inter_broker_name(texts).map_err(|error| vec![error])?;
     let listeners =
         Listeners { all, advertised, advertised_controllers, controller_names, inter_broker_name, protocols };
@@ -173,6 +174,7 @@ fn protocols(
     Ok(protocols)
 }
 
+/// Parses the list of listeners that is the value of `key`. Returns an error for each invalid or repeated one.
 fn parse(
     key: &str,
     text: &str,
@@ -192,6 +194,7 @@ fn parse(
     if errors.is_empty() { Ok(listeners) } else { Err(errors) }
 }
 
+/// Parses `NAME://host:port`, and looks up the name's security protocol. `key` is only for the error.
 fn parse_one(key: &str, item: &str, protocols: &BTreeMap<String, SecurityProtocol>) -> Result<Listener, ConfigError> {
     let parts = item.split_once("://").and_then(|(name, address)| {
         let (host, port) = split_address(address)?;
@@ -220,14 +223,16 @@ fn split_address(text: &str) -> Option<(String, u16)> {
     if port.is_empty() || !port.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
-    let bare = match host.strip_prefix('[') {
+    let bare_host = match host.strip_prefix('[') {
         Some(rest) => rest.strip_suffix(']')?,
         None => host,
     };
+    // `:` occurs in an IPv6 address, and `%` introduces its zone.
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'%' | b'.' | b'_' | b':');
-    bare.bytes().all(allowed).then_some((bare.to_owned(), port.parse().ok()?))
+    bare_host.bytes().all(allowed).then_some((bare_host.to_owned(), port.parse().ok()?))
 }
 
+/// The name of the inter-broker listener. If only a protocol is set, the listener has the protocol's name.
 fn inter_broker_name(texts: &ListenerTexts<'_>) -> Result<String, ConfigError> {
     match (texts.inter_broker_name, texts.inter_broker_protocol) {
         (Some(name), Some(_)) => Err(ConfigError::conflict(
@@ -247,6 +252,7 @@ fn check_bound(listeners: &Listeners, text: &str, errors: &mut Vec<ConfigError>)
     }
     for (index, listener) in listeners.all.iter().enumerate() {
         let mut earlier = listeners.all[..index].iter().filter(|earlier| earlier.port == listener.port);
+        // Port 0 selects a free port, so it never conflicts. A host with a colon is an IPv6 address.
         if listener.port != 0 && earlier.any(|earlier| earlier.host.contains(':') == listener.host.contains(':')) {
             let reason = format!("port {} is used by two listeners", listener.port);
             errors.push(ConfigError::conflict("listeners", text, reason));
@@ -254,6 +260,8 @@ fn check_bound(listeners: &Listeners, text: &str, errors: &mut Vec<ConfigError>)
     }
 }
 
+/// Checks that a node binds a controller listener exactly if it is a controller, and that brokers neither advertise one
+/// nor use one among themselves.
 fn check_roles(listeners: &Listeners, texts: &ListenerTexts<'_>, errors: &mut Vec<ConfigError>) {
     let names = texts.controller_names;
     if listeners.controller_names.is_empty() {
@@ -262,12 +270,12 @@ fn check_roles(listeners: &Listeners, texts: &ListenerTexts<'_>, errors: &mut Ve
         return;
     }
 
-    let bound = listeners.all.iter().any(|listener| listeners.is_controller(&listener.name));
-    if texts.is_controller && !bound {
+    let binds_controller_listener = listeners.all.iter().any(|listener| listeners.is_controller(&listener.name));
+    if texts.is_controller && !binds_controller_listener {
         let reason = "a controller needs at least one of these names in listeners";
         errors.push(ConfigError::conflict("controller.listener.names", names, reason));
     }
-    if !texts.is_controller && bound {
+    if !texts.is_controller && binds_controller_listener {
         let reason = "a node without the controller role must not have these names in listeners";
         errors.push(ConfigError::conflict("controller.listener.names", names, reason));
     }
@@ -282,7 +290,10 @@ fn check_roles(listeners: &Listeners, texts: &ListenerTexts<'_>, errors: &mut Ve
     }
 }
 
+/// Checks that a broker advertises only listeners that it binds, with reachable addresses, and that the inter-broker
+/// listener is one of them.
 fn check_advertised(listeners: &Listeners, texts: &ListenerTexts<'_>, errors: &mut Vec<ConfigError>) {
+    // Without `advertised.listeners`, the bound listeners are advertised, so the errors name that key.
     let (key, text) = match texts.advertised {
         Some(text) => ("advertised.listeners", text),
         None => ("listeners", texts.listeners),
@@ -292,20 +303,21 @@ fn check_advertised(listeners: &Listeners, texts: &ListenerTexts<'_>, errors: &m
         errors.push(ConfigError::conflict(key, text, reason));
         return;
     }
-    for told in &listeners.advertised {
-        if !listeners.all.iter().any(|listener| listener.name == told.name) {
-            let reason = format!("{} is advertised but not in listeners", told.name);
+    for advertised in &listeners.advertised {
+        if !listeners.all.iter().any(|listener| listener.name == advertised.name) {
+            let reason = format!("{} is advertised but not in listeners", advertised.name);
             errors.push(ConfigError::conflict(key, text, reason));
         }
-        if told.host.parse::<IpAddr>().is_ok_and(|address| address.to_canonical().is_unspecified()) {
-            let host = &told.host;
+        // `to_canonical` also catches 0.0.0.0 in its IPv4-mapped IPv6 form.
+        if advertised.host.parse::<IpAddr>().is_ok_and(|address| address.to_canonical().is_unspecified()) {
+            let host = &advertised.host;
             let reason = format!(
                 "clients cannot connect to {host}; set advertised.listeners to an address that clients can reach"
             );
             errors.push(ConfigError::conflict(key, text, reason));
         }
     }
-    if !listeners.advertised.iter().any(|told| told.name == listeners.inter_broker_name) {
+    if !listeners.advertised.iter().any(|advertised| advertised.name == listeners.inter_broker_name) {
         let reason = format!(
             "the inter-broker listener {} is not advertised; set inter.broker.listener.name",
             listeners.inter_broker_name

@@ -65,29 +65,41 @@ pub(crate) fn of_machine(bytes: u64) -> i64 {
 }
 
 /// The keys that have a fraction, each with its maximum value under this budget.
+/// With an object store, `STORE_SHARES` are fractions of the whole budget, and the other fractions shrink.
 pub(crate) fn shares(total: i64, has_store: bool) -> impl Iterator<Item = (&'static str, i64)> {
     let sum = |shares: &[Share]| shares.iter().map(|share| share.1).sum::<i64>();
-    let rest = if has_store { total / sum(SHARES) * (sum(SHARES) - sum(STORE_SHARES)) } else { total };
-    let of = |total: i64| move |&(key, parts, each): &Share| (key, total / PARTS * parts / each);
-    SHARES.iter().chain(INNER_SHARES).map(of(rest)).chain(STORE_SHARES.iter().map(of(total)))
+    // The budget for the other fractions, reduced so that `SHARES` and `STORE_SHARES` together take what `SHARES` alone
+    // would.
+    let other_total = if has_store { total / sum(SHARES) * (sum(SHARES) - sum(STORE_SHARES)) } else { total };
+    let maximum_within =
+        |total: i64| move |&(key, parts, unit_bytes): &Share| (key, total / PARTS * parts / unit_bytes);
+    SHARES
+        .iter()
+        .chain(INNER_SHARES)
+        .map(maximum_within(other_total))
+        .chain(STORE_SHARES.iter().map(maximum_within(total)))
 }
 
 /// The request budget if its key is not set. Connections must wait at this limit before they are closed at theirs.
 pub(crate) fn default_for_requests(settings: &Settings) -> i64 {
+    // Half of the connections' limit makes requests reach their own limit first.
     let half_of_connections = settings.get_long("vltava.connection.memory.bytes") / 2;
     settings.get_long(REQUESTS).min(half_of_connections.max(MIN_DEFAULT_REQUESTS))
 }
 
 /// The smallest `vltava.memory.bytes`, in steps of 256 MiB, whose fraction for this key is at least `amount`.
 pub fn budget_for(key: &str, amount: i64, has_store: bool) -> i64 {
-    // Large enough that rounding does not matter.
+    // A key's maximum is proportional to the budget, so one sample gives the ratio. It is large enough that rounding
+    // does not matter.
     const SAMPLE: i64 = 1 << 50;
     let Some((_, allowed)) = shares(SAMPLE, has_store).find(|share| share.0 == key) else { return MIN_TOTAL };
     let exact = i128::from(amount) * i128::from(SAMPLE) / i128::from(allowed);
     let steps = i64::try_from(exact / i128::from(MIN_TOTAL)).unwrap_or(i64::MAX);
+    // Round up to the next step.
     steps.saturating_add(1).saturating_mul(MIN_TOTAL)
 }
 
+/// Adds an error if the budget is set below the minimum. A negative value selects the default.
 pub(crate) fn check(settings: &Settings, errors: &mut Vec<ConfigError>) {
     let total = settings.get_long(TOTAL);
     if (0..MIN_TOTAL).contains(&total) {
@@ -101,6 +113,7 @@ pub(crate) fn in_force(total: i64, has_store: bool, name: &str, value: &str) -> 
     if name == TOTAL {
         return Some(total);
     }
+    // `most` is not positive while `total` is still -1, that is, before the machine's memory is known.
     let (_, most) = shares(total, has_store).find(|&(key, most)| key == name && most > 0)?;
     (value.trim().parse::<i64>().ok()? > most).then_some(most)
 }
@@ -108,12 +121,14 @@ pub(crate) fn in_force(total: i64, has_store: bool, name: &str, value: &str) -> 
 /// Warns about keys that are set higher than their fraction, and if the largest batch does not fit in the largest
 /// request.
 pub(crate) fn held_down(settings: &Settings) -> Vec<Warning> {
-    let held = shares(settings.get_long(TOTAL), settings.has_store()).filter_map(|(key, most)| {
+    let warnings = shares(settings.get_long(TOTAL), settings.has_store()).filter_map(|(key, most)| {
         let set = settings.explicit(key).and_then(|set| set.trim().parse().ok()).unwrap_or(0);
+        // The largest request must hold the largest batch, so its cap matters even if the key is not set.
         let needed = if key == "socket.request.max.bytes" { settings.get_long("message.max.bytes") } else { 0 };
+        // Without a budget, `most` is not positive, and nothing is capped.
         (most > 0 && needed.max(set) > most).then_some(Warning::HeldToShare { key, most })
     });
-    held.collect()
+    warnings.collect()
 }
 
 #[cfg(test)]

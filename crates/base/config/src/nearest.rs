@@ -15,6 +15,7 @@ pub fn nearest(scope: Scope, name: &str) -> Option<&'static str> {
 pub fn nearest_of<'a>(names: impl Iterator<Item = &'a str>, name: &str) -> Option<&'a str> {
     names
         .filter_map(|known| Some((distance(name.as_bytes(), known.as_bytes())?, known)))
+        // Three edits would turn any short name into another, so at most half of the longer name may change.
         .filter(|(distance, known)| 2 * distance <= name.len().max(known.len()))
         .min_by_key(|(distance, _)| *distance)
         .map(|(_, known)| known)
@@ -22,6 +23,7 @@ pub fn nearest_of<'a>(names: impl Iterator<Item = &'a str>, name: &str) -> Optio
 
 /// The edit distance in bytes. `None` if it exceeds the limit.
 fn distance(a: &[u8], b: &[u8]) -> Option<usize> {
+    // Most names are far apart, and one test at the limit rejects them.
     if !is_within(MAX_DISTANCE, a, b) {
         return None;
     }
@@ -34,10 +36,12 @@ fn is_within(edits: usize, a: &[u8], b: &[u8]) -> bool {
     if a.len().abs_diff(b.len()) > edits {
         return false;
     }
-    let alike = a.iter().zip(b).take_while(|(left, right)| left == right).count();
-    let a = &a[alike..];
-    let b = &b[alike..];
+    let common_prefix = a.iter().zip(b).take_while(|(left, right)| left == right).count();
+    let a = &a[common_prefix..];
+    let b = &b[common_prefix..];
+    // If one text has ended, the distance is the difference in length, which was checked above.
     let ([_, rest_of_a @ ..], [_, rest_of_b @ ..]) = (a, b) else { return true };
+    // The three edits replace the first byte of `a`, delete it, or insert the first byte of `b`.
     let edited = [(rest_of_a, rest_of_b), (rest_of_a, b), (a, rest_of_b)];
     edits > 0 && edited.into_iter().any(|(a, b)| is_within(edits - 1, a, b))
 }

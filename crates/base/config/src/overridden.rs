@@ -12,26 +12,32 @@ impl BrokerLayers<'_> {
         let flag = format!("--broker {node}");
         let of_broker = self.dynamic_broker.iter().filter_map(|(name, value)| self.warning(name, value, &whose, &flag));
 
+        // A cluster-wide default applies only where this broker has no dynamic value of its own.
         let in_force = self.dynamic_default.iter().filter(|(name, _)| !self.dynamic_broker.contains_key(*name));
         let of_cluster =
             in_force.filter_map(|(name, value)| self.warning(name, value, "all brokers", "--broker-defaults"));
         of_broker.chain(of_cluster).collect()
     }
 
+    /// The warning for one stored (dynamic) value. `whose` says in words which brokers it is stored for, and `flag`
+    /// selects them in the command. `None` if the file does not set the key, or sets the same value.
     fn warning(&self, name: &str, stored: &str, whose: &str, flag: &str) -> Option<String> {
+        // `base_key` finds the key's definition, also behind a listener prefix.
         let key = base_key(name)?;
-        let (file_key, wanted) = self.in_file(name)?;
-        if canonical(key, wanted.clone()) == canonical(key, stored.to_owned()) {
+        let (file_key, file_value) = self.in_file(name)?;
+        // `canonical` gives equal values the same spelling, such as `True` and `true`.
+        if canonical(key, file_value.clone()) == canonical(key, stored.to_owned()) {
             return None;
         }
 
+        // The message must not show a secret, so its command deletes the stored value instead of setting the file's.
         if key.is_sensitive() {
             return Some(format!(
                 "{file_key} in this node's configuration is overridden by the {name} that the cluster has stored for \
                  {whose}; to use the configured value, run `vltava configs alter {flag} --delete {name}`"
             ));
         }
-        let pair = shell_word(&format!("{name}={wanted}"));
+        let pair = shell_word(&format!("{name}={file_value}"));
         Some(format!(
             "{file_key} in this node's configuration is overridden by {name}={stored}, which the cluster has stored for \
              {whose}; to use the configured value, run `vltava configs alter {flag} --set {pair}`"
@@ -45,6 +51,7 @@ impl BrokerLayers<'_> {
         }
 
         let key = base_key(name)?;
+        // The names differ if the stored key has a listener prefix.
         if key.name != name {
             // A listener's security setting replaces the general one. Its connection limits apply in addition.
             let is_replaced = key.name.starts_with("ssl.") || key.name.starts_with("sasl.");
@@ -52,6 +59,7 @@ impl BrokerLayers<'_> {
             return Some((key.name, value.to_owned()));
         }
 
+        // The file may have the key in another unit, such as `log.retention.hours` for `log.retention.ms`.
         let mut units = key.synonyms.iter().filter(|synonym| synonym.factor != 1);
         units.find_map(|unit| Some((unit.key, unit.scaled(self.settings.explicit(unit.key)?))))
     }
@@ -60,6 +68,7 @@ impl BrokerLayers<'_> {
 /// The text as one word of a shell command.
 pub fn shell_word(text: &str) -> String {
     let is_plain = text.chars().all(|char| char.is_ascii_alphanumeric() || "-_./=,:@+".contains(char));
+    // A quote inside single quotes is written by closing them, escaping it, and opening them again.
     if is_plain && !text.is_empty() { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 

@@ -86,6 +86,7 @@ impl Properties {
     /// The effective settings, and a warning for each duplicate key. The last value of a duplicate is used.
     pub fn effective(&self) -> (Vec<(String, String)>, Vec<Warning>) {
         let mut pairs: Vec<(String, String)> = Vec::new();
+        // `places` has each key's index in `pairs`, and `repeated` the last line of each duplicate key.
         let mut places: HashMap<&str, usize> = HashMap::new();
         let mut repeated: BTreeMap<&str, usize> = BTreeMap::new();
         for property in &self.properties {
@@ -107,8 +108,10 @@ impl Properties {
     pub fn configuration(mut self) -> (Vec<(String, String)>, Vec<Warning>) {
         // Keys without a dot are few: `listeners`, `acks`, `retries`.
         let is_key = |property: &Property| {
+            // A stray line of Base64 has upper-case letters, or only its `=` padding as a value.
             let is_word_with_value = property.key.bytes().all(|byte| byte.is_ascii_lowercase())
                 && !property.value.trim_matches('=').is_empty();
+            // `base_key` recognizes the broker's keys, so that these count even with an empty value.
             property.key.contains('.') || base_key(&property.key).is_some() || is_word_with_value
         };
         let stray = self.properties.extract_if(.., |property| !is_key(property));
@@ -136,26 +139,29 @@ impl Properties {
 fn logical_lines(text: &str) -> Vec<(usize, String)> {
     let text = unix_line_ends(text);
     let mut lines = Vec::new();
-    let mut open: Option<(usize, String)> = None;
-    for (index, natural) in text.split('\n').enumerate() {
+    // The first line number and the text so far of a line that a backslash continues.
+    let mut continued: Option<(usize, String)> = None;
+    for (index, physical) in text.split('\n').enumerate() {
         // Files that were joined with `cat` have a byte-order mark at the start of an inner line.
-        let natural = natural.trim_start_matches('\u{feff}').trim_start_matches(is_space);
-        if open.is_none() && (natural.is_empty() || natural.starts_with(['#', '!'])) {
+        let physical = physical.trim_start_matches('\u{feff}').trim_start_matches(is_space);
+        if continued.is_none() && (physical.is_empty() || physical.starts_with(['#', '!'])) {
             continue;
         }
 
-        let (line, mut logical) = open.take().unwrap_or((index + 1, String::new()));
-        let backslashes = natural.bytes().rev().take_while(|byte| *byte == b'\\').count();
+        let (line, mut logical) = continued.take().unwrap_or((index + 1, String::new()));
+        let backslashes = physical.bytes().rev().take_while(|byte| *byte == b'\\').count();
+        // Each pair of backslashes is an escaped backslash, so only an odd one continues the line.
         if backslashes % 2 == 1 {
-            logical.push_str(&natural[..natural.len() - 1]);
-            open = Some((line, logical));
+            logical.push_str(&physical[..physical.len() - 1]);
+            continued = Some((line, logical));
         } else {
-            logical.push_str(natural);
+            logical.push_str(physical);
             lines.push((line, logical));
         }
     }
 
-    lines.extend(open);
+    // The file may end with a backslash.
+    lines.extend(continued);
     lines.retain(|(_, logical)| !logical.is_empty());
     lines
 }
@@ -174,6 +180,7 @@ fn split(logical: &str) -> (&str, &str) {
     let Some((end, _)) = end else {
         return (logical, "");
     };
+    // Whitespace alone separates the value, and it may also surround one `=` or `:`.
     let rest = logical[end..].trim_start_matches(is_space);
     let value = rest.strip_prefix(['=', ':']).map_or(rest, |value| value.trim_start_matches(is_space));
     (&logical[..end], value)
@@ -183,6 +190,7 @@ fn is_space(character: char) -> bool {
     matches!(character, ' ' | '\t' | '\x0c')
 }
 
+/// Resolves the backslash escapes. `None` if a `\u` escape is malformed.
 fn unescaped(text: &str) -> Option<String> {
     let mut result = String::with_capacity(text.len());
     let mut characters = text.chars();
@@ -207,6 +215,7 @@ fn unescaped(text: &str) -> Option<String> {
 /// The character after `\u`; one outside the basic plane is written as two surrogates.
 fn unicode(characters: &mut std::str::Chars<'_>) -> Option<char> {
     let first = code_unit(characters)?;
+    // Only a high surrogate needs a second `\u` escape. `from_u32` rejects a low surrogate that stands alone.
     if !(0xd800..0xdc00).contains(&first) {
         return char::from_u32(first.into());
     }
@@ -217,6 +226,7 @@ fn unicode(characters: &mut std::str::Chars<'_>) -> Option<char> {
     char::decode_utf16([first, second]).next()?.ok()
 }
 
+/// Reads the four hexadecimal digits of one UTF-16 code unit.
 fn code_unit(characters: &mut std::str::Chars<'_>) -> Option<u16> {
     let mut unit = 0;
     for _ in 0..4 {
@@ -225,6 +235,7 @@ fn code_unit(characters: &mut std::str::Chars<'_>) -> Option<u16> {
     Some(unit)
 }
 
+/// Appends a key or a value as Java writes it, in printable ASCII.
 fn escape(text: &str, is_key: bool, to: &mut String) {
     for (index, character) in text.char_indices() {
         match character {
@@ -233,6 +244,7 @@ fn escape(text: &str, is_key: bool, to: &mut String) {
             '\n' => to.push_str("\\n"),
             '\r' => to.push_str("\\r"),
             '\x0c' => to.push_str("\\f"),
+            // An unescaped space would end a key, and would be skipped at the start of a value.
             ' ' if is_key || index == 0 => to.push_str("\\ "),
             '=' | ':' | '#' | '!' => {
                 to.push('\\');

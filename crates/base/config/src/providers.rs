@@ -48,6 +48,7 @@ pub fn resolve_variables(
     pairs: &mut [(String, String)],
     lookup: &Lookup<'_>,
 ) -> Result<Vec<Warning>, Vec<ConfigError>> {
+    // The keys that configure the providers are read first, so variables in them are not resolved.
     let providers = providers(pairs).map_err(|error| vec![error])?;
     let mut warnings = Vec::new();
     let mut errors = Vec::new();
@@ -79,6 +80,7 @@ pub fn resolve_argument(text: &str, lookup: &Lookup<'_>) -> Result<String, Strin
     let mut resolved = String::with_capacity(text.len());
     let mut rest = text;
     while let Some((before, variable, behind)) = next_variable(rest) {
+        // `None` means that there is no allow list.
         let provider = match variable.provider {
             "env" => Provider::Environment(None),
             "file" => Provider::File(None),
@@ -130,6 +132,7 @@ fn next_variable(text: &str) -> Option<(&str, Variable<'_>, &str)> {
         let begin = from + text[from..].find("${")?;
         let end = begin + text[begin..].find('}')?;
         let Some((provider, rest)) = text[begin + 2..end].split_once(':') else {
+            // Search again from just after this `${`.
             from = begin + 2;
             continue;
         };
@@ -148,16 +151,19 @@ enum Provider {
 
 /// The providers that are named and have a class, by name.
 fn providers(pairs: &[(String, String)]) -> Result<BTreeMap<String, Provider>, ConfigError> {
+    // The last value of a duplicate key is used.
     let value = |key: &str| pairs.iter().rfind(|(name, _)| name == key).map(|(_, value)| value.trim());
     let mut providers = BTreeMap::new();
     for name in list(value(PROVIDERS).unwrap_or_default()) {
         let class_key = format!("{PROVIDERS}.{name}.class");
         let Some(class) = value(&class_key) else { continue };
+        // Returns the parameter's full key, for an error, and its value unless that is empty.
         let parameter = |parameter: &str| {
             let key = format!("{PROVIDERS}.{name}.param.{parameter}");
             let text = value(&key).filter(|text| !text.is_empty());
             (key, text)
         };
+        // Only the class's simple name counts, without its Java package.
         let provider = match class.rsplit('.').next().unwrap_or(class) {
             "EnvVarConfigProvider" => {
                 let (key, pattern) = parameter(PATTERN);
@@ -185,6 +191,7 @@ fn providers(pairs: &[(String, String)]) -> Result<BTreeMap<String, Provider>, C
     Ok(providers)
 }
 
+/// Parses the key and the value of `allowed.paths`. `None` if it is not set, which allows all paths.
 fn allowed((key, paths): (String, Option<&str>)) -> Result<Option<Vec<PathBuf>>, ConfigError> {
     let Some(paths) = paths else { return Ok(None) };
     let absolute = |path: String| match Path::new(&path).is_absolute() {
@@ -228,16 +235,19 @@ impl Provider {
                 let name = path.display().to_string();
                 let content = content(&path, allowed.as_deref(), lookup)?;
                 let file = Properties::parse(&name, &content).map_err(|error| error.to_string())?;
+                // `effective` keeps the last value of each key. Its warnings about duplicates are not needed here.
                 let found = file.effective().0.into_iter().find(|(key, _)| key == variable.key);
                 found.map(|(_, value)| value).ok_or_else(|| format!("{name} has no key {}", variable.key))
             }
             Provider::Directory(allowed) => {
                 let directory = permitted(variable.path, allowed.as_deref())?;
                 let mut parts = Path::new(variable.key).components();
+                // The key must be a single file name, so that `..` or a slash cannot lead out of the directory.
                 if !matches!((parts.next(), parts.next()), (Some(Component::Normal(_)), None)) {
                     return Err("the directory must be followed by the name of a file in it".to_owned());
                 }
                 let bytes = content(&directory.join(variable.key), allowed.as_deref(), lookup)?;
+                // The file may hold a secret, so `decode_exactly` fails instead of guessing at an ambiguous encoding.
                 decode_exactly(&bytes).map(String::from).map_err(|error| error.to_string())
             }
         }
@@ -245,6 +255,7 @@ impl Provider {
 }
 
 /// The path, if the provider may read there.
+/// This check is lexical, and `content` checks symbolic links.
 fn permitted(path: &str, allowed: Option<&[PathBuf]>) -> Result<PathBuf, String> {
     if path.is_empty() {
         return Err("a path is required: write ${provider:/path:key}".to_owned());
@@ -262,6 +273,7 @@ fn content(path: &Path, allowed: Option<&[PathBuf]>, lookup: &Lookup<'_>) -> Res
         text.map(PathBuf::from).map_err(|_| format!("{} resolves to a path that is not valid UTF-8", path.display()))
     };
     let file = target(path)?;
+    // An allowed path may be a link itself, so both sides are resolved.
     let is_inside = allowed.iter().any(|allowed| target(allowed).is_ok_and(|allowed| file.starts_with(allowed)));
     if is_inside { lookup(Elsewhere::File(&file)) } else { Err(outside()) }
 }

@@ -1,4 +1,8 @@
 //! The keys of tiered and diskless topics: their values, the defaults of a diskless topic, and the rules between them.
+//!
+//! A tiered topic copies its closed segments to the object store. A diskless topic also replicates through the store.
+//! The copy lag is the age, or the number of newer bytes, at which a closed segment is copied. A local retention of -2
+//! means the total retention, and a retention of -1 means no limit.
 
 use std::collections::BTreeMap;
 
@@ -54,10 +58,13 @@ pub struct RemoteOptions {
 impl RemoteOptions {
     /// Takes the arguments of [`TopicOptions::resolve`].
     pub fn resolve(overrides: &Overrides, broker_value: impl Fn(&str) -> Option<String>) -> RemoteOptions {
+        // `Layered` reads the topic's override, then the broker key that it falls back to, then the default.
         let topic = Layered { scope: Scope::Topic, overrides, broker_value };
         let diskless = topic.boolean(DISKLESS);
         let [copy_lag_ms, copy_lag_bytes] = LIMITS.map(|keys| match keys.map(|key| topic.long(key)) {
+            // A diskless topic copies its segments at once, and the lag has no meaning for a topic that is not tiered.
             _ if diskless || !topic.boolean(REMOTE) => 0,
+            // A lag of -1 means the local retention, which in turn may be the total retention.
             [total, -2, -1] => total,
             [_, local, -1] => local,
             [_, _, lag] => lag,
@@ -74,6 +81,7 @@ impl RemoteOptions {
     pub fn is_due<B: TryInto<i64>>(&self, age_ms: i64, newer_bytes: B) -> bool {
         // A timestamp in the future must not keep a segment on the disk.
         let is_old = self.copy_lag_ms >= 0 && !(0..self.copy_lag_ms).contains(&age_ms);
+        // The range excludes a negative lag, with which the size does not count.
         is_old || (0..=newer_bytes.try_into().unwrap_or(i64::MAX)).contains(&self.copy_lag_bytes)
     }
 }
@@ -91,6 +99,7 @@ pub(crate) fn diskless_default(
     if !is_true(overrides, DISKLESS) || overrides.contains_key(name) {
         return None;
     }
+    // Without overrides, `Layered` returns the broker's value, or else the key's default.
     let inherited = || Layered { scope: Scope::Topic, overrides: &BTreeMap::new(), broker_value }.long(name);
     let at_most = |limit: i64| (inherited() > limit).then(|| limit.to_string());
     match name {
@@ -99,6 +108,7 @@ pub(crate) fn diskless_default(
         "segment.ms" => at_most(DISKLESS_SEGMENT_MS),
         "local.retention.ms" if inherited() == -2 => {
             let total = Layered { scope: Scope::Topic, overrides, broker_value }.long("retention.ms");
+            // The default must not exceed a finite total retention, which `check` would reject. In that case -2 stays.
             (!(0..=DISKLESS_LOCAL_RETENTION_MS).contains(&total)).then(|| DISKLESS_LOCAL_RETENTION_MS.to_string())
         }
         _ => None,
@@ -106,6 +116,7 @@ pub(crate) fn diskless_default(
 }
 
 /// The rules between the keys of one topic.
+/// `options` are its resolved values, and `broker_value` returns the value of a broker key on this node.
 pub(crate) fn check(
     overrides: &Overrides,
     options: &TopicOptions,
@@ -118,12 +129,14 @@ pub(crate) fn check(
     if !options.remote_storage_enable {
         return Ok(());
     }
+
     let topic = Layered { scope: Scope::Topic, overrides, broker_value };
     for keys @ [total_key, local_key, lag_key] in LIMITS {
         let [total, local, lag] = keys.map(|key| topic.long(key));
         let local = if local == -2 { total } else { local };
-        // A diskless topic copies its segments at once, whatever the broker's default is.
+        // A diskless topic copies its segments at once, so the broker's default lag cannot conflict with its retention.
         let has_lag = overrides.contains_key(lag_key) || !is_true(overrides, DISKLESS);
+        // A negative retention is unlimited. So it exceeds any finite total, and no lag exceeds it.
         let (key, value, reason) = if total >= 0 && !(0..=total).contains(&local) {
             (local_key, local, format!("local retention must not exceed {total_key}, which is {total}"))
         } else if options.remote_log_copy_disable && local != total {
@@ -148,10 +161,12 @@ pub fn validate_topic_change(
     after: &Overrides,
     settings: &Settings,
 ) -> Result<Vec<(&'static str, &'static str)>, ConfigError> {
+    // These rules apply only when the change turns the topic into a tiered or diskless one.
     if let Some(key) = [DISKLESS, REMOTE].into_iter().find(|key| is_true(after, key) && !is_true(before, key)) {
-        // In Apache Kafka, a controller has only the switch, and the brokers have the plug-in.
-        let brokers_have_it = !settings.is_broker() && settings.get_bool("remote.log.storage.system.enable");
-        if !settings.has_store() && !brokers_have_it {
+        // In Apache Kafka, a controller has only the key that enables tiered storage, and the brokers have the plug-in.
+        // So a controller with that key assumes that the brokers have a store.
+        let brokers_have_store = !settings.is_broker() && settings.get_bool("remote.log.storage.system.enable");
+        if !settings.has_store() && !brokers_have_store {
             let reason = "the cluster has no object store; set vltava.store.url on every broker and controller";
             return Err(ConfigError::conflict(key, "true", reason));
         }
@@ -159,11 +174,13 @@ pub fn validate_topic_change(
             return Err(ConfigError::conflict(key, "true", "internal topics stay on local disks"));
         }
     }
+
     let is_remote = |overrides| is_true(overrides, REMOTE) || is_true(overrides, DISKLESS);
     if is_remote(before) && !is_remote(after) && !is_true(after, "remote.log.delete.on.disable") {
         let reason = "this would delete the topic's remote segments. To keep them, set remote.storage.enable=true and \
                       remote.log.copy.disable=true. To delete them, also set remote.log.delete.on.disable=true";
         return Err(ConfigError::conflict(REMOTE, "false", reason));
     }
+
     Ok(Vec::from_iter((is_true(after, DISKLESS) && !after.contains_key(REMOTE)).then_some((REMOTE, "true"))))
 }

@@ -100,6 +100,7 @@ impl BrokerLayers<'_> {
 
     /// The keys that are set with a listener's prefix.
     pub fn of_listeners(&self) -> BTreeSet<&str> {
+        // A key with a listener prefix cannot be a cluster-wide default, so those are not searched.
         let set = self.settings.explicit_keys().chain(self.dynamic_broker.keys());
         set.map(String::as_str).filter(|name| name.starts_with("listener.name.")).collect()
     }
@@ -114,6 +115,7 @@ impl BrokerLayers<'_> {
         };
         add(Source::DynamicBroker, &|name| self.dynamic_broker.get(name).cloned());
         add(Source::DynamicDefaultBroker, &|name| self.dynamic_default.get(name).cloned());
+        // `stated` returns the file's value, and treats `node.id` and `broker.id` as one key.
         add(Source::StaticBroker, &|name| self.settings.stated(name).map(str::to_owned));
         add(Source::Default, &|name| find(Scope::Broker, name)?.default_text().map(str::to_owned));
         values
@@ -132,6 +134,7 @@ pub fn resolve_group(name: &str, overrides: &BTreeMap<String, String>, broker: &
     Some(resolve_with_overrides(key, overrides, Source::Group, broker))
 }
 
+/// Resolves a key of a topic or a group. `source` is what to report for a value from `overrides`.
 fn resolve_with_overrides(
     key: &'static Key,
     overrides: &BTreeMap<String, String>,
@@ -139,64 +142,79 @@ fn resolve_with_overrides(
     broker: &BrokerLayers<'_>,
 ) -> Resolved {
     let own = overrides.get(key.name).map(|value| (key.name.to_owned(), canonical(key, value.clone()), source));
+    // A diskless topic, which replicates through the object store, has its own defaults for a few keys. They take
+    // precedence over the broker's values.
     let implied = diskless_default(key.name, overrides, &|name| broker.value(name));
     let own = own.or(implied.map(|value| (key.name.to_owned(), value, Source::Default)));
+
+    // The synonyms are the broker keys that this key falls back to.
     let names: Vec<&str> = key.synonyms.iter().map(|synonym| synonym.key).collect();
     let mut values: Vec<(String, String, Source)> = own.into_iter().chain(broker.values(&names)).collect();
     if values.is_empty() {
         values.extend(key.default_text().map(|text| (key.name.to_owned(), text.to_owned(), Source::Default)));
     }
-    let winner = values.first().map(|(name, value, source)| {
+
+    let effective = values.first().map(|(name, value, source)| {
         let is_own = matches!(source, Source::DynamicTopic | Source::Group);
         match key.synonyms.iter().find(|synonym| !is_own && synonym.key == name) {
+            // Convert a broker key's value to this key's unit, and to the nearest value that this key allows.
             Some(synonym) => bounded(key, synonym.scaled(value)),
             None => value.clone(),
         }
     });
-    resolved(key, key.name, winner, values)
+    resolved(key, key.name, effective, values)
 }
 
 /// Resolves a broker key, which may have a listener's prefix. `None` for an unknown key.
 pub fn resolve_broker(name: &str, broker: &BrokerLayers<'_>) -> Option<Resolved> {
     let key = base_key(name)?;
+    // The names differ if `name` has a listener prefix. It then falls back to the plain key.
     let chain = if key.name == name { chain(key) } else { vec![name, key.name] };
     let mut values = broker.values(&chain);
     let own_first = values.iter().position(|(set, ..)| set == name).unwrap_or(values.len());
     if key.name == name {
+        // The list starts at the requested key's first value, and is empty if it has none. So `log.retention.hours` is
+        // described with its own value, even if `log.retention.ms` overrides it.
         values.drain(..own_first);
     } else {
         // A value with the listener's prefix takes precedence, whatever its source.
         values.sort_by_key(|(set, ..)| set != name);
     }
-    let winner = values.first().filter(|(set, ..)| set == name || key.name != name).map(|(_, value, _)| value.clone());
-    Some(resolved(key, name, winner, values))
+    // A plain key never takes a synonym's value, which may be in another unit. A prefixed key may take the plain key's.
+    let effective =
+        values.first().filter(|(set, ..)| set == name || key.name != name).map(|(_, value, _)| value.clone());
+    Some(resolved(key, name, effective, values))
 }
 
 /// A broker key and its synonyms in other units, the finest unit first. All of them have the same chain.
 fn chain(key: &'static Key) -> Vec<&'static str> {
     let falls_back_to = |other: &&Key| other.synonyms.iter().any(|synonym| is_unit_of(synonym, key));
+    // The head is the key in the finest unit, whose synonyms are the others. Only it declares them.
     let head = if key.synonyms.is_empty() { keys(Scope::Broker).find(falls_back_to).unwrap_or(key) } else { key };
     std::iter::once(head.name).chain(head.synonyms.iter().map(|synonym| synonym.key)).collect()
 }
 
-/// `log.flush.scheduler.interval.ms` has a meaning of its own besides being a fallback; the others are units.
+/// Whether `synonym` is `key` as a coarser unit of another key. A synonym with the factor 1, such as
+/// `log.flush.scheduler.interval.ms`, has a meaning of its own besides being a fallback.
 fn is_unit_of(synonym: &Synonym, key: &Key) -> bool {
     synonym.factor != 1 && synonym.key == key.name
 }
 
-fn resolved(key: &Key, name: &str, winner: Option<String>, values: Vec<(String, String, Source)>) -> Resolved {
+/// Assembles the result, and hides the values of a secret. `name` is the requested name, with any listener prefix.
+/// `values` has the key, value and source of each candidate, in order of precedence.
+fn resolved(key: &Key, name: &str, effective: Option<String>, values: Vec<(String, String, Source)>) -> Resolved {
     let sensitive = key.is_sensitive();
     let source = values.first().map_or(Source::Default, |(_, _, source)| *source);
     // Kafka returns the parsed value, except for keys with a listener's prefix.
     let is_parsed = source != Source::Default && name == key.name;
-    let winner = winner.map(|text| if is_parsed { canonical(key, text) } else { text });
+    let effective = effective.map(|text| if is_parsed { canonical(key, text) } else { text });
     let synonyms = values
         .into_iter()
         .map(|(name, value, source)| SourcedValue { name, value: Some(value).filter(|_| !sensitive), source })
         .collect();
     Resolved {
         name: name.to_owned(),
-        value: winner.filter(|_| !sensitive),
+        value: effective.filter(|_| !sensitive),
         source,
         synonyms,
         read_only: key.update == Update::ReadOnly,

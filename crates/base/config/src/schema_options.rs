@@ -45,17 +45,18 @@ impl SchemaOptions {
 
     /// Resolves a topic's overrides. No broker key gives them a default.
     pub fn resolve(overrides: &BTreeMap<String, String>) -> SchemaOptions {
+        // `Layered` reads the topic's override, or else the key's default.
         let topic = Layered { scope: Scope::Topic, overrides, broker_value: |_: &str| None };
         let strategy = |name: &str| match topic.text(name).as_str() {
             RECORD_NAME => SubjectNameStrategy::RecordName,
             TOPIC_RECORD_NAME => SubjectNameStrategy::TopicRecordName,
             _ => SubjectNameStrategy::TopicName,
         };
-        let has_keys = topic.boolean(key!(Topic, "confluent.key.schema.validation"));
-        let has_values = topic.boolean(key!(Topic, "confluent.value.schema.validation"));
+        let validates_keys = topic.boolean(key!(Topic, "confluent.key.schema.validation"));
+        let validates_values = topic.boolean(key!(Topic, "confluent.value.schema.validation"));
         SchemaOptions {
-            key: has_keys.then(|| strategy(key!(Topic, "confluent.key.subject.name.strategy"))),
-            value: has_values.then(|| strategy(key!(Topic, "confluent.value.subject.name.strategy"))),
+            key: validates_keys.then(|| strategy(key!(Topic, "confluent.key.subject.name.strategy"))),
+            value: validates_values.then(|| strategy(key!(Topic, "confluent.value.subject.name.strategy"))),
         }
     }
 }

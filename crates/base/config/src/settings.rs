@@ -47,7 +47,9 @@ const ZERO_CONFIGURATION: &[(&str, &str)] = &[
 /// The validated configuration of one node.
 #[derive(Clone, PartialEq)]
 pub struct Settings {
+    /// The keys that the configuration sets, as text. They include unknown keys and those with a listener prefix.
     explicit: BTreeMap<String, String>,
+    /// The parsed value of every broker key, which is its default if it is not set.
     values: BTreeMap<&'static str, Value>,
     listeners: Listeners,
     store: Option<Box<StoreConfig>>,
@@ -57,12 +59,15 @@ impl Settings {
     /// Validates a file's settings. The last value of a duplicate key is used. The warnings are about keys that are
     /// unknown or have no effect. On failure, it returns all errors that it could find.
     pub fn from_properties(pairs: &[(String, String)]) -> Result<(Settings, Vec<Warning>), Vec<ConfigError>> {
+        // `plain` converts sizes and durations such as `10GiB` or `7d` to the plain numbers that Kafka uses.
         let explicit: BTreeMap<String, String> =
             pairs.iter().map(|(key, value)| (key.clone(), crate::units::plain(key, value))).collect();
+        // A file for ZooKeeper mode gets one error with the remedy, instead of one for each missing KRaft key.
         if let Some(error) = advice::zookeeper_mode(&explicit) {
             return Err(vec![error]);
         }
 
+        // Check each key on its own.
         let mut errors = Vec::new();
         let mut warnings = advice::doubtful_values(&explicit);
         warnings.extend(explicit.iter().filter_map(|(name, value)| examine(name, value, &mut errors)));
@@ -76,11 +81,14 @@ impl Settings {
                 Err(error) => errors.push(error),
             }
         }
+        // The rules between keys can read any key, so they need all values.
         if !errors.is_empty() {
             return Err(errors);
         }
 
+        // The store and the listeners are derived from the values, and are filled in below.
         let mut settings = Settings { explicit, values, listeners: Listeners::default(), store: None };
+        // This also removes the warnings about keys that the object store turns out to use.
         match store::of_node(&settings.explicit, &mut warnings) {
             Ok(store) => settings.store = store.map(Box::new),
             Err(error) => errors.push(error),
@@ -117,6 +125,7 @@ impl Settings {
         let mut merged = self.explicit.clone();
         merged.extend(for_all.iter().chain(for_this).map(|(key, value)| (key.clone(), value.clone())));
         let merged: Vec<(String, String)> = merged.into_iter().collect();
+        // The result keeps this node's memory budget, which may come from the machine and not from the file.
         Settings::from_properties(&merged).map(|(settings, _)| settings.within(self.get_long(memory::TOTAL)))
     }
 
@@ -124,17 +133,21 @@ impl Settings {
     /// each memory limit is capped at its fraction of that budget.
     pub fn on_machine(self, memory_bytes: u64) -> Settings {
         match self.get_long(memory::TOTAL) {
+            // A negative value selects the default, which depends on the machine.
             ..0 => self.within(memory::of_machine(memory_bytes)),
             total => self.within(total),
         }
     }
 
+    /// Caps each memory limit at its fraction of a budget of `total` bytes. It changes nothing if `total` is not
+    /// positive, as before `on_machine` has determined the budget.
     fn within(mut self, total: i64) -> Settings {
         if total > 0 {
             self.values.insert(memory::TOTAL, Value::Int(total));
             for (key, most) in memory::shares(total, self.has_store()) {
                 self.values.insert(key, Value::Int(self.get_long(key).min(most)));
             }
+            // The default for request memory depends on the connections' limit, so it is computed after that is capped.
             if self.explicit(memory::REQUESTS).is_none() {
                 self.values.insert(memory::REQUESTS, Value::Int(memory::default_for_requests(&self)));
             }
@@ -149,6 +162,7 @@ impl Settings {
 
     /// The maximum number of serving threads that the memory budget allows.
     pub fn most_threads(&self) -> usize {
+        // The conversion fails while the budget is still -1, and there is no limit then.
         usize::try_from(self.get_long(memory::TOTAL)).map_or(usize::MAX, |total| total / memory::THREAD_BYTES)
     }
 
@@ -278,17 +292,18 @@ impl Settings {
 
     /// Whether lists of keys include this one while no topic sets it. Without a store, a topic's list equals Kafka's.
     pub fn lists(&self, key: &Key) -> bool {
-        // Tools take these keys for a sign of Confluent's server.
+        // Tools take these keys for a sign of Confluent's server, so only a broker key that the file sets is listed.
         if key.name.starts_with("confluent.") {
             return key.scope == Scope::Broker && self.explicit(key.name).is_some();
         }
+        // `diskless.enable` and `vltava.diskless.direct` need an object store.
         self.has_store() || key.scope != Scope::Topic || ![DISKLESS, DIRECT].contains(&key.name)
     }
 
     /// The settings for creating `__remote_log_metadata`.
     pub fn remote_log_topic(&self) -> RemoteLogTopic {
         let replicas = self.get_int("offsets.topic.replication.factor") as i16;
-        // The keys are valid if the node has a store.
+        // `from_properties` has validated the keys if the node has a store, so only a node without one can fall back.
         RemoteLogTopic::from_pairs(&self.explicit, replicas).unwrap_or(RemoteLogTopic::with_replicas(replicas))
     }
 
@@ -314,11 +329,11 @@ impl Settings {
         if !is_wildcard {
             return host.to_owned();
         }
-        let own_entry = self.quorum_voters().into_iter().find(|voter| voter.id == self.node_id());
+        let own_voter = self.quorum_voters().into_iter().find(|voter| voter.id == self.node_id());
         let is_local = |server: &String| ["localhost:", "127.", "[::1]"].iter().any(|local| server.starts_with(local));
         let spans_machines = !self.get_list("controller.quorum.bootstrap.servers").iter().all(is_local);
         let machine = || machine_name().filter(|_| spans_machines);
-        own_entry.map(|voter| voter.host).or_else(machine).unwrap_or_else(|| "localhost".to_owned())
+        own_voter.map(|voter| voter.host).or_else(machine).unwrap_or_else(|| "localhost".to_owned())
     }
 
     /// The log directories: `log.dirs`, or `log.dir` if that is not set.
@@ -374,6 +389,7 @@ impl Settings {
             .unwrap_or_else(|| panic!("`{name}` and its fallbacks have no value by default"))
     }
 
+    /// The unparsed values of the listener keys. Some rules depend on whether a key is set or has its default.
     fn listener_texts(&self) -> ListenerTexts<'_> {
         let default = |name| find(Scope::Broker, name).and_then(Key::default_text).unwrap_or_default();
         let text = |name| self.explicit(name).unwrap_or_else(|| default(name));
@@ -396,6 +412,8 @@ impl fmt::Debug for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shown = |(name, value): (&String, &String)| {
             let key = base_key(name);
+            // An unknown key may be a secret, so it is hidden too. `Masker` hides secrets within a value, such as a
+            // URL's password.
             let hidden = key.is_none_or(Key::is_sensitive);
             (name.clone(), if hidden { MASK.to_owned() } else { Masker::default().mask(name, value) })
         };
@@ -410,15 +428,19 @@ pub(crate) fn base_key(name: &str) -> Option<&'static Key> {
         return Some(key);
     }
     let (_, rest) = name.strip_prefix("listener.name.")?.split_once('.')?;
+    // The second lookup skips the name of a SASL mechanism.
     find(Scope::Broker, rest).or_else(|| find(Scope::Broker, rest.split_once('.')?.1))
 }
 
 /// Checks one setting of the file in isolation. It reports an invalid value only for listener-prefixed keys, because
 /// the others are validated when they are read with their defaults.
+/// Returns a warning if the key is unknown or has no effect.
 fn examine(name: &str, value: &str, errors: &mut Vec<ConfigError>) -> Option<Warning> {
     let Some(key) = base_key(name) else {
+        // Config providers and embedded services have keys without a row, which get no warning here.
         return Some(name).filter(|name| !is_setting_of_a_provider(name) && !is_key_of_a_service(name)).map(plugin_key);
     };
+    // The names differ if the key has a listener prefix.
     if key.name != name
         && let Err(error) = parse(key, value)
     {
@@ -438,8 +460,10 @@ fn is_key_of_a_service(name: &str) -> bool {
         .any(|prefix| name.starts_with(prefix))
 }
 
-/// Keys that are handed to a plug-in have its prefix and no row.
+/// The warning for a key without a row. Keys that Kafka hands to a tiered storage plug-in have its prefix, and have no
+/// effect for the same reason as the plug-in's class path key. Any other key is unknown.
 fn plugin_key(name: &str) -> Warning {
+    // Each prefix, with the key whose reason applies to it.
     let owners = [
         ("rsm.config.", "remote.log.storage.manager.class.path"),
         ("rlmm.config.", "remote.log.metadata.manager.class.path"),

@@ -25,7 +25,8 @@ pub fn table_name(value: &str, topic: &str) -> Option<String> {
         "" => topic.to_owned(),
         template => template.replace(TOPIC_VARIABLE, &topic.replace(['.', '-'], "_")),
     };
-    // It becomes a directory, and a table without a topic has the ACLs of its name.
+    // The name becomes a directory, and a table without a topic has the ACLs of a topic with its name. So it must be a
+    // valid topic name.
     types::validate_topic_name(&name).is_ok().then_some(name)
 }
 
@@ -51,6 +52,7 @@ pub struct DeclaredColumn {
 
 impl DeclaredColumn {
     /// Parses a list such as `price decimal(10, 2), address.zip string, "unit price" double`.
+    /// `None` if an item is malformed, or if two items declare the same column.
     pub fn parse_list(text: &str) -> Option<Vec<DeclaredColumn>> {
         let parse = |item: &str| {
             let (path, kind) = item.split_at(find_outside(item, char::is_whitespace)?);
@@ -58,6 +60,7 @@ impl DeclaredColumn {
         };
         let columns: Vec<DeclaredColumn> = split(text, ',').into_iter().map(parse).collect::<Option<_>>()?;
 
+        // Two columns also conflict if one is nested in the other, as `address.zip` is in `address`.
         let overlaps = |(index, column): (usize, &DeclaredColumn)| {
             columns[..index]
                 .iter()
@@ -108,6 +111,7 @@ impl PartitionBy {
         (!items.is_empty() && !has_repeats).then_some(items)
     }
 
+    /// Parses one transform. A time unit without a column applies to the record's timestamp.
     fn parse(item: &str) -> Option<PartitionBy> {
         let is_time = |name: &str| matches!(name, "hour" | "day" | "month" | "year");
         let Some((name, arguments)) = item.split_once('(') else {
@@ -125,6 +129,7 @@ impl PartitionBy {
     }
 }
 
+/// Parses an Iceberg type. `depth` is the number of lists and maps around it, which bounds the recursion.
 fn parse_type(text: &str, depth: usize) -> Option<ColumnType> {
     let text = text.trim().to_ascii_lowercase();
     if PRIMITIVES.contains(&text.as_str()) {
@@ -170,6 +175,7 @@ fn split(text: &str, separator: char) -> Vec<&str> {
     parts
 }
 
+/// The position of the first wanted character that is outside of double quotes, parentheses and angle brackets.
 fn find_outside(text: &str, is_wanted: impl Fn(char) -> bool) -> Option<usize> {
     let mut is_quoted = false;
     let mut depth = 0_i64;

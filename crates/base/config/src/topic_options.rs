@@ -126,6 +126,8 @@ impl TopicOptions {
         overrides: &BTreeMap<String, String>,
         broker_value: impl Fn(&str) -> Option<String>,
     ) -> TopicOptions {
+        // `Layered` reads the topic's override, then the broker key that it falls back to, then the default. `key!`
+        // checks a name at compile time.
         let topic = Layered { scope: Scope::Topic, overrides, broker_value };
         let cleanup_policy = topic.list(key!(Topic, "cleanup.policy"));
         let has = |policy: &str| cleanup_policy.iter().any(|one| one == policy);
@@ -178,11 +180,12 @@ impl TopicOptions {
 impl Default for TopicOptions {
     /// The settings of a topic if no topic or broker key is set.
     fn default() -> TopicOptions {
+        // With no overrides and no broker values, only the defaults remain.
         TopicOptions::resolve(&BTreeMap::new(), |_| None)
     }
 }
 
-/// The row allows these texts and no others.
+/// The key's validation allows only these texts and `producer`.
 fn compression_type(text: &str) -> CompressionType {
     match text {
         "uncompressed" => CompressionType::Uncompressed,

@@ -22,8 +22,10 @@ pub fn all_plain<K: AsRef<str>, V: AsRef<str>>(pairs: impl IntoIterator<Item = (
     pairs.into_iter().map(|(key, value)| (key.as_ref().to_owned(), plain(key.as_ref(), value.as_ref()))).collect()
 }
 
+/// The value in Kafka's form. `None` if it needs no conversion, or has no valid unit for this key.
 fn converted(key: &str, value: &str) -> Option<String> {
     if key.ends_with("auto.offset.reset") {
+        // An age such as `7d` becomes an ISO 8601 duration. One that starts with `P` already is one.
         let age = value.strip_prefix("by_duration:").filter(|age| !age.starts_with(['P', 'p']))?;
         let ms = in_units(age, 1)?;
         return Some(format!("by_duration:PT{}.{:03}S", ms / 1000, ms % 1000));
@@ -47,6 +49,7 @@ pub fn mistake(key: &str, value: &str) -> Option<&'static str> {
         Some(COMMENT_ADVICE)
     } else if without_separators(value).is_some() {
         Some("write the number without thousands separators")
+    // A file or a flag would have been converted, so this value came in a request.
     } else if has_unit && converted(key, value).is_some() {
         Some("a request needs the plain number; `vltava configs alter` and the console convert units")
     } else if has_unit && time_unit_ms(key).is_some() {
@@ -63,6 +66,7 @@ pub fn has_comment(value: &str) -> bool {
 
 /// The digits of a whole number with thousands separators: `1,234,567`, `1.234.567`, `1 234` or `1'234`.
 pub fn without_separators(text: &str) -> Option<String> {
+    // The first character that is not a digit must be a separator. The two escapes are no-break spaces.
     let separator = text
         .chars()
         .find(|char| !char.is_ascii_digit())
@@ -70,6 +74,7 @@ pub fn without_separators(text: &str) -> Option<String> {
     let groups: Vec<&str> = text.split(separator).collect();
     let digits = groups.concat();
     let is_grouped = (1..=3).contains(&groups[0].len()) && groups[1..].iter().all(|group| group.len() == 3);
+    // A leading zero marks a decimal fraction, such as `0.125`.
     (is_grouped && !digits.starts_with('0') && digits.bytes().all(|byte| byte.is_ascii_digit())).then_some(digits)
 }
 
@@ -90,11 +95,14 @@ pub fn bytes(text: &str) -> Option<u64> {
             }
         }
     };
+
     let (whole, decimals) = number.trim_end().split_once('.').unwrap_or((number.trim_end(), ""));
     // `1.000` may mean one thousand, so three decimals are rejected.
+    // A fraction of a single byte is rejected too.
     if decimals.len() > 2 || (factor == 1 && !decimals.is_empty()) {
         return None;
     }
+    // Integer arithmetic avoids a float's rounding: the decimal point is removed, and divided out at the end.
     let digits: u64 = format!("{whole}{decimals}").parse().ok()?;
     u64::try_from(u128::from(digits) * factor / 10_u128.pow(decimals.len() as u32)).ok()
 }
@@ -102,6 +110,7 @@ pub fn bytes(text: &str) -> Option<u64> {
 /// A size in the largest binary unit that it reaches, with at most one decimal: "512 B" or "1.5 GiB".
 pub fn format_size(bytes: u64) -> String {
     const BINARY_UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
+    // Each unit is 2^10 times the previous one.
     let power = (bytes.max(1).ilog2() / 10) as usize;
     let number = format!("{:.1}", bytes as f64 / 1024_f64.powi(power as i32));
     format!("{} {}", number.trim_end_matches(".0"), BINARY_UNITS[power])
@@ -123,6 +132,7 @@ pub fn time_unit_ms(key: &str) -> Option<i64> {
         "seconds" | "secs" | "sec" => Some(1000),
         "minutes" => Some(60_000),
         "hours" => Some(3_600_000),
+        // Connect's `errors.retry.timeout` is in milliseconds, although its name does not say so.
         _ => key.ends_with("errors.retry.timeout").then_some(1),
     }
 }
@@ -141,6 +151,7 @@ pub fn duration_ms(text: &str) -> Option<i64> {
 
 /// A length of time in its largest unit, rounded down: "40 s", "12 min", "5 h" or "3 days".
 pub fn format_duration(ms: i64) -> String {
+    // A unit is used from two of it on: 2 minutes, 2 hours and 2 days.
     match ms.max(0) / 1_000 {
         seconds @ ..120 => format!("{seconds} s"),
         seconds @ ..7_200 => format!("{} min", seconds / 60),
@@ -149,8 +160,10 @@ pub fn format_duration(ms: i64) -> String {
     }
 }
 
+/// Parses a duration in ISO 8601 or in a form such as `1h30m`. `None` if it is malformed or ambiguous.
 fn duration_nanos(text: &str) -> Option<i128> {
-    // `86,400s` and `86.400s` may have a thousands separator, which jiff reads as a decimal point.
+    // `86,400s` and `86.400s` may have a thousands separator, which jiff reads as a decimal point, so they are
+    // rejected. In the ISO 8601 and `HH:MM:SS` forms, it is always a decimal point.
     let mut numbers = text.split(|character: char| !character.is_ascii_digit() && !matches!(character, ',' | '.'));
     if !text.contains(['P', 'p', ':']) && numbers.any(|number| without_separators(number).is_some()) {
         return None;
@@ -160,9 +173,11 @@ fn duration_nanos(text: &str) -> Option<i128> {
 }
 
 /// Java's `Duration` also allows a sign on each part, as in `PT1H-30M`. ISO 8601 does not.
+/// Returns the milliseconds of such a duration, and `None` for any other text.
 fn parse_signed_parts(text: &str) -> Option<i64> {
     let (sign, text) = text.strip_prefix('-').map_or((1, text), |rest| (-1, rest));
     let parts = text.strip_prefix(['P', 'p']).filter(|parts| parts.contains(['-', '+']))?;
+    // Each part is parsed as a duration of its own. After `T` it needs the prefix `PT`, in which `M` means minutes.
     let mut prefix = "P";
     let mut total = 0_i64;
     for part in parts.split_inclusive(|character: char| character.is_ascii_alphabetic()) {
@@ -171,6 +186,7 @@ fn parse_signed_parts(text: &str) -> Option<i64> {
             continue;
         }
         let amount = part.strip_prefix(['-', '+']).unwrap_or(part);
+        // A second sign is an error. Rejecting it also ends the recursion through `duration_ms`.
         let ms = duration_ms(&format!("{prefix}{}", Some(amount).filter(|amount| !amount.contains(['-', '+']))?))?;
         total = total.checked_add(if part.starts_with('-') { -ms } else { ms })?;
     }
@@ -181,7 +197,7 @@ fn parse_signed_parts(text: &str) -> Option<i64> {
 pub fn time_ms(text: &str, now_ms: i64) -> Option<i64> {
     let text = text.trim();
     if let Ok(number) = text.parse::<i64>() {
-        // ListOffsets gives negative timestamps other meanings.
+        // ListOffsets gives negative timestamps other meanings, such as "latest", so they are rejected.
         return (number >= 0).then_some(number);
     }
     if text == "now" {
@@ -189,6 +205,7 @@ pub fn time_ms(text: &str, now_ms: i64) -> Option<i64> {
     }
     // `+1h` is a time in the future, and `12:00:00` a time of day. Neither is an age.
     let age = duration_ms(text).filter(|_| !text.contains(['+', ':']));
+    // An age counts backwards from now, with or without a minus sign.
     date_ms(text).or_else(|| Some(now_ms.saturating_sub(age?.saturating_abs()).max(0)))
 }
 
@@ -199,6 +216,7 @@ pub fn date_ms(text: &str) -> Option<i64> {
     let local = pieces.date().to_datetime(pieces.time().unwrap_or(Time::midnight()));
     let time = match (pieces.to_numeric_offset(), pieces.to_time_zone().ok()?) {
         (None, Some(zone)) => zone.to_timestamp(local),
+        // If the text has both an offset and a zone, the offset is used.
         (offset, _) => offset.unwrap_or(Offset::UTC).to_timestamp(local),
     };
     time.ok().map(Timestamp::as_millisecond)

@@ -30,9 +30,11 @@ impl Valid {
             (Valid::AddressCounts, Value::Text(text)) => address_counts(text).is_some(),
             (Valid::OffsetReset, Value::Text(text)) => OffsetReset::parse(text).is_some(),
             (Valid::NodeIds, Value::List(ids)) => ids.iter().all(|id| id.parse::<i32>().is_ok_and(|id| id >= 0)),
+            // The value is a template, so it is tried with a sample topic name.
             (Valid::TableName, Value::Text(text)) => table_name(text, "topic").is_some(),
             (Valid::TableColumns, Value::Text(text)) => DeclaredColumn::parse_list(text).is_some(),
             (Valid::TablePartitioning, Value::Text(text)) => PartitionBy::parse_list(text).is_some(),
+            // A constraint admits no value of another type.
             _ => false,
         }
     }
@@ -72,6 +74,7 @@ fn quoted(texts: &[&str]) -> String {
     quoted.join(", ")
 }
 
+/// Whether the items are a single `*`, or pairs of a partition and a broker id.
 fn throttled_replicas(items: &[String]) -> bool {
     if let [only] = items
         && only == "*"
@@ -81,11 +84,13 @@ fn throttled_replicas(items: &[String]) -> bool {
     items.iter().all(|item| item.split_once(':').is_some_and(|(partition, broker)| digits(partition) && digits(broker)))
 }
 
+/// Parses a list of `address:count`. `None` if an item is malformed.
 /// `10.0.0.1:100,::1:20`: an IPv6 address ends at the last colon.
 pub(crate) fn address_counts(text: &str) -> Option<Vec<(IpAddr, usize)>> {
     let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
     let pairs = items.map(|item| {
         let (address, count) = item.rsplit_once(':')?;
+        // `to_canonical` turns an IPv4-mapped IPv6 address into the IPv4 address.
         Some((address.trim().parse::<IpAddr>().ok()?.to_canonical(), count.trim().parse().ok()?))
     });
     pairs.collect()

@@ -50,6 +50,7 @@ impl Value {
 
 /// Parses and validates a value of this key.
 pub(crate) fn parse(key: &Key, text: &str) -> Result<Value, ConfigError> {
+    // The error of each arm is the text that follows "it must be" in the message.
     let value = match key.kind {
         Kind::Bool => boolean(text).map(Value::Bool).ok_or("`true` or `false`"),
         Kind::Short => whole(text, i16::MIN.into(), i16::MAX.into()).ok_or("a 16-bit integer"),
@@ -84,6 +85,7 @@ pub(crate) fn canonical(key: &Key, text: String) -> String {
         Ok(Value::Double(value)) => java_double(value),
         Ok(Value::Text(value)) => value,
         Ok(Value::List(items)) => {
+            // Kafka drops repeated items, and keeps the order.
             let mut seen = BTreeSet::new();
             items.iter().map(String::as_str).filter(|item| seen.insert(*item)).collect::<Vec<_>>().join(",")
         }
@@ -93,6 +95,8 @@ pub(crate) fn canonical(key: &Key, text: String) -> String {
 
 /// Formats a number as Java's `Double.toString` does.
 fn java_double(value: f64) -> String {
+    // Java uses plain notation in this range, and scientific notation outside it. Both always have a decimal point,
+    // which `{:?}` also prints.
     if value == 0.0 || (1e-3..1e7).contains(&value.abs()) {
         return format!("{value:?}");
     }

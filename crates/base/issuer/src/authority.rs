@@ -17,6 +17,7 @@ pub struct Authority {
     pub(crate) signer: Issuer<'static, KeyPair>,
     /// The subject key identifier of its certificate.
     pub(crate) key_id: Option<Vec<u8>>,
+    /// The subject of its certificate, in DER.
     subject: Vec<u8>,
     certificate: Vec<u8>,
     expires: i64,
@@ -75,7 +76,9 @@ impl Issued {
 
 impl Authority {
     /// Creates a self-signed CA. Returns also its key and certificate.
+    /// `validity` is in seconds since 1970.
     pub fn generate(name: &str, validity: Range<i64>) -> Result<(Authority, Issued), IssuerError> {
+        // A CA's certificate has no organization and no host names.
         let mut params = params(name, None, Vec::new(), &validity)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -87,9 +90,12 @@ impl Authority {
 
     /// Loads a CA. Its certificate is the one in `chain_pem` that belongs to the key, and expires last.
     pub fn load(chain_pem: &[u8], key_pem: &[u8]) -> Result<Authority, IssuerError> {
+        // `None` is the password: the key must not be encrypted.
         let key = tls::store::private_key(key_pem, None).map_err(|error| IssuerError::Key(error.to_string()))?;
         let key = KeyPair::try_from(&key).map_err(|error| IssuerError::Key(error.to_string()))?;
+        // Despite its name, `roots_of_pem` returns every certificate in the text.
         let chain = tls::store::roots_of_pem(chain_pem).map_err(|error| IssuerError::Chain(error.to_string()))?;
+
         let parsed: Vec<_> = chain.iter().filter_map(|der| Some((der, parse(der)?))).collect();
         let (der, own) = parsed
             .iter()
@@ -97,6 +103,8 @@ impl Authority {
             .max_by_key(|(_, certificate)| certificate.validity().not_after.timestamp())
             .ok_or(IssuerError::KeyMismatch)?;
 
+        // rcgen takes the issuer's name and key identifier from these parameters. They must repeat those of the CA's
+        // certificate, or verifiers would not connect new certificates to it.
         let key_id = own.iter_extensions().find_map(|extension| match extension.parsed_extension() {
             ParsedExtension::SubjectKeyIdentifier(id) => Some(id.0.to_vec()),
             _ => None,
@@ -158,7 +166,8 @@ impl Authority {
 
         let key = KeyPair::generate()?;
         let certificate = params.signed_by(&key, &self.signer)?;
-        // Verifiers find the CA by these bytes.
+        // Verifiers find the CA by comparing these bytes with its subject. `subject_of` cannot reproduce every subject,
+        // such as one that repeats an attribute, and the certificate would then be unusable.
         if parse(certificate.der()).is_none_or(|signed| signed.issuer().as_raw() != self.subject) {
             return Err(IssuerError::UnsupportedSubject);
         }
@@ -166,6 +175,8 @@ impl Authority {
     }
 }
 
+/// The parameters that all certificates have: the subject, the alternative names (`hosts`) and the validity, which is
+/// in seconds since 1970.
 fn params(
     common_name: &str,
     organization: Option<&str>,
@@ -173,6 +184,7 @@ fn params(
     validity: &Range<i64>,
 ) -> Result<CertificateParams, IssuerError> {
     let mut params = CertificateParams::new(hosts)?;
+    // Discard rcgen's default subject.
     params.distinguished_name = DistinguishedName::new();
     // RFC 2253 prints the attributes in reverse order, so this subject reads `CN=…,O=…`.
     if let Some(organization) = organization {
@@ -186,6 +198,8 @@ fn params(
     Ok(params)
 }
 
+/// Copies a certificate's subject into rcgen's form. Each attribute keeps its string type where possible, so that it
+/// encodes to the same bytes. `None` if an attribute cannot be represented.
 fn subject_of(certificate: &X509Certificate<'_>) -> Option<DistinguishedName> {
     let mut name = DistinguishedName::new();
     for attribute in certificate.subject().iter_attributes() {

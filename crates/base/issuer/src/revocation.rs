@@ -54,6 +54,7 @@ impl RevocationList {
         text.match_indices(BEGIN).map(|(start, _)| list_at(start).ok_or(IssuerError::MalformedList)).collect()
     }
 
+    /// Parses one PEM block. `None` if it is not a revocation list.
     fn parse(pem: &str) -> Option<RevocationList> {
         let (_, block) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).ok()?;
         let (_, list) = x509_parser::parse_x509_crl(&block.contents).ok()?;
@@ -100,6 +101,7 @@ impl Authority {
         now: i64,
     ) -> Result<RevocationList, IssuerError> {
         let mut revoked = earlier.map(|list| list.revoked.clone()).unwrap_or_default();
+        // A certificate that is already revoked keeps its original time.
         for serial in added {
             revoked.entry(serial.clone()).or_insert(now);
         }
@@ -112,7 +114,7 @@ impl Authority {
             invalidity_date: None,
         });
         let params = CertificateRevocationListParams {
-            // A verifier's clock may be behind.
+            // The list is backdated by a day, because a verifier's clock may be behind.
             this_update: epoch + since_1970(now - SECONDS_PER_DAY),
             next_update: epoch + since_1970(self.expires()),
             // No entry is ever removed, so this number grows with each change.
@@ -122,6 +124,7 @@ impl Authority {
             key_identifier_method: self.key_id.clone().map_or(KeyIdMethod::Sha256, KeyIdMethod::PreSpecified),
         };
         let pem = params.signed_by(&self.signer)?.pem()?;
+        // `RevocationList::pem` has no final line feed.
         RevocationList::parse(pem.trim_end()).ok_or(IssuerError::MalformedList)
     }
 }

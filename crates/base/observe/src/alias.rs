@@ -42,6 +42,7 @@ impl Alias {
         Alias { added_label: Some(label), ..self }
     }
 
+    /// The further name of a metric. `None` if this rule does not match it.
     fn name_for(&self, name: &str) -> Option<String> {
         let Some((prefix, suffix)) = self.from.split_once('*') else {
             return (name == self.from).then(|| self.to.to_owned());
@@ -52,8 +53,11 @@ impl Alias {
 
     /// Appends `lines` to `text`, with another name and this rule's labels.
     fn copy(&self, lines: &str, name: &str, text: &mut String) {
+        // A line is `name{label="value",...} number`, and has no braces if it has no labels.
         for (series, value) in lines.lines().filter_map(|line| line.rsplit_once(' ')) {
             text.push_str(name);
+            // The first label is preceded by a brace, and the others by a comma. So a comma at the end means that a
+            // brace is open.
             let mut separator = '{';
             let mut rest = series.split_once('{').map_or("", |(_, labels)| labels);
             while let Some((label, quoted, after)) = split_label(rest) {
@@ -83,7 +87,9 @@ fn split_label(labels: &str) -> Option<(&str, &str, &str)> {
         is_escaped = byte == b'\\' && !is_escaped;
         is_end
     })?;
+    // The two extra bytes are the quotation marks.
     let (quoted, after) = rest.split_at_checked(length + 2)?;
+    // Skip the comma or the closing brace.
     Some((name, quoted, after.get(1..)?))
 }
 
@@ -94,6 +100,7 @@ pub(crate) fn apply(aliases: &[Alias], families: &mut Families) {
         let Some((alias, new_name)) = aliases.iter().find_map(|alias| Some((alias, alias.name_for(name)?))) else {
             continue;
         };
+        // A rule that keeps the name rewrites the labels in place.
         if new_name == *name {
             alias.copy(&std::mem::take(lines), name, lines);
             continue;
@@ -104,7 +111,8 @@ pub(crate) fn apply(aliases: &[Alias], families: &mut Families) {
         }
     }
 
-    // The exporter declares no type for most of these names.
+    // The JMX exporter declares no type for most of these names, so the copies are untyped. A copy never replaces a
+    // metric that has the name already.
     for (name, lines) in copies {
         families.entry(name).or_insert(("untyped", lines));
     }

@@ -11,17 +11,22 @@ use runtime::per_thread::{current_shard, shard_count};
 
 const COLUMNS: usize = 16;
 
+/// One shard's values. A shard is a slot that a thread takes for its lifetime, and that is shared only if there are
+/// many threads. The alignment keeps each row on its own cache lines.
 #[derive(Default)]
 #[repr(align(128))]
 struct Row([AtomicU64; COLUMNS]);
 
+/// One counter's place: a table, and its index in each row.
 struct Column {
     rows: Arc<[Row]>,
     index: usize,
 }
 
 impl Column {
+    /// Takes the next free column of the current table, or the first of a new table. Columns are never reused.
     fn allocate() -> Column {
+        // `None` if there is no table yet, or the current one is full.
         static NEXT: Mutex<Option<Column>> = Mutex::new(None);
         let new_table = || Column { rows: (0..shard_count()).map(|_| Row::default()).collect(), index: 0 };
         let mut next = NEXT.lock();
@@ -50,6 +55,7 @@ impl Counter {
         self.shards().fold(0, u64::wrapping_add)
     }
 
+    /// The counter's value in each shard. There are none before the first addition.
     fn shards(&self) -> impl Iterator<Item = u64> {
         let column = self.0.get().into_iter();
         column.flat_map(|column| column.rows.iter().map(move |row| row.0[column.index].load(Ordering::Relaxed)))

@@ -12,11 +12,13 @@ pub fn shortened(text: &str) -> &str {
 
 /// True for characters that move the cursor, start a line or reorder the text around them.
 pub fn is_unsafe(character: char) -> bool {
+    // The ranges are Unicode's line and paragraph separators and its controls for bidirectional text.
     character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// True for unsafe characters and for those that make two names look the same, such as a byte-order mark.
 pub fn is_invisible(character: char) -> bool {
+    // The further characters are unusual spaces, the soft hyphen, zero-width and formatting characters, and tags.
     is_unsafe(character)
         || matches!(character,
             '\u{a0}' | '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{2000}'..='\u{200f}' | '\u{202f}' | '\u{205f}'..='\u{206f}'

@@ -101,12 +101,14 @@ pub struct Loggers(Arc<Inner>);
 #[derive(Debug, Default)]
 struct Inner {
     levels: Mutex<Levels>,
+    /// Replaces the subscriber's filter. `None` in the default, which has no subscriber.
     filter: Option<reload::Handle<Targets, tracing_subscriber::Registry>>,
 }
 
 #[derive(Clone, Debug)]
 struct Levels {
     root: LevelFilter,
+    /// The loggers that have a level of their own, by name.
     own: BTreeMap<String, LevelFilter>,
 }
 
@@ -117,14 +119,18 @@ impl Default for Levels {
 }
 
 impl Levels {
+    /// Builds the filter for `tracing`, which selects events by their target, that is, their module path. `targets_of`
+    /// translates a logger's name to such paths.
     fn targets(&self) -> Targets {
         // A name comes before its extensions, so the longest one sets the level of a target last.
         let own = self.own.iter().flat_map(|(name, level)| targets_of(name).map(|target| (target, *level)));
-        // A filter matches by prefix, so the level of `iceberg` would otherwise apply to `iceberg_tables` too.
+        // A filter matches by prefix, so the level of `iceberg` would otherwise apply to `iceberg_tables` too. So each
+        // module that logs under another name gets the root level, unless a logger in `own` then replaces it.
         let renamed = renamed_modules().map(|module| (module, self.root));
         Targets::new().with_default(self.root).with_targets(renamed).with_targets(own)
     }
 
+    /// The effective level of a logger: its own, that of the nearest enclosing module, or the root level.
     fn level(&self, name: &str) -> LevelFilter {
         // The longest matching module path determines the level.
         let mut path = name;
@@ -147,6 +153,7 @@ impl<'writer> FormatFields<'writer> for VisibleFields {
     fn format_fields<R: RecordFields>(&self, mut writer: Writer<'writer>, fields: R) -> std::fmt::Result {
         let mut text = String::new();
         DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        // `visible` escapes control and invisible characters, so that a client cannot forge a line.
         writer.write_str(&visible(&text))
     }
 }
@@ -162,13 +169,17 @@ impl Loggers {
         let wrong = |reason: String| LogError::Filter { filter: filter.to_owned(), reason };
         let parsed = Targets::from_str(filter).map_err(|error| wrong(error.to_string()))?;
         let own: BTreeMap<_, _> = parsed.iter().map(|(name, level)| (name.to_owned(), level)).collect();
+        // A filter that only lists loggers turns all others off.
         let levels = Levels { root: parsed.default_level().unwrap_or(LevelFilter::OFF), own };
+
         let (layer, handle) = reload::Layer::new(levels.targets());
         let has_colors = std::io::stderr().is_terminal();
         let lines = fmt::layer().with_writer(std::io::stderr).with_ansi(has_colors);
-        // The subscriber would report a failed write on the same standard error, and would panic if that failed too.
+        // Internal errors are not logged: the subscriber would report a failed write on the same standard error, and
+        // would panic if that failed too.
         let lines =
             lines.log_internal_errors(false).fmt_fields(VisibleFields).event_format(LoggerNames::new(has_colors));
+
         tracing_subscriber::registry().with(layer).with(lines).try_init()?;
         Ok(Loggers(Arc::new(Inner { levels: Mutex::new(levels), filter: Some(handle) })))
     }
@@ -196,12 +207,14 @@ impl Loggers {
     pub fn has_room_for<'n>(&self, names: impl Iterator<Item = &'n str>) -> bool {
         let levels = self.0.levels.lock();
         let new = names.filter(|name| *name != ROOT && !levels.own.contains_key(*name)).count();
+        // Changing existing loggers is always allowed, even if the initial filter has exceeded the limit.
         new == 0 || levels.own.len() + new <= MAX_OVERRIDES
     }
 
     /// Gives a logger a level; without one, it follows `root` again.
     pub fn set(&self, name: &str, level: Option<Level>) {
         let mut levels = self.0.levels.lock();
+        // An unchanged level needs no rebuild of the filter.
         if name != ROOT && levels.own.get(name) == level.map(|level| level.0).as_ref() {
             return;
         }

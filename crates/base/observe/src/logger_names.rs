@@ -57,12 +57,14 @@ pub(crate) fn renamed_modules() -> impl Iterator<Item = &'static str> {
 
 /// The prefixes of the targets that a logger's level applies to. A logger's name is a prefix too.
 pub(crate) fn targets_of(logger: &str) -> impl Iterator<Item = String> {
+    // A logger at or below a name in the tables selects the same path below each module that has that name.
     let below_names = LOGGERS.iter().chain(ALIASES).filter_map(move |(module, name)| {
         let path = logger.strip_prefix(name)?;
         Some(format!("{module}{path}"))
     });
 
-    // A shorter name includes no alias. Otherwise `metadata` would override `broker` for `metadata_link`.
+    // A logger whose name is a shorter prefix selects such modules as a whole. Aliases are excluded here. Otherwise
+    // `metadata` would override `broker` for the modules of `metadata_link`.
     let included = LOGGERS.iter().filter(move |(_, name)| *name != logger && name.starts_with(logger));
     let whole_modules = included.map(|(module, _)| (*module).to_owned());
 
@@ -86,9 +88,10 @@ where
     fn format_event(&self, context: &FmtContext<'_, S, N>, mut writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
         let target = event.metadata().target();
         let Some(logger) = logger_of(target) else { return self.0.format_event(context, writer, event) };
+        // The default format has no way to replace the target, so the line is formatted first and edited afterwards.
         let mut line = String::new();
         self.0.format_event(context, Writer::new(&mut line), event)?;
-        // Only the time and the level precede the target.
+        // Only the time and the level precede the target, so its first occurrence is the one to replace.
         writer.write_str(&line.replacen(target, &logger, 1))
     }
 }

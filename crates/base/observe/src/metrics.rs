@@ -45,6 +45,7 @@ pub struct Registry(Arc<Inner>);
 
 #[derive(Default)]
 struct Inner {
+    /// The metrics by name, and then by their labels as they are printed.
     metrics: RwLock<BTreeMap<String, BTreeMap<String, Metric>>>,
     collectors: RwLock<Vec<Collector>>,
 }
@@ -79,6 +80,7 @@ impl Registry {
 
     fn get_or_make(&self, name: &str, labels: &[(&str, &str)], make: impl Fn() -> Metric) -> Metric {
         let labels = labels_text(labels);
+        // Most calls find the metric, and need only the read lock.
         if let Some(metric) = self.0.metrics.read().get(name).and_then(|family| family.get(&labels)) {
             return metric.clone();
         }
@@ -105,6 +107,7 @@ impl Registry {
                 }
             }
         }
+        // Aliases are the names under which other dashboards expect a metric. They are copied from the finished lines.
         alias::apply(aliases, &mut page.families);
         page.finish()
     }
@@ -150,8 +153,11 @@ impl Page {
         self.summary(name, &labels_text(labels), summary, 1.0);
     }
 
+    /// Appends one sample to the lines of its name. `kind` is the Prometheus type, and `labels` appends the labels.
+    ///
     /// A page has a dozen lines for each partition, so a line allocates nothing of its own.
     fn line(&mut self, name: &str, kind: &'static str, labels: impl FnOnce(&mut String), value: f64) {
+        // `entry` needs an owned name, so it is used only for the first line.
         let (_, lines) = match self.families.get_mut(name) {
             Some(family) => family,
             None => self.families.entry(name.to_owned()).or_insert((kind, String::new())),
@@ -160,10 +166,13 @@ impl Page {
         labels(lines);
 
         // Formatting an integer is several times faster, and gives the same text. Writing to a String cannot fail.
+        // Below 1e15, both `f64` and `i64` hold every integer exactly.
         let is_integer = value.fract() == 0.0 && value.abs() < 1e15;
         let _ = if is_integer { writeln!(lines, " {}", value as i64) } else { writeln!(lines, " {value}") };
     }
 
+    /// Prints the quantiles, the sum and the count of a summary. `labels` is their printed text, with its braces.
+    /// Values are divided by `recorded_per_printed` to convert their unit.
     fn summary(&mut self, name: &str, labels: &str, summary: &Summary, recorded_per_printed: f64) {
         let lines = &mut self.families.entry(name.to_owned()).or_insert_with(|| ("summary", String::new())).1;
         let inner = labels.trim_matches(['{', '}']);
@@ -171,6 +180,7 @@ impl Page {
         for (index, quantile) in QUANTILES.into_iter().enumerate() {
             let value = summary.quantile(quantile) as f64 / recorded_per_printed;
             let _ = writeln!(lines, "{name}{{{inner}{comma}quantile=\"{quantile}\"}} {value}");
+            // The first quantile is the median, which Kafka's dashboards select by the JMX exporter's label.
             if index == 0 && name.starts_with("kafka_") {
                 let _ = writeln!(self.medians, "{name}{{{inner}{comma}quantile=\"0.50\"}} {value}");
             }
@@ -179,6 +189,7 @@ impl Page {
         let _ = writeln!(lines, "{name}_count{labels} {}", summary.count());
     }
 
+    /// Joins the lines into the page, with a `# TYPE` line before each name.
     fn finish(self) -> String {
         let family_bytes = self
             .families
@@ -212,7 +223,9 @@ fn push_labels(text: &mut String, labels: &[(&str, &str)]) {
     }
 }
 
+/// Appends a label's value with the escapes of Prometheus' text format.
 fn push_label_value(text: &mut String, value: &str) {
+    // Most values are printable ASCII, and are copied without an allocation.
     if value.bytes().all(|byte| matches!(byte, b' '..=b'~') && byte != b'\\' && byte != b'"') {
         return text.push_str(value);
     }

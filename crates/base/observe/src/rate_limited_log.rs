@@ -13,8 +13,10 @@ pub struct RateLimitedLog(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
+    /// The minute of the monotonic clock that `written` counts.
     minute: u64,
     written: u32,
+    /// The lines that were suppressed since the last one that was written.
     left_out: u64,
 }
 

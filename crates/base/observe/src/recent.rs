@@ -31,11 +31,12 @@ impl Recent {
     pub fn ratio(&self, now: Duration, part: f64, whole: f64) -> f64 {
         let mut samples = self.0.lock();
         let sample = Sample { at: now, part, whole };
+        // The ratio is measured from the older sample, so it does not start from nothing when a new window begins.
         if now.saturating_sub(samples.newer.at) >= WINDOW {
             *samples = Samples { older: samples.newer, newer: sample };
         }
-        let grown = sample.whole - samples.older.whole;
-        if grown > 0.0 { (sample.part - samples.older.part) / grown } else { 0.0 }
+        let whole_increase = sample.whole - samples.older.whole;
+        if whole_increase > 0.0 { (sample.part - samples.older.part) / whole_increase } else { 0.0 }
     }
 }
 

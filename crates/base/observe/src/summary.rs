@@ -39,6 +39,7 @@ impl SmallSummary {
     pub fn record(&mut self, value: u64) {
         let bucket = bucket_of(value);
         if bucket >= self.buckets.len() {
+            // `resize` alone could double the capacity, which would exceed the size that this type promises.
             self.buckets.reserve_exact(bucket + 1 - self.buckets.len());
             self.buckets.resize(bucket + 1, 0);
         }
@@ -82,6 +83,7 @@ impl Summary {
     }
 
     #[inline]
+    /// Adds pairs of a bucket and a count to the calling thread's shard, with the sum and the maximum of their values.
     fn add(&self, counts: impl IntoIterator<Item = (usize, u64)>, sum: u64, largest: u64) {
         let shard = self.0.get_or(Shard::new);
         for (bucket, count) in counts {
@@ -127,6 +129,8 @@ impl Summary {
         let mut seen = 0;
         for (index, count) in buckets.into_iter().enumerate() {
             seen += count;
+            // The result is the upper end of the bucket that has the value of this rank, but never more than was
+            // recorded. `seen > 0` skips the leading empty buckets for the rank 0.
             if seen >= rank && seen > 0 {
                 return upper_end(index).min(self.largest());
             }
@@ -135,21 +139,27 @@ impl Summary {
     }
 }
 
+/// The index of a value's bucket. The values 0 to 3 have one each, and the last bucket takes all values that are too
+/// large.
 fn bucket_of(value: u64) -> usize {
     if value < BUCKETS_PER_POWER as u64 {
         return value as usize;
     }
     let power = value.ilog2() as usize;
+    // The two bits after the leading 1 select one of the four buckets of this power of two.
     let within = (value >> (power - 2)) as usize & (BUCKETS_PER_POWER - 1);
+    // The power 2 (values 4 to 7) starts at bucket 4, right after the single values.
     ((power - 1) * BUCKETS_PER_POWER + within).min(BUCKETS - 1)
 }
 
+/// The largest value of a bucket: the inverse of `bucket_of`.
 fn upper_end(bucket: usize) -> u64 {
     if bucket < BUCKETS_PER_POWER {
         return bucket as u64;
     }
     let power = bucket / BUCKETS_PER_POWER + 1;
     let within = (bucket % BUCKETS_PER_POWER) as u64;
+    // The next bucket starts at `4 + within + 1` quarters of 2^power.
     ((BUCKETS_PER_POWER as u64 + within + 1) << (power - 2)) - 1
 }
 

@@ -23,6 +23,7 @@ pub struct BufferedReads<S> {
     stream: S,
     is_enabled: bool,
     buffer: Vec<u8>,
+    /// The start of the unread bytes in `buffer`.
     position: usize,
     delivered: usize,
 }
@@ -55,8 +56,11 @@ impl<S> BufferedReads<S> {
 }
 
 impl<S: AsyncRead + Unpin> BufferedReads<S> {
+    /// Copies unread bytes to `output`. If there are none, it first reads once from the stream. At the end of the
+    /// stream it copies nothing, which reports the end to the caller.
     fn poll_buffered(&mut self, context: &mut Context<'_>, output: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if self.buffer.is_empty() {
+            // `try_with` fails only while the thread exits. A new buffer is allocated then.
             self.buffer = SPARE.try_with(Cell::take).unwrap_or_default();
             self.buffer.reserve_exact(BUFFER_BYTES);
             let read = pin!(self.stream.read_buf(&mut self.buffer));
@@ -77,10 +81,12 @@ impl<S: AsyncRead + Unpin> AsyncRead for BufferedReads<S> {
             return Pin::new(&mut this.stream).poll_read(context, output);
         }
         let read = this.poll_buffered(context, output);
+        // This also holds after a pending or failed read, so an idle connection keeps no buffer.
         if this.position == this.buffer.len() {
             this.position = 0;
             this.buffer.clear();
             let buffer = std::mem::take(&mut this.buffer);
+            // If the thread is exiting, the buffer is freed instead.
             let _ = SPARE.try_with(|spare| spare.set(buffer));
         }
         read

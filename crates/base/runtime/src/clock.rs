@@ -39,6 +39,7 @@ impl Clock {
             Kind::System { .. } => {
                 let system_ms =
                     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
+                // The skew is 0, except in test builds that shift one process's clock.
                 system_ms.saturating_add(skew::now_ms())
             }
             Kind::Manual(time) => time.wall_ms.load(Ordering::SeqCst),

@@ -30,9 +30,11 @@ pub enum Descriptors {
 impl Descriptors {
     /// The current level. Takes three system calls.
     pub fn now() -> Descriptors {
+        // The number of a new descriptor shows how many are in use.
         match rustix::fs::open("/dev/null", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty()) {
             Ok(next) => Descriptors::when_opening(&next),
             Err(rustix::io::Errno::MFILE | rustix::io::Errno::NFILE) => Descriptors::Exhausted,
+            // Any other failure says nothing about descriptors, and must not restrict the node.
             Err(_) => Descriptors::Plenty,
         }
     }
@@ -43,6 +45,7 @@ impl Descriptors {
     }
 
     fn of(number: RawFd, limit: u64) -> Descriptors {
+        // The descriptor's number in sixteenths of the limit.
         match u64::from(number.unsigned_abs()) * 16 / limit.max(1) {
             0..8 => Descriptors::Plenty,
             8..12 => Descriptors::Half,

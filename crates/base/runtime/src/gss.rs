@@ -33,6 +33,7 @@ const ERROR_BASE: i32 = -1_765_328_384;
 /// KRB_AP_ERR_TKT_EXPIRED
 const TICKET_EXPIRED: u8 = 32;
 
+/// An opaque pointer to one of the library's objects, such as a name, a credential or a context.
 type Handle = *mut c_void;
 
 #[repr(C)]
@@ -144,6 +145,7 @@ fn library() -> Result<&'static Library, GssError> {
     Ok(LOADED.get_or_init(|| library))
 }
 
+/// Loads the shared library, and looks up all its functions.
 fn open(name: &CStr) -> Result<Library, GssError> {
     // SAFETY: the name ends with a NUL, and the library's initializers have no preconditions.
     let handle = unsafe { libc::dlopen(name.as_ptr(), libc::RTLD_NOW | libc::RTLD_LOCAL) };
@@ -186,6 +188,7 @@ impl Buffer {
 
 impl Library {
     /// Makes a call that fills a buffer. Returns its major status, its minor status and the bytes.
+    /// The major status is the GSS-API's own, and the minor status is Kerberos' more specific one.
     fn output(&self, call: impl FnOnce(&mut u32, &mut Buffer) -> u32) -> (u32, u32, Vec<u8>) {
         let mut minor = 0;
         let mut buffer = Buffer { length: 0, value: null_mut() };
@@ -196,6 +199,7 @@ impl Library {
         // SAFETY: the library has allocated `length` bytes, which are released once.
         unsafe {
             let bytes = std::slice::from_raw_parts(buffer.value.cast::<u8>(), buffer.length).to_vec();
+            // `&mut 0` receives a minor status that is not needed.
             (self.gss_release_buffer)(&mut 0, &mut buffer);
             (major, minor, bytes)
         }
@@ -207,6 +211,7 @@ impl Library {
         if major == expected {
             return Ok(bytes);
         }
+
         // The library keeps the details in thread-local storage, so they are read here.
         let message = |status: u32, kind: c_int| {
             // SAFETY: all pointers are valid during the call.
@@ -214,9 +219,13 @@ impl Library {
                 .output(|minor, out| unsafe { (self.gss_display_status)(minor, status, kind, null(), &mut 0, out) });
             String::from_utf8_lossy(&bytes).trim_end_matches('\0').to_owned()
         };
+
+        // A minor status within 255 of the base is a Kerberos error code. Any other, such as an `errno`, gives none.
         let code = u8::try_from(minor.cast_signed().wrapping_sub(ERROR_BASE)).ok();
+        // Prefer Kerberos' own message, unless it says nothing.
         let details = Some(message(minor, STATUS_OF_MECHANISM))
             .filter(|text| minor != 0 && !["", "Success"].contains(&text.as_str()));
+        // The library can report expired credentials in the major status alone. They get the code of an expired ticket.
         Err(GssError {
             code: code.or((major == CREDENTIALS_EXPIRED).then_some(TICKET_EXPIRED)),
             text: details.unwrap_or_else(|| message(major, STATUS_OF_GSS)),
@@ -265,6 +274,7 @@ pub fn realm_of_host(host: &str) -> Result<Option<String>, GssError> {
             name
         })
     })?;
+    // The library returns an empty realm for a host that the file does not map.
     Ok(realm.filter(|name| !name.is_empty()))
 }
 
@@ -281,7 +291,9 @@ pub fn default_keytab() -> Result<String, GssError> {
 
 /// The host name of an address, if that name also resolves to the address. Java finds a service's host this way.
 pub fn host_of_address(address: IpAddr) -> Option<String> {
+    // Only the host is looked up, so the port is 0 here and below, and no buffer is passed for a service name.
     let socket = socket2::SockAddr::from(SocketAddr::new(address, 0));
+    // `NI_MAXHOST` bytes, and one more that stays a NUL.
     let mut name: [c_char; 1026] = [0; 1026];
     let limit = name.len() as libc::socklen_t - 1;
     // SAFETY: the address has the given length. At most `limit` bytes are written, so the last byte stays a NUL.
@@ -291,6 +303,7 @@ pub fn host_of_address(address: IpAddr) -> Option<String> {
             libc::getnameinfo(socket.as_ptr().cast(), socket.len(), buffer, limit, null_mut(), 0, libc::NI_NAMEREQD);
         (code == 0).then(|| text(buffer))?
     };
+    // The owner of an address controls its reverse lookup, so the name counts only if it resolves back.
     let is_confirmed = (name.as_str(), 0).to_socket_addrs().ok()?.any(|found| found.ip() == address);
     is_confirmed.then(|| name.trim_end_matches('.').to_ascii_lowercase())
 }
@@ -354,6 +367,7 @@ impl Credential {
 
     /// Acquires the credential of a client. With a keytab, the library fills the cache, and renews it after half of a
     /// ticket's lifetime.
+    /// An argument that is `None` selects the library's default.
     pub fn to_initiate(
         principal: Option<&Name>,
         keytab: Option<&str>,
@@ -362,20 +376,26 @@ impl Credential {
         Credential::acquire(principal, USAGE_INITIATE, &[(c"client_keytab", keytab), (c"ccache", cache)])
     }
 
+    /// Acquires a Kerberos credential for `name`, or the default one. `store` has the locations of keytabs and ticket
+    /// caches, and an entry without a value keeps the library's default.
     fn acquire(name: Option<&Name>, usage: c_int, store: &[(&CStr, Option<&str>)]) -> Result<Credential, GssError> {
         let library = library()?;
+        // `settings` owns the C strings that `entries` points to.
         let settings = store.iter().filter_map(|(key, value)| Some(c_string((*value)?).map(|value| (*key, value))));
         let settings = settings.collect::<Result<Vec<_>, _>>()?;
         let entries: Vec<_> =
             settings.iter().map(|(key, value)| StoreEntry { key: key.as_ptr(), value: value.as_ptr() }).collect();
         let store = Store { count: entries.len() as u32, elements: entries.as_ptr() };
         let store = if entries.is_empty() { null() } else { &raw const store };
+
         // Only Kerberos: the library would also accept SPNEGO and the mechanisms of its plug-ins.
         let kerberos = Oid::of(KERBEROS);
         let mechanisms = OidSet { count: 1, elements: &kerberos };
+
         let name = name.map_or(null_mut(), |name| name.1);
         let mut credential = Credential(library, null_mut());
         let handle = &mut credential.1;
+        // `u32::MAX` is `GSS_C_INDEFINITE`, which requests the longest lifetime.
         // SAFETY: all pointers are valid during the call, and the optional outputs are NULL.
         library.expect(COMPLETE, |minor, _| unsafe {
             (library.gss_acquire_cred_from)(
@@ -422,17 +442,22 @@ impl Context {
     /// Gets a ticket for the service, and returns the token to send to it.
     pub fn initiate(credential: &Credential, service: &Name) -> Result<(Context, Vec<u8>), GssError> {
         let mut context = Context(credential.0, null_mut());
+        // With mutual authentication, the exchange is complete only after the service's response.
         let token = context.step(CONTINUE_NEEDED, credential.1, service, &[])?;
         Ok((context, token))
     }
 
     /// Verifies the service's response to the token of [`Context::initiate`].
     pub fn verify_service(&mut self, service: &Name, response: &[u8]) -> Result<(), GssError> {
+        // The context has its credential from the first step. The last step produces no token to send.
         self.step(COMPLETE, null_mut(), service, response).map(drop)
     }
 
+    /// Runs one step of the client's side of the exchange, which must end with the status `expected`. `input` is the
+    /// service's token, which is empty at first. Returns the token to send.
     fn step(&mut self, expected: u32, credential: Handle, service: &Name, input: &[u8]) -> Result<Vec<u8>, GssError> {
         let library = self.0;
+        // The lifetime 0 requests the default, and there are no channel bindings.
         // SAFETY: all pointers are valid during the call, and the optional arguments are NULL.
         library.expect(expected, |minor, output| unsafe {
             (library.gss_init_sec_context)(
@@ -485,6 +510,7 @@ impl Context {
     pub fn is_for(&mut self, service: &Name) -> Result<bool, GssError> {
         let library = self.0;
         let mut target = Name(library, null_mut());
+        // The only output that is requested is the context's target: the service that has accepted the ticket.
         // SAFETY: all pointers are valid during the call, and the optional outputs are NULL.
         library.expect(COMPLETE, |minor, _| unsafe {
             (library.gss_inquire_context)(
@@ -510,6 +536,7 @@ impl Context {
 
     /// Protects the integrity of a message.
     pub fn wrap(&mut self, message: &[u8]) -> Result<Vec<u8>, GssError> {
+        // The two zeros request no encryption and the default quality of protection.
         // SAFETY: all pointers are valid during the call, and the library rejects an incomplete context.
         self.0.expect(COMPLETE, |minor, output| unsafe {
             (self.0.gss_wrap)(minor, self.1, 0, 0, &Buffer::of(message), null_mut(), output)
@@ -518,7 +545,7 @@ impl Context {
 
     /// Verifies a token from the peer, and returns its message.
     pub fn unwrap(&mut self, token: &[u8]) -> Result<Vec<u8>, GssError> {
-        // Some versions of the library decrypt in place.
+        // Some versions of the library decrypt in place, so it gets a copy that it may write to.
         let mut token = token.to_vec();
         let input = Buffer { length: token.len(), value: token.as_mut_ptr().cast() };
         // SAFETY: all pointers are valid during the call, and the library rejects an incomplete context.

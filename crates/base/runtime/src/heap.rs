@@ -75,7 +75,7 @@ pub struct Metered<A>(pub A);
 #[inline]
 fn count(allocated: usize, freed: usize) {
     // This code is compiled in the crate that declares the allocator. At a low optimization level, `LocalKey::set` is
-    // not inlined there.
+    // not inlined there, so `with` is used instead.
     ALLOCATED.with(|bytes| bytes.set(bytes.get().wrapping_add(allocated)));
     FREED.with(|bytes| bytes.set(bytes.get().wrapping_add(freed)));
 }
@@ -167,6 +167,7 @@ fn set_immediate_purge(is_enabled: bool) {
     use libmimalloc_sys::{mi_collect, mi_option_get, mi_option_set};
     /// The original purge delay, saved while the delay is 0.
     static SAVED_DELAY: parking_lot::Mutex<Option<std::ffi::c_long>> = parking_lot::Mutex::new(None);
+    // If another thread is changing the option, leave it to that thread. The next check applies any change.
     let Some(mut saved_delay) = SAVED_DELAY.try_lock() else { return };
     // SAFETY: this does not run inside the allocator. The option is one word, written only under the lock. The
     // allocator rereads it for each block, and either value is valid for any block.

@@ -10,6 +10,7 @@ pub fn resident_bytes() -> Option<u64> {
         return Some(usage.ri_resident_size);
     }
     let statm = std::fs::read_to_string("/proc/self/statm").ok()?;
+    // The second field is the resident size in pages.
     let pages: u64 = statm.split_whitespace().nth(1)?.parse().ok()?;
     Some(pages * rustix::param::page_size() as u64)
 }
@@ -24,13 +25,15 @@ pub fn machine_memory_bytes() -> Option<u64> {
     memory_limit_from(|path| std::fs::read_to_string(path).ok())
 }
 
+/// The lowest of the machine's memory and the limits of this process's cgroups. `read` returns a file's text.
 fn memory_limit_from(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let memory = read(Path::new("/proc/meminfo"))?;
     let kibibytes = memory.lines().find_map(|line| line.strip_prefix("MemTotal:")?.trim().strip_suffix(" kB"))?;
     let mut lowest = kibibytes.parse::<u64>().ok()? * 1024;
+    // Each line is `id:controllers:path`. The list of controllers is empty for cgroup v2, and is `memory` for v1.
     for line in read(Path::new("/proc/self/cgroup")).unwrap_or_default().lines() {
         let (root, names, group): (_, &[&str], _) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
-            // Above `memory.high` the kernel throttles the process.
+            // Above `memory.high` the kernel throttles the process, so that counts as a limit too.
             [_, "", group] => ("/sys/fs/cgroup", &["memory.max", "memory.high"], group),
             [_, "memory", group] => ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"], group),
             _ => continue,
@@ -39,6 +42,7 @@ fn memory_limit_from(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
         let groups =
             Path::new(group.trim_start_matches('/')).ancestors().map(|ancestor| Path::new(root).join(ancestor));
         let files = groups.flat_map(|group| names.iter().map(move |name| group.join(name)));
+        // A missing file or the value `max` sets no limit.
         lowest = files.filter_map(|file| read(&file)?.trim().parse().ok()).fold(lowest, u64::min);
     }
     Some(lowest)
@@ -86,6 +90,7 @@ fn cpu_time() -> Option<Duration> {
     // utime and stime are fields 14 and 15. The program name precedes them in parentheses, and may contain any
     // character.
     let (_, fields) = stat.rsplit_once(')')?;
+    // The fields after the name start at number 3, so 11 of them precede utime.
     let ticks: u64 = fields.split_whitespace().skip(11).take(2).filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
     Some(Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64))
 }
@@ -112,6 +117,7 @@ pub fn raise_open_file_limit() -> u64 {
     let now = getrlimit(Resource::Nofile);
     // On macOS the hard limit is "unlimited", which setrlimit(2) rejects as a soft limit.
     let highest = lower_limit(now.maximum, kernel_file_limit());
+    // This holds only if the soft limit is below the highest possible one, so the limit is never lowered.
     if lower_limit(now.current, highest) != highest {
         // On failure the old limit stays in force, and is returned.
         let _ = setrlimit(Resource::Nofile, Rlimit { current: highest, maximum: now.maximum });
@@ -124,6 +130,7 @@ fn lower_limit(one: Option<u64>, other: Option<u64>) -> Option<u64> {
     one.into_iter().chain(other).min()
 }
 
+/// The kernel's limit for one process, which applies even if the resource limit is higher.
 #[cfg(target_os = "macos")]
 fn kernel_file_limit() -> Option<u64> {
     /// `OPEN_MAX`, which the manual of setrlimit(2) recommends.

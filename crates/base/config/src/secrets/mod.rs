@@ -54,11 +54,14 @@ impl Masker {
 
     /// The positions of the secrets in a value, in order and without overlap.
     pub fn find(&self, key: &str, value: &str) -> Vec<Range<usize>> {
+        // Secrets in a URL or connection string have an end. The other kinds extend to the end of the value.
         let mut found = connection::secrets(key, value);
         let starts = [self.is_secret(key).then_some(0), jaas_options(value), secret_header(key, value)];
         found.extend(starts.into_iter().flatten().map(|start| start..value.len()));
         found.retain(|range| !range.is_empty() && !is_placeholder(&value[range.clone()]));
         found.sort_by_key(|range| range.start);
+        // Merge ranges that overlap or touch: the closure extends the earlier one, and returns true to remove the later
+        // one.
         found.dedup_by(|next, kept| (next.start <= kept.end).then(|| kept.end = kept.end.max(next.end)).is_some());
         found
     }
@@ -80,11 +83,13 @@ impl Masker {
     }
 
     /// Restores each value that is the masked form of the one in `known`. Returns the keys whose secrets stay masked.
+    /// `known` is the unmasked configuration, and `config` may have values that a caller has read masked and sent back.
     pub fn unmask(&self, config: &mut BTreeMap<String, String>, known: &BTreeMap<String, String>) -> Vec<String> {
         let mut unknown = Vec::new();
         for (key, value) in config.iter_mut().filter(|(_, value)| value.contains(MASK)) {
             match known.get(key).filter(|known| self.mask(key, known) == *value) {
                 Some(known) => value.clone_from(known),
+                // The value contains the mask's text, but not in the place of a secret, so it is meant literally.
                 None if self.find(key, value).is_empty() => {}
                 None => unknown.push(key.clone()),
             }
@@ -93,6 +98,7 @@ impl Masker {
     }
 }
 
+/// Whether the whole value is one config provider variable, such as `${env:NAME}`.
 fn is_placeholder(value: &str) -> bool {
     let inside = value.trim().strip_prefix("${").and_then(|rest| rest.strip_suffix('}'));
     inside.is_some_and(|inside| inside.contains(':') && !inside.contains('}'))
@@ -111,6 +117,7 @@ fn secret_header(key: &str, value: &str) -> Option<usize> {
 
 /// The position after the first `separator` that follows a secret's name.
 fn after_secret_name(text: &str, separator: char) -> Option<usize> {
+    // Only a part that a separator follows can be a name, so the text after the last separator is excluded.
     let (start, name) = split(text.rsplit_once(separator)?.0, &[separator]).find(|(_, name)| is_secret_name(name))?;
     Some(start + name.len() + 1)
 }

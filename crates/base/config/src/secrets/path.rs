@@ -25,7 +25,8 @@ static PLAIN_SEGMENT: LazyLock<Regex> = LazyLock::new(|| {
 
 /// The part of each URL's path that is not understood.
 pub(super) fn secrets(key: &str, value: &str) -> Vec<Range<usize>> {
-    // An identity provider publishes its endpoints, whose paths often have a tenant's id.
+    // An identity provider publishes its endpoints, so they are no secrets. Their paths often have a tenant's id, which
+    // would look like a token.
     if key.contains("sasl.oauthbearer.") {
         return Vec::new();
     }
@@ -33,15 +34,18 @@ pub(super) fn secrets(key: &str, value: &str) -> Vec<Range<usize>> {
     let mut found = Vec::new();
     let mut next = 0;
     while let Some(separator) = value[next..].find("://") {
+        // The scheme is the word before `://`. It can have several parts, as `jdbc:mysql` does.
         let scheme = value[next..next + separator]
             .rsplit(|character: char| !character.is_ascii_alphanumeric() && !":+".contains(character));
-        let is_name = scheme.take(1).flat_map(|prefix| prefix.split(':')).any(names_data);
+        let path_names_data = scheme.take(1).flat_map(|prefix| prefix.split(':')).any(names_data);
         let host = next + separator + "://".len();
+        // Skip the host and the port.
         next = end_of(value, host, "/#?,;\"'");
-        if is_name || !value[next..].starts_with(['/', '#']) {
+        if path_names_data || !value[next..].starts_with(['/', '#']) {
             continue;
         }
 
+        // Show the plain segments. If the path or a fragment continues after them, hide it up to the query.
         next += plain_length(&value[next..]);
         if value[next..].starts_with(['/', '#']) {
             let end = end_of(value, next, "?");
@@ -52,6 +56,7 @@ pub(super) fn secrets(key: &str, value: &str) -> Vec<Range<usize>> {
     found
 }
 
+/// Whether the paths of this scheme name a database, a file or an object, and so hold no token.
 fn names_data(scheme: &str) -> bool {
     NAMING_SCHEMES.split(' ').any(|known| known.eq_ignore_ascii_case(scheme))
 }
@@ -74,7 +79,9 @@ fn plain_length(path: &str) -> usize {
     let mut length = 0;
     while let Some(segment) = PLAIN_SEGMENT.captures(&path[length..]).and_then(|captures| captures.get(1)) {
         length += segment.len();
+        // Plurals such as `tokens` and `webhooks` count too.
         let word = segment.as_str().trim_end_matches('s');
+        // A segment that ends with a variable, such as `${env:TOKEN}`, holds the secret itself and announces none.
         if (is_secret_name(word) && !word.ends_with('}')) || word.ends_with("hook") || word == "/key" {
             break;
         }

@@ -112,6 +112,7 @@ impl Ignored {
     }
 }
 
+/// Whether a key matches a row's name, in the notation of `Row::name`.
 fn matches(pattern: &str, key: &str) -> bool {
     match pattern.strip_suffix('*') {
         Some(prefix) => key.starts_with(prefix),
@@ -119,6 +120,8 @@ fn matches(pattern: &str, key: &str) -> bool {
     }
 }
 
+/// The part of `key` that stands for `NAME` in `pattern`. `None` if the pattern has no `NAME`, or the key does not
+/// match.
 fn name_in<'a>(pattern: &str, key: &'a str) -> Option<&'a str> {
     let (prefix, suffix) = pattern.split_once("NAME")?;
     let name = key.strip_prefix(prefix)?.strip_suffix(suffix)?;

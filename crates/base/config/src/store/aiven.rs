@@ -36,9 +36,11 @@ const TRANSLATED: &[&str] = &[
     "storage.azure.connection.string",
 ];
 
+/// A node's keys, read as the plug-in's. The methods take names without the plug-in's prefix.
 struct PlugIn<'a>(&'a Pairs);
 
 impl PlugIn<'_> {
+    /// The full name of one of the plug-in's keys.
     fn key(&self, name: &str) -> String {
         format!("{}{name}", value(self.0, "remote.log.storage.manager.impl.prefix").unwrap_or("rsm.config."))
     }
@@ -55,11 +57,14 @@ impl PlugIn<'_> {
         Err(unsupported(self.0, &self.key(name), reason))
     }
 
-    fn location(&self, provider: StoreProvider, bucket: &str) -> Result<StoreConfig, ConfigError> {
-        let bucket = self.get(bucket).ok_or_else(|| super::invalid(&self.key(bucket), "", "set for this backend"))?;
+    /// A store with the plug-in's `key.prefix`. `bucket_key` names the key that has the bucket, container or directory.
+    fn location(&self, provider: StoreProvider, bucket_key: &str) -> Result<StoreConfig, ConfigError> {
+        let bucket =
+            self.get(bucket_key).ok_or_else(|| super::invalid(&self.key(bucket_key), "", "set for this backend"))?;
         Ok(StoreConfig::new(provider, &bucket, &self.get("key.prefix").unwrap_or_default()))
     }
 
+    /// Translates the keys of the S3 backend. The names in `store.options` are those of the `object_store` crate.
     fn s3(&self) -> Result<StoreConfig, ConfigError> {
         let mut store = self.location(StoreProvider::S3, "storage.s3.bucket.name")?;
         store.region = self.get("storage.s3.region");
@@ -67,6 +72,9 @@ impl PlugIn<'_> {
         store.access_key_id = self.get("storage.aws.access.key.id");
         store.secret_access_key = self.get("storage.aws.secret.access.key");
         store.session_token = self.get("storage.aws.session.token");
+
+        // Vltava does not read that file, so the credentials must be in `vltava.store.*` keys, which override the
+        // plug-in's.
         if self.get("storage.aws.credentials.file").is_some() && value(self.0, SECRET).is_none() {
             let remedy = "set vltava.store.access.key.id and vltava.store.secret.access.key";
             return self.reject("storage.aws.credentials.file", remedy);
@@ -74,7 +82,9 @@ impl PlugIn<'_> {
         if self.is("storage.aws.certificate.check.enabled", "false") {
             store.options.insert("allow_invalid_certificates".to_owned(), "true".to_owned());
         }
-        // Like the AWS SDK, use a path if the host is an IP address.
+
+        // Without path-style access, the bucket becomes part of the endpoint's host name. Like the AWS SDK, use a path
+        // anyway if the host is an IP address. An endpoint in `vltava.store.endpoint` is used as it is.
         if self.is("storage.s3.path.style.access.enabled", "false")
             && let Some((scheme, host)) = store.endpoint.as_ref().and_then(|url| url.split_once("://"))
             && host.starts_with(|letter: char| letter.is_ascii_alphabetic())
@@ -95,6 +105,7 @@ impl PlugIn<'_> {
         Ok(store)
     }
 
+    /// Translates the keys of the Azure backend. A separate key takes precedence over a field of the connection string.
     fn azure(&self) -> Result<StoreConfig, ConfigError> {
         let mut store = self.location(StoreProvider::Azure, "storage.azure.container.name")?;
         let connection = self.get("storage.azure.connection.string").unwrap_or_default();
@@ -104,15 +115,18 @@ impl PlugIn<'_> {
         };
         let by_suffix = || Some(format!("https://{}.blob.{}", field("AccountName")?, field("EndpointSuffix")?));
         store.endpoint = self.get("storage.azure.endpoint.url").or(field("BlobEndpoint")).or_else(by_suffix);
-        let of_host = store.endpoint.as_ref().and_then(|url| Some(url.split_once("://")?.1.split_once(".blob.")?.0));
+        // The account's name is also the first label of a host such as `account.blob.core.windows.net`.
+        let account_in_host =
+            store.endpoint.as_ref().and_then(|url| Some(url.split_once("://")?.1.split_once(".blob.")?.0));
         store.access_key_id =
-            self.get("storage.azure.account.name").or(field("AccountName")).or(of_host.map(str::to_owned));
+            self.get("storage.azure.account.name").or(field("AccountName")).or(account_in_host.map(str::to_owned));
         store.secret_access_key = self.get("storage.azure.account.key").or(field("AccountKey"));
         store.session_token = self.get("storage.azure.sas.token").or(field("SharedAccessSignature"));
         Ok(store)
     }
 }
 
+/// Whether the keys enable tiered storage and name a remote storage manager, which need not be Aiven's.
 fn has_plug_in(pairs: &Pairs) -> bool {
     let is_enabled =
         value(pairs, "remote.log.storage.system.enable").is_some_and(|text| text.eq_ignore_ascii_case("true"));
@@ -125,6 +139,7 @@ pub(super) fn check_format(pairs: &Pairs) -> Result<(), ConfigError> {
         return Ok(());
     }
     let plug_in = PlugIn(pairs);
+    // The key's default is Kafka's manager that stores the metadata in `__remote_log_metadata`.
     let topic_based = crate::find(Scope::Broker, METADATA_MANAGER).and_then(|key| key.default_text());
     let (key, cause) = if value(pairs, STORAGE_MANAGER) != Some(AIVEN_STORAGE_MANAGER) {
         (STORAGE_MANAGER.to_owned(), "Vltava reads only the objects of Aiven's plug-in")
@@ -140,6 +155,7 @@ pub(super) fn check_format(pairs: &Pairs) -> Result<(), ConfigError> {
     Err(unsupported(pairs, &key, &format!("{cause}; copy the tiered topics to a new cluster instead")))
 }
 
+/// The store that the plug-in's keys describe. `None` if no plug-in is configured.
 pub(super) fn translate(pairs: &Pairs) -> Result<Option<StoreConfig>, ConfigError> {
     if !has_plug_in(pairs) {
         return Ok(None);
@@ -159,6 +175,7 @@ pub(super) fn translate(pairs: &Pairs) -> Result<Option<StoreConfig>, ConfigErro
     store.map(Some)
 }
 
+/// Whether the translation uses this key, so that it needs no warning that it has no effect.
 pub(super) fn reads(pairs: &Pairs, key: &str) -> bool {
     key.strip_prefix(&PlugIn(pairs).key("")).is_some_and(|name| TRANSLATED.contains(&name))
 }

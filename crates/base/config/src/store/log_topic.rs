@@ -26,6 +26,7 @@ pub struct RemoteLogTopic {
 }
 
 impl RemoteLogTopic {
+    /// Kafka's defaults, with this replication factor. `min_isr` never exceeds it, and records are kept forever.
     pub(crate) fn with_replicas(replication_factor: i16) -> RemoteLogTopic {
         RemoteLogTopic {
             partitions: 50,
@@ -35,6 +36,7 @@ impl RemoteLogTopic {
         }
     }
 
+    /// Reads the keys from a node's configuration. `default_replicas` applies if no replication factor is set.
     pub(crate) fn from_pairs(pairs: &Pairs, default_replicas: i16) -> Result<RemoteLogTopic, ConfigError> {
         let [partitions, replicas, min_isr, retention_ms] = KEYS.map(|(name, min, max)| {
             let key = full_name(pairs, name);
@@ -42,6 +44,7 @@ impl RemoteLogTopic {
             let number = text.parse::<i64>().ok().filter(|number| (min..=max).contains(number));
             number.map(Some).ok_or_else(|| invalid(&key, text, &format!("a number from {min} to {max}")))
         });
+        // The default of `min_isr` depends on the replication factor. The bounds in `KEYS` make the casts lossless.
         let default = RemoteLogTopic::with_replicas(replicas?.map_or(default_replicas, |count| count as i16));
         Ok(RemoteLogTopic {
             partitions: partitions?.map_or(default.partitions, |count| count as i32),
@@ -52,6 +55,7 @@ impl RemoteLogTopic {
     }
 }
 
+/// Whether `key` is one of the keys that `from_pairs` reads.
 pub(super) fn reads(pairs: &Pairs, key: &str) -> bool {
     KEYS.iter().any(|(name, ..)| full_name(pairs, name) == key)
 }

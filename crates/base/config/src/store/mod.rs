@@ -75,6 +75,7 @@ pub struct StoreConfig {
 impl StoreConfig {
     /// A store with default options and without static credentials.
     pub fn new(provider: StoreProvider, bucket: &str, prefix: &str) -> StoreConfig {
+        // The schemes are in the order of `StoreProvider`'s variants.
         let scheme = ["s3", "gs", "az", "file"][provider as usize];
         StoreConfig {
             url: format!("{scheme}://{}/{prefix}", bucket.trim_end_matches('/')).trim_end_matches('/').to_owned(),
@@ -97,10 +98,13 @@ impl StoreConfig {
     /// and other `vltava.store.*` keys override them.
     pub fn from_pairs(pairs: &BTreeMap<String, String>) -> Result<Option<StoreConfig>, ConfigError> {
         let located = match value(pairs, URL) {
+            // Aiven's plug-in is a tiered storage plug-in for Apache Kafka. If the file still configures a plug-in, its
+            // objects must be in a format that Vltava can read, even with a URL.
             Some(url) => Some(aiven::check_format(pairs).and_then(|()| parse_url(url))?),
             None => aiven::translate(pairs)?,
         };
         let Some(mut store) = located else { return Ok(None) };
+
         for (key, field) in [
             (ENDPOINT, &mut store.endpoint),
             (REGION, &mut store.region),
@@ -110,16 +114,20 @@ impl StoreConfig {
         ] {
             *field = value(pairs, key).map(str::to_owned).or(field.take());
         }
+
+        // `vltava.store.option.a.b` becomes the option `a_b` of the `object_store` crate.
         for (key, text) in pairs {
             let name = key.strip_prefix(OPTION_PREFIX);
             store.options.extend(name.map(|name| (name.replace('.', "_"), text.trim().to_owned())));
         }
+
         if let Some(text) = value(pairs, TIMEOUT) {
             crate::validate(Scope::Broker, TIMEOUT, text)?;
             store.timeout = text.parse().map_or(store.timeout, Duration::from_millis);
         }
+
         store.endpoint = store.endpoint.map(|url| url.trim_end_matches('/').to_owned());
-        // A token in the environment belongs to other keys than the configured ones.
+        // Configured credentials turn the environment off, because a token there would belong to other access keys.
         store.uses_environment = store.secret_access_key.is_none() && store.session_token.is_none();
         store.check().map(|()| Some(store))
     }
@@ -131,12 +139,15 @@ impl StoreConfig {
 
     /// The values that no message may contain.
     pub fn secrets(&self) -> impl Iterator<Item = &str> {
+        // A proxy's URL can contain a password.
         let is_secret = |name: &str| is_secret_name(name) || name.contains("key") || name.contains("proxy_url");
         let options = self.options.iter().filter(move |(name, _)| is_secret(name)).map(|(_, value)| value);
         let all = self.secret_access_key.iter().chain(&self.session_token).chain(options);
         all.map(String::as_str).filter(|secret| !secret.is_empty())
     }
 
+    /// Checks the syntax of the values that become part of a request's URL or headers, and that the credentials are
+    /// complete.
     fn check(&self) -> Result<(), ConfigError> {
         if self.provider != StoreProvider::File && !is_host_part(&self.bucket) {
             return Err(invalid(URL, &self.url, "a URL whose bucket has only letters, digits, `-`, `.` and `_`"));
@@ -152,7 +163,9 @@ impl StoreConfig {
                 return Err(invalid(key, "", "printable ASCII without spaces").without_value());
             }
         }
+
         let missing = |key, other| Err(ConfigError::Missing { key, remedy: format!("{other} needs it") });
+        // For Azure, the key id is the account name. It may stand alone, but an account key or a token needs it.
         match (self.provider, &self.access_key_id, &self.secret_access_key, &self.session_token) {
             (StoreProvider::S3, Some(_), None, _) => missing(SECRET, KEY_ID),
             (StoreProvider::S3 | StoreProvider::Azure, None, Some(_), _) => missing(KEY_ID, SECRET),
@@ -175,6 +188,7 @@ pub(crate) fn of_node(pairs: &Pairs, warnings: &mut Vec<Warning>) -> Result<Opti
         Err(error) if !has_url => {
             let reason = "the remote storage plug-in's configuration cannot be translated, so this node has no object \
                           store; `vltava store check` with this file shows why";
+            // This warning replaces any earlier one about the same key.
             warnings.retain(|warning| warning.key() != error.key());
             warnings.push(Warning::NotYet { key: error.key().to_owned(), reason });
             None
@@ -182,13 +196,17 @@ pub(crate) fn of_node(pairs: &Pairs, warnings: &mut Vec<Warning>) -> Result<Opti
         result => result?,
     };
     if store.is_some() {
+        // This call only validates the keys of `__remote_log_metadata`, so any default replication factor will do.
         RemoteLogTopic::from_pairs(pairs, 1)?;
+        // These keys have no row in the key table, so the caller has warned about them. With a store, they do have an
+        // effect.
         let is_read = |key: &str| log_topic::reads(pairs, key) || (!has_url && aiven::reads(pairs, key));
         warnings.retain(|warning| !warning.key().starts_with(OPTION_PREFIX) && !is_read(warning.key()));
     }
     Ok(store)
 }
 
+/// Parses `vltava.store.url` into a provider, a bucket and a prefix.
 fn parse_url(url: &str) -> Result<StoreConfig, ConfigError> {
     let (scheme, rest) = url.split_once("://").unwrap_or_default();
     let provider = match scheme {
@@ -209,19 +227,23 @@ fn parse_url(url: &str) -> Result<StoreConfig, ConfigError> {
     if rest.contains(['@', '?', '#']) {
         return Err(invalid(URL, url, "a URL without credentials or a query; use the other vltava.store.* keys"));
     }
+    // The added slash makes the split succeed, and ends a prefix that is not empty with exactly one slash.
     let rest = format!("{}/", rest.trim_end_matches('/'));
     let (bucket, prefix) = rest.split_once('/').unwrap_or_default();
     Ok(StoreConfig::new(provider, bucket, prefix))
 }
 
+/// Whether the text can be put into a host name or a URL's path without escaping.
 fn is_host_part(name: &str) -> bool {
     name.starts_with(|letter: char| letter.is_ascii_alphanumeric())
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
 }
 
+/// Whether the text is an `http` or `https` URL with only a host, an optional port and a plain path.
 fn is_endpoint(url: &str) -> bool {
     let Some(("http" | "https", rest)) = url.split_once("://") else { return false };
     let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+    // The colons of a bracketed IPv6 address start no port. Without a port, "0" stands in to pass the check below.
     let (host, port) = authority.rsplit_once(':').filter(|_| !authority.ends_with(']')).unwrap_or((authority, "0"));
     let ipv6 = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')?.parse::<std::net::Ipv6Addr>().ok());
     (ipv6.is_some() || is_host_part(host))
@@ -229,11 +251,12 @@ fn is_endpoint(url: &str) -> bool {
         && path.split_terminator('/').all(is_host_part)
 }
 
+/// The trimmed value of a key. An empty value counts as not set.
 fn value<'a>(pairs: &'a Pairs, key: &str) -> Option<&'a str> {
     pairs.get(key).map(|text| text.trim()).filter(|text| !text.is_empty())
 }
 
-/// Hides a URL that may contain credentials.
+/// The error for an invalid value. It hides a URL that may contain credentials.
 fn invalid(key: &str, text: &str, allowed: &str) -> ConfigError {
     let error = ConfigError::Invalid { key: key.to_owned(), value: text.to_owned(), allowed: allowed.to_owned() };
     if text.contains(['@', '?', '=']) { error.without_value() } else { error }

@@ -41,14 +41,18 @@ impl<'a> Lines<'a> {
     /// Waits for the first bytes to detect the encoding. `limit` is the maximum length of a line in bytes.
     pub fn new(mut input: impl BufRead + 'a, content: Content, limit: usize) -> io::Result<Lines<'a>> {
         let mut start = read_start(&mut input)?;
+        // `unmarked` guesses UTF-16 from its zero bytes, and `marked` recognizes a byte-order mark. `Narrow` is UTF-8
+        // or Latin-1, and is not converted.
         let guessed = unmarked(&start);
         let fallback = if content == Content::Text { guessed } else { Encoding::Narrow };
-        let (encoding, mark) = marked(&start).unwrap_or((fallback, 0));
-        start.drain(..mark);
+        let (encoding, mark_length) = marked(&start).unwrap_or((fallback, 0));
+        start.drain(..mark_length);
+
         // A terminal reports the end of the input only once, so it must not be read again.
-        let input: Box<dyn BufRead + 'a> = if start.is_empty() && mark == 0 {
+        let input: Box<dyn BufRead + 'a> = if start.is_empty() && mark_length == 0 {
             Box::new(io::empty())
         } else {
+            // Put the sampled bytes back in front of the input.
             Box::new(Cursor::new(start).chain(input))
         };
         let input: Box<dyn BufRead + 'a> = match encoding {
@@ -56,6 +60,7 @@ impl<'a> Lines<'a> {
             Encoding::Utf16 { big_endian } => Box::new(BufReader::new(Utf16::new(input, big_endian))),
             Encoding::Utf32 => return Err(io::Error::new(io::ErrorKind::InvalidData, TextError::Utf32)),
         };
+
         let is_converted = encoding != Encoding::Narrow;
         let looks_like_utf16 = guessed != Encoding::Narrow;
         Ok(Lines { input, content, limit, is_converted, looks_like_utf16, is_after_cr: false, is_in_long_line: false })
@@ -81,6 +86,7 @@ impl<'a> Lines<'a> {
         if std::mem::take(&mut self.is_in_long_line) {
             self.input.skip_until(b'\n')?;
         }
+
         // The two extra bytes are for the line end.
         let allowed = self.limit.saturating_add(2);
         let mut line = Vec::new();
@@ -90,10 +96,13 @@ impl<'a> Lines<'a> {
             }
             Content::Text => self.read_text_line(allowed, &mut line)?,
         }
+
+        // Even an empty line has its LF here, so no bytes at all mean the end of the input.
         if line.is_empty() {
             return Ok(None);
         }
         let is_complete = line.pop_if(|byte| *byte == b'\n').is_some();
+        // The read has stopped at the limit, so the next call must skip the rest of this line.
         self.is_in_long_line = !is_complete && line.len() >= allowed;
         line.pop_if(|byte| *byte == b'\r');
         if line.len() > self.limit { Err(LineError::TooLong(self.limit)) } else { Ok(Some(line)) }
@@ -114,6 +123,7 @@ impl<'a> Lines<'a> {
             if end.is_some() {
                 line.push(b'\n');
             }
+            // Without a line end, an empty buffer means the end of the input.
             if end.is_some() || length == 0 {
                 break;
             }
@@ -125,6 +135,7 @@ impl<'a> Lines<'a> {
 /// The first bytes that are available. It waits for more only while they are an incomplete byte-order mark.
 fn read_start(input: &mut impl BufRead) -> io::Result<Vec<u8>> {
     let mut start = Vec::new();
+    // Every mark starts with the empty text, so the loop reads at least once.
     while MARKS.iter().any(|(mark, _)| mark.len() > start.len() && mark.starts_with(&start)) {
         let buffer = input.fill_buf()?;
         let length = buffer.len().min(SAMPLE_BYTES);

@@ -67,6 +67,8 @@ fn marked(start: &[u8]) -> Option<(Encoding, usize)> {
 fn unmarked(start: &[u8]) -> Encoding {
     let (units, _) = start[..start.len().min(SAMPLE_BYTES)].as_chunks::<2>();
     let is_text = |byte: u8| !byte.is_ascii_control() || byte.is_ascii_whitespace();
+    // Whether the byte at this index of each 16-bit unit is zero. A single unit is too little evidence. A zero first
+    // byte means big-endian.
     let has_zero_at =
         |zero: usize| units.len() > 1 && units.iter().all(|unit| unit[zero] == 0 && is_text(unit[1 - zero]));
     match (has_zero_at(0), has_zero_at(1)) {
@@ -77,8 +79,8 @@ fn unmarked(start: &[u8]) -> Encoding {
 
 /// Removes the byte-order mark and converts UTF-16. `fallback` decodes what is not UTF-8 then.
 fn decode_with(bytes: &[u8], fallback: fn(&[u8]) -> String) -> Result<Cow<'_, str>, TextError> {
-    let (encoding, mark) = marked(bytes).unwrap_or_else(|| (unmarked(bytes), 0));
-    let bytes = &bytes[mark..];
+    let (encoding, mark_length) = marked(bytes).unwrap_or_else(|| (unmarked(bytes), 0));
+    let bytes = &bytes[mark_length..];
     match encoding {
         Encoding::Narrow => Ok(std::str::from_utf8(bytes).map_or_else(|_| fallback(bytes).into(), Cow::Borrowed)),
         Encoding::Utf16 { big_endian } => {
@@ -111,9 +113,10 @@ pub(crate) fn decode_properties(bytes: &[u8]) -> Result<Cow<'_, str>, TextError>
 /// Like [`decode`], for secrets and data, in which a wrong character would go unnoticed. It rejects bytes that are
 /// control characters in Latin-1 and letters in the code pages of Windows.
 pub fn decode_exactly(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
-    let is_unicode = marked(bytes).is_some_and(|(encoding, _)| encoding != Encoding::Narrow);
+    let has_wide_mark = marked(bytes).is_some_and(|(encoding, _)| encoding != Encoding::Narrow);
     let text = decode(bytes)?;
-    let is_guessed = matches!(text, Cow::Owned(_)) && !is_unicode;
+    // `decode` borrows valid UTF-8. So an owned text without a UTF-16 mark has had its encoding guessed.
+    let is_guessed = matches!(text, Cow::Owned(_)) && !has_wide_mark;
     if is_guessed && text.contains(|character| ('\u{80}'..='\u{9f}').contains(&character)) {
         return Err(TextError::CodePage);
     }
@@ -133,6 +136,7 @@ pub fn unix_line_ends(text: &str) -> String {
 /// The start of an input, for a message that must not repeat a huge line.
 pub fn excerpt(input: impl AsRef<[u8]>) -> String {
     let input = input.as_ref();
+    // A character has at most four bytes. The one extra character shows whether the input is longer than the excerpt.
     let start = String::from_utf8_lossy(&input[..input.len().min(4 * (EXCERPT_CHARACTERS + 1))]);
     match start.char_indices().nth(EXCERPT_CHARACTERS) {
         Some((end, _)) => format!("{}… ({} bytes)", &start[..end], input.len()),

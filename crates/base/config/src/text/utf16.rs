@@ -23,6 +23,7 @@ impl<R: BufRead> Utf16<R> {
         Utf16 { input, big_endian, character: [0; 4], unread: 0..0 }
     }
 
+    /// Reads one 16-bit code unit. The input must not end before or within it.
     fn unit(&mut self) -> io::Result<u16> {
         let mut bytes = [0; 2];
         match self.input.read_exact(&mut bytes) {
@@ -37,6 +38,7 @@ impl<R: BufRead> Utf16<R> {
         let first = self.unit()?;
         match char::from_u32(first.into()) {
             Some(character) => Ok(character),
+            // A surrogate is no character by itself, and needs the next unit.
             None => char::decode_utf16([first, self.unit()?]).next().and_then(Result::ok).ok_or_else(invalid),
         }
     }
@@ -44,6 +46,7 @@ impl<R: BufRead> Utf16<R> {
 
 impl<R: BufRead> Read for Utf16<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        // At the end of the input, `unread` stays empty, so the call returns 0.
         if self.unread.is_empty() && !self.input.fill_buf()?.is_empty() {
             let character = self.next_character()?;
             self.unread = 0..character.encode_utf8(&mut self.character).len();

@@ -28,6 +28,7 @@ pub(super) struct Shared {
     pub(super) writes: AtomicUsize,
     /// The number of waiters. It is usually 0, and a release then wakes no task.
     pub(super) waiting: AtomicUsize,
+    /// Wakes the waiter when bytes are released.
     pub(super) freed: Notify,
 }
 
@@ -56,7 +57,9 @@ impl Counter {
         Counter { shared: Arc::new(shared), credits: PerThread::default() }
     }
 
+    /// The bytes in use, without credit. It is approximate while other threads change them.
     pub(super) fn used(&self) -> usize {
+        // An account without credit need not read each thread's cache line.
         let credit: usize = match self.shared.max_credit {
             0 => 0,
             _ => self.credits.iter().map(|credit| credit.bytes.load(Ordering::SeqCst)).sum(),
@@ -64,6 +67,7 @@ impl Counter {
         self.shared.reserved.load(Ordering::SeqCst).saturating_sub(credit)
     }
 
+    /// Whether more than `bytes` are in use. `reserved` is an upper bound, and usually saves summing the credit.
     #[inline]
     pub(super) fn is_above(&self, bytes: usize) -> bool {
         self.shared.reserved.load(Ordering::SeqCst) > bytes && self.used() > bytes
@@ -73,7 +77,7 @@ impl Counter {
     pub(super) fn try_add(&self, bytes: usize) -> Option<&Arc<Credit>> {
         let shared = &self.shared;
         let credit = self.thread_credit();
-        // While the account is over its limit, a thread must not spend its credit.
+        // While the account is over its limit, a thread must not spend its credit, because that would bypass the limit.
         let has_credit = shared.reserved.load(Ordering::SeqCst) <= shared.limit && credit.spend(bytes);
 
         if !has_credit && !shared.try_reserve(bytes) {
@@ -99,6 +103,7 @@ impl Counter {
         self.credits.get_or(|| Arc::new(Credit { shared: self.shared.clone(), bytes: AtomicUsize::new(0) }))
     }
 
+    /// Returns the credit of all threads to the shared count.
     fn collect_credit(&self) {
         for credit in self.credits.iter() {
             if let Some(bytes) = update(&credit.bytes, |bytes| (bytes > 0).then_some(0)) {
@@ -109,13 +114,16 @@ impl Counter {
 }
 
 impl Shared {
+    /// Adds `bytes` to the shared count. Returns false if they exceed the limit. An empty account admits any size,
+    /// because a request above the limit could never succeed otherwise.
     fn try_reserve(&self, bytes: usize) -> bool {
         self.writes.fetch_add(1, Ordering::Relaxed);
         update(&self.reserved, |reserved| reserved.checked_add(bytes).filter(|&sum| reserved == 0 || sum <= self.limit))
             .is_some()
     }
 
-    /// Wakes the first waiter even if `bytes` is 0, because it may find new credit.
+    /// Subtracts `bytes` from the shared count. It wakes the first waiter even if `bytes` is 0, because the waiter may
+    /// find new credit.
     fn release(&self, bytes: usize) {
         if bytes > 0 {
             self.writes.fetch_add(1, Ordering::Relaxed);
@@ -128,6 +136,7 @@ impl Shared {
 }
 
 impl Credit {
+    /// Takes `bytes` from the credit. Returns false, and takes nothing, if the credit is smaller.
     #[inline]
     fn spend(&self, bytes: usize) -> bool {
         update(&self.bytes, |credit| credit.checked_sub(bytes)).is_some()
@@ -137,6 +146,7 @@ impl Credit {
     #[inline]
     pub(super) fn release(&self, bytes: usize) {
         let kept = |credit: usize| bytes.min(self.shared.max_credit - credit);
+        // This update cannot fail. Applying `kept` to the previous credit gives the amount that it has added.
         let before = update(&self.bytes, |credit| Some(credit + kept(credit)));
         self.shared.release(bytes - before.map_or(0, kept));
     }

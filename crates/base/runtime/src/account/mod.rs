@@ -43,6 +43,8 @@ struct LargeQueue {
 /// Bytes that were reserved before their allocation. Dropping it releases them.
 #[derive(Debug)]
 pub struct Permit {
+    /// The acquiring thread's credit: released bytes that it keeps for its next request, without a write to the shared
+    /// count.
     credit: Arc<Credit>,
     bytes: usize,
     /// The same bytes in the account of large requests.
@@ -75,6 +77,8 @@ impl Drop for Waiting<'_> {
 impl Account {
     /// Creates an account of `limit` bytes, without a parent.
     pub fn new(limit: usize) -> Account {
+        // The threads together may keep up to half of the limit as credit, that is, as released bytes for their own
+        // reuse.
         Account::from_parts(Counter::new(limit, limit / 2), None)
     }
 
@@ -155,6 +159,7 @@ impl Account {
     pub fn is_contended(&self) -> bool {
         self.is_above(self.limit() / 2)
             || self.has_waiters()
+            // `usize::MAX` selects the account of large requests, if there is one.
             || self.large_queue_for(usize::MAX).is_some_and(Account::has_waiters)
     }
 
@@ -167,6 +172,7 @@ impl Account {
     /// that can deadlock the waiters.
     pub async fn acquire(&self, bytes: usize) -> Permit {
         let Some(queue) = self.large_queue_for(bytes) else { return self.wait_for(bytes).await };
+        // A large request waits in the child account first, so that it does not block small requests in this one.
         let large = queue.wait_for(bytes).await;
         self.wait_for(bytes).await.with_large_permit(large)
     }
@@ -183,8 +189,10 @@ impl Account {
 
     /// Shrinks or grows a permit of this account to `bytes`, without waiting. If the permit cannot grow, it is left
     /// unchanged and the result is false.
+    /// If there is no permit yet, it tries to acquire one.
     pub fn try_resize(&self, permit: &mut Option<Permit>, bytes: usize) -> bool {
         match permit {
+            // Dropping the excess releases it.
             Some(permit) if permit.bytes >= bytes => drop(permit.split(permit.bytes - bytes)),
             Some(permit) => match self.try_acquire(bytes - permit.bytes) {
                 Some(more) => permit.merge(more),
@@ -202,6 +210,8 @@ impl Account {
         charge
     }
 
+    /// The child account in which a request of this size must wait first. `None` for a small request, or if there is no
+    /// such account.
     fn large_queue_for(&self, bytes: usize) -> Option<&Account> {
         self.0.large_queue.as_ref().filter(|queue| bytes > queue.above).map(|queue| &queue.account)
     }
@@ -210,15 +220,18 @@ impl Account {
         self.0.counter.shared.waiting.load(Ordering::SeqCst) > 0
     }
 
+    /// Fails while tasks are waiting, so that a new request cannot overtake them.
     fn try_acquire_if_no_waiters(&self, bytes: usize) -> Option<Permit> {
         if self.has_waiters() { None } else { self.take(bytes) }
     }
 
+    /// Acquires `bytes` if they fit, regardless of any waiters.
     fn take(&self, bytes: usize) -> Option<Permit> {
         let credit = self.0.counter.try_add(bytes)?.clone();
         Some(Permit { credit, bytes, large: None })
     }
 
+    /// Acquires `bytes` of this account alone. Tokio's mutex is fair, which gives the waiters their FIFO order.
     async fn wait_for(&self, bytes: usize) -> Permit {
         if let Some(permit) = self.try_acquire_if_no_waiters(bytes) {
             return permit;
@@ -229,6 +242,8 @@ impl Account {
         let _waiting = Waiting::begin(&shared.waiting);
         let _first_in_queue = self.0.queue_lock.lock().await;
         loop {
+            // Enable the notification before the attempt, so that a release between the attempt and the await is not
+            // missed.
             let freed = shared.freed.notified();
             tokio::pin!(freed);
             freed.as_mut().enable();
@@ -254,6 +269,7 @@ impl Permit {
     /// Adds the bytes of another permit of the same account.
     pub fn merge(&mut self, mut other: Permit) {
         debug_assert!(Arc::ptr_eq(&self.credit.shared, &other.credit.shared), "permits of one account");
+        // `other` is left with 0 bytes, so dropping it releases none of them.
         self.bytes += std::mem::take(&mut other.bytes);
     }
 
@@ -288,6 +304,8 @@ impl Charge {
         }
     }
 
+    /// Adds or releases the difference to the current charge.
+    ///
     /// Uses the calling thread's credit: one thread creates the charges of all connections, and many threads change
     /// them.
     fn change(&self, bytes: usize) {

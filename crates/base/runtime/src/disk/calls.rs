@@ -78,6 +78,7 @@ impl Calls {
         &self.root
     }
 
+    /// Counts a call in the current generation of its kind, until the result is dropped.
     #[inline]
     pub(super) fn enter(&self, call: Call) -> InFlight<'_> {
         let kind = if HAS_LOW_PRIORITY.get() { Call::Lengthy } else { call } as usize;
@@ -93,6 +94,8 @@ impl Calls {
         let previous = 1 - generation.load(Ordering::Relaxed);
         let is_late = self.counts.iter().any(|count| count[call as usize][previous].load(Ordering::Relaxed) > 0);
         if !is_late {
+            // The previous generation has drained, so new calls can use it. Calls in the current one are late if the
+            // next check still finds them.
             generation.store(previous, Ordering::Relaxed);
         }
         is_late
@@ -116,7 +119,8 @@ fn statistics_path(_: &Path) -> Option<PathBuf> {
     None
 }
 
-/// The fields are the sectors read (2), the sectors written (6) and the busy milliseconds (9).
+/// Parses a block device's `stat` file. The fields are the sectors read (2), the sectors written (6) and the busy
+/// milliseconds (9).
 fn parse_statistics(text: &str) -> Option<DeviceWork> {
     let field = |index: usize| text.split_whitespace().nth(index)?.parse::<u64>().ok();
     let bytes = field(2)?.wrapping_add(field(6)?).wrapping_mul(SECTOR_BYTES);

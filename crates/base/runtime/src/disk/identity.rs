@@ -21,6 +21,7 @@ impl Disk {
                 let text = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
                 text.split_whitespace().next().map(str::to_owned)
             }
+            // This disk ends with its process, and never loses a write before that.
             Kind::Memory(_) => Some("memory".to_owned()),
             Kind::Simulated(disk) => Some(disk.boot_count().to_string()),
         }
@@ -38,12 +39,14 @@ impl Disk {
             return mount_generation_on_macos(device);
         }
 
+        // Decode Linux's device number, to find the block device's name, such as `sda1`.
         let major = (device >> 8) & 0xfff;
         let minor = (device & 0xff) | ((device >> 12) & 0xfff00);
         let link = std::fs::read_link(format!("/sys/dev/block/{major}:{minor}")).ok()?;
         let name = link.file_name()?;
 
-        // The kernel creates this directory at the first mount, and does not reuse its inode number.
+        // The kernel creates this directory at the first mount, and does not reuse its inode number. So that number
+        // identifies the mount.
         let directories = ["/sys/fs/ext4", "/sys/fs/xfs", "/sys/fs/f2fs"].map(|root| Path::new(root).join(name));
         directories.iter().find_map(|directory| std::fs::metadata(directory).ok()).map(|metadata| metadata.ino())
     }
@@ -54,6 +57,7 @@ impl Disk {
         if self.is_memory() {
             return Ok(0);
         }
+        // The guard counts this call as in flight, so that a hung disk can be detected.
         let _call = self.enter(path, Call::Brief);
         Ok(std::fs::metadata(path)?.dev())
     }
@@ -66,6 +70,7 @@ impl Disk {
         }
         let metadata = std::fs::metadata(path)?;
         let created = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        // A creation time of zero counts as missing.
         Ok(created.filter(|created| !created.is_zero()).map_or(metadata.ino(), |created| created.as_nanos() as u64))
     }
 

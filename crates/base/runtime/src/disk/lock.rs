@@ -19,14 +19,16 @@ pub(super) fn lock(path: &Path) -> io::Result<Option<File>> {
         if !(try_flock(&file)? && try_record_lock(&file)?) {
             return Ok(None);
         }
-        // Kafka deletes the file when it stops. A lock on a deleted file excludes no other process.
+        // Kafka deletes the file when it stops. A lock on a deleted file excludes no other process, so try again then.
         if is_at_path(&file, path)? {
             return Ok(Some(file));
         }
     }
+    // Other processes keep replacing the file, which counts as locked.
     Ok(None)
 }
 
+/// Takes an exclusive `flock` lock without waiting. Returns false if the file is locked already.
 fn try_flock(file: &File) -> io::Result<bool> {
     match file.try_lock() {
         Ok(()) => Ok(true),
@@ -35,6 +37,7 @@ fn try_flock(file: &File) -> io::Result<bool> {
     }
 }
 
+/// Takes an `fcntl` record lock without waiting. Returns false if the file is locked already.
 #[cfg(target_os = "linux")]
 fn try_record_lock(file: &File) -> io::Result<bool> {
     use rustix::fs::{FlockOperation, fcntl_lock};
@@ -49,11 +52,13 @@ fn try_record_lock(file: &File) -> io::Result<bool> {
     };
     match locked {
         Ok(()) => Ok(true),
+        // POSIX allows either error for a conflicting lock.
         Err(error) if matches!(error.raw_os_error(), Some(libc::EAGAIN | libc::EACCES)) => Ok(false),
         Err(error) => Err(error),
     }
 }
 
+/// Always succeeds, because `flock` excludes record locks on these systems.
 #[cfg(not(target_os = "linux"))]
 fn try_record_lock(_: &File) -> io::Result<bool> {
     Ok(true)

@@ -19,6 +19,7 @@ pub(super) struct MemoryDisk {
 struct Namespace {
     files: BTreeMap<PathBuf, Arc<MemoryFile>>,
     directories: BTreeSet<PathBuf>,
+    /// Numbers the files. The number serves as a file's inode number.
     files_created: u64,
 }
 
@@ -79,11 +80,13 @@ impl MemoryDisk {
         Ok(())
     }
 
+    /// The direct children of a directory, each with a stamp that changes when the file is replaced.
     pub(super) fn list(&self, path: &Path) -> io::Result<Vec<(Entry, FileStamp)>> {
         let namespace = self.namespace.lock();
         if !namespace.directories.contains(path) {
             return Err(not_found(path));
         }
+        // Returns `None` for the directory itself and for deeper descendants.
         let entry = |child: &Path, is_dir: bool, length: u64, id: u64| {
             let name = child.file_name().filter(|_| child.parent() == Some(path))?.to_str()?.to_owned();
             Some((Entry { name, is_dir, length }, FileStamp { id, modified_ns: 0 }))
@@ -91,6 +94,7 @@ impl MemoryDisk {
         // Paths are ordered by component, so everything below a directory follows it without a gap.
         let directories = namespace.directories.range(path.to_owned()..).take_while(|child| child.starts_with(path));
         let files = namespace.files.range(path.to_owned()..).take_while(|(child, _)| child.starts_with(path));
+        // A directory has the length 0 and no id.
         let directories = directories.filter_map(|child| entry(child, true, 0, 0));
         Ok(directories.chain(files.filter_map(|(child, file)| entry(child, false, file.len(), file.id))).collect())
     }
@@ -102,9 +106,11 @@ impl MemoryDisk {
             namespace.files.insert(to.to_owned(), file);
             return Ok(());
         }
+
         if !namespace.directories.contains(from) {
             return Err(not_found(from));
         }
+        // Renaming a directory changes the path of everything below it.
         let moved = |path: &Path| path.strip_prefix(from).ok().map(|rest| to.join(rest));
         let namespace = &mut *namespace;
         namespace.files = std::mem::take(&mut namespace.files)
@@ -135,6 +141,7 @@ impl MemoryDisk {
         namespace.files.contains_key(path) || namespace.directories.contains(path)
     }
 
+    /// Returns `None` if the path is locked already. No file is created.
     pub(super) fn lock(&self, path: &Path) -> io::Result<Option<LockGuard>> {
         let is_acquired = self.locks.lock().insert(path.to_owned());
         Ok(is_acquired.then(|| LockGuard { path: path.to_owned(), locks: self.locks.clone() }))
@@ -158,6 +165,7 @@ impl Namespace {
 }
 
 impl MemoryFile {
+    /// Returns the number of bytes read, which is 0 at or beyond the end of the file.
     pub(super) fn read_at(&self, buffer: &mut [u8], offset: u64) -> usize {
         let content = self.content.read();
         let Some(rest) = usize::try_from(offset).ok().and_then(|offset| content.get(offset..)) else { return 0 };
@@ -169,10 +177,12 @@ impl MemoryFile {
     pub(super) fn write_all_at(&self, pieces: &[IoSlice<'_>], offset: u64) {
         let mut content = self.content.write();
         let mut position = offset as usize;
+        // A write beyond the end leaves a gap of zeros, as in a sparse file.
         if content.len() < position {
             content.resize(position, 0);
         }
         for piece in pieces {
+            // The start of the piece overwrites existing bytes, and the rest extends the file.
             let overlap = (content.len() - position).min(piece.len());
             content[position..position + overlap].copy_from_slice(&piece[..overlap]);
             content.extend_from_slice(&piece[overlap..]);

@@ -123,6 +123,8 @@ impl Disk {
         containing.max_by_key(|watch| watch.root().as_os_str().len())
     }
 
+    /// Counts a system call as in flight until the result is dropped, so that another thread can detect a hung disk.
+    /// `call` says how long it may take on a healthy one. `None` if the path is in no watched directory.
     fn enter(&self, path: &Path, call: Call) -> Option<InFlight<'_>> {
         self.calls(path).map(|calls| calls.enter(call))
     }
@@ -140,6 +142,7 @@ impl Disk {
     /// Runs work that may wait for a disk. On a worker of a multi-threaded runtime, the worker's other tasks continue
     /// on another thread. It must not be called from a task of a `LocalSet`.
     pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
+        // The `Option`s let a `dyn FnMut` run a `FnOnce` and hand back its result.
         let mut work = Some(work);
         let mut result = None;
         block_in_place_dyn(&mut || result = work.take().map(|work| work()));
@@ -169,6 +172,7 @@ impl Disk {
     /// Reads a whole file whose path comes from an untrusted source. Fails for a device, a pipe or a file above `limit`
     /// bytes, because reading these may never end.
     pub fn read_at_most(&self, path: &Path, limit: usize) -> io::Result<Vec<u8>> {
+        // Check before opening, because opening a pipe blocks until it has a writer.
         if matches!(self.0, Kind::Os) && !std::fs::metadata(path)?.is_file() {
             return Err(io::Error::other("it is not a regular file"));
         }
@@ -182,6 +186,7 @@ impl Disk {
     /// Reads a whole file or pipe whose path the user has specified. Fails with
     /// [`io::ErrorKind::FileTooLarge`] as soon as it has read more than `limit` bytes.
     pub fn read_bounded(&self, path: &Path, limit: usize) -> io::Result<Vec<u8>> {
+        // `None` means that the content exceeds the limit.
         let bytes = match &self.0 {
             Kind::Os => os::read_bounded(path, limit)?,
             Kind::Memory(_) | Kind::Simulated(_) => Some(self.read(path)?),
@@ -196,20 +201,22 @@ impl Disk {
     /// content.
     pub fn write_durably(&self, path: &Path, content: &[u8]) -> io::Result<()> {
         let _call = self.enter(path, Call::Lengthy);
+        let durably = true;
         match &self.0 {
-            Kind::Os => os::replace(path, content, true),
+            Kind::Os => os::replace(path, content, durably),
             Kind::Memory(disk) => disk.write(path, content),
-            Kind::Simulated(disk) => disk.replace(path, content, true),
+            Kind::Simulated(disk) => disk.replace(path, content, durably),
         }
     }
 
     /// Replaces a file atomically, without an fsync.
     pub fn write_replacing(&self, path: &Path, content: &[u8]) -> io::Result<()> {
         let _call = self.enter(path, Call::Lengthy);
+        let durably = false;
         match &self.0 {
-            Kind::Os => os::replace(path, content, false),
+            Kind::Os => os::replace(path, content, durably),
             Kind::Memory(disk) => disk.write(path, content),
-            Kind::Simulated(disk) => disk.replace(path, content, false),
+            Kind::Simulated(disk) => disk.replace(path, content, durably),
         }
     }
 
@@ -301,6 +308,7 @@ impl Disk {
         let _call = self.enter(path, Call::Brief);
         match &self.0 {
             Kind::Os => os::free_space(path),
+            // An in-memory disk is never full, so it reports a constant 1 TiB.
             Kind::Memory(_) => Ok(Space { total: 1 << 40, available: 1 << 40 }),
             Kind::Simulated(disk) => Ok(disk.free_space()),
         }
@@ -320,6 +328,7 @@ impl Disk {
 fn block_in_place_dyn(work: &mut dyn FnMut()) {
     match tokio::runtime::Handle::try_current().map(|handle| handle.runtime_flavor()) {
         Ok(tokio::runtime::RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
+        // Tokio's function panics on a current-thread runtime, and is not needed outside a runtime.
         _ => work(),
     }
 }
@@ -336,6 +345,7 @@ impl File {
 
     /// Like [`File::read_at`], but bytes that are not in the page cache are read in [`Disk::block_in_place`].
     pub fn read_cooperatively_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        // `done` is the number of leading bytes that were in the page cache.
         match self.read_cached_at(buffer, offset) {
             None => self.read_at(buffer, offset),
             Some(done) if done == buffer.len() => Ok(done),
@@ -347,6 +357,7 @@ impl File {
     pub fn read_exact_if_cached_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<bool> {
         match self.read_cached_at(buffer, offset) {
             Some(done) => Ok(done == buffer.len()),
+            // Without a way to ask the page cache, the read counts as cached.
             None => self.read_exact_at(buffer, offset).map(|()| true),
         }
     }
@@ -356,6 +367,7 @@ impl File {
         match &self.0 {
             FileKind::Os(file) => file.read_cached_at(buffer, offset),
             FileKind::Memory(_) => None,
+            // A test can make a simulated file cold, which means that none of its bytes are cached.
             FileKind::Simulated(file) => file.is_cold().then_some(0),
         }
     }

@@ -16,6 +16,7 @@ const MAX_GATHERED_BYTES: usize = 2048;
 /// The size of each write when a file is filled because `fallocate` is not supported.
 const FILL_CHUNK_BYTES: u64 = 1024 * 1024;
 
+/// An open file, and the counters of calls in flight for its directory, if that is watched for a hung disk.
 #[derive(Debug)]
 pub(super) struct OsFile(File, Option<Arc<Calls>>);
 
@@ -36,6 +37,7 @@ impl OsFile {
         // A read after a write would update the access time. That can wait for the file system's journal, even if the
         // bytes are cached. Only the file's owner may set `O_NOATIME`, so passing the flag to `open` could make that
         // call fail.
+        // A failure is ignored, because the flag is only an optimization.
         #[cfg(target_os = "linux")]
         let _ = rustix::fs::fcntl_setfl(&file, rustix::fs::OFlags::NOATIME);
         Ok(OsFile(file, calls))
@@ -50,6 +52,7 @@ impl OsFile {
         &self.0
     }
 
+    /// Reads until the buffer is full or the file ends. Returns the number of bytes read.
     pub(super) fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut filled = 0;
         while filled < buffer.len() {
@@ -68,6 +71,7 @@ impl OsFile {
     pub(super) fn read_cached_at(&self, buffer: &mut [u8], offset: u64) -> Option<usize> {
         let flags = rustix::io::ReadWriteFlags::NOWAIT;
         match rustix::io::preadv2(&self.0, &mut [io::IoSliceMut::new(buffer)], offset, flags) {
+            // Not even the first byte is cached.
             Err(rustix::io::Errno::AGAIN) => Some(0),
             read => read.ok(),
         }
@@ -78,6 +82,7 @@ impl OsFile {
         None
     }
 
+    /// Writes the pieces contiguously from `offset`, in as few system calls as possible.
     pub(super) fn write_all_at(&self, pieces: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
         if let [piece] = pieces {
             return self.0.write_all_at(piece, offset);
@@ -98,12 +103,15 @@ impl OsFile {
         Ok(())
     }
 
+    /// Copies the pieces, which must total at most `MAX_GATHERED_BYTES`, into one buffer and writes all of it. Returns
+    /// its length.
     fn write_gathered_at(&self, pieces: &[IoSlice<'_>], offset: u64) -> io::Result<usize> {
         let mut buffer = [0; MAX_GATHERED_BYTES];
         let length = buffer.as_mut_slice().write_vectored(pieces)?;
         self.0.write_all_at(&buffer[..length], offset).map(|()| length)
     }
 
+    /// Makes one `pwritev` call. Returns the bytes written, which may be fewer than the pieces have.
     #[cfg(target_os = "linux")]
     fn write_some_at(&self, pieces: &[IoSlice<'_>], offset: u64) -> io::Result<usize> {
         loop {
@@ -153,12 +161,14 @@ impl OsFile {
         Err(io::ErrorKind::Unsupported.into())
     }
 
+    /// Extends the file to `length` with allocated blocks: by `fallocate` where that works, and otherwise by writing.
     pub(super) fn allocate(&self, length: u64) -> io::Result<()> {
         #[cfg(target_os = "linux")]
         {
             use rustix::io::Errno;
             match rustix::fs::fallocate(&self.0, rustix::fs::FallocateFlags::empty(), 0, length) {
                 Ok(()) if self.is_allocated()? => return Ok(()),
+                // Writing would fail with these errors too.
                 Err(error @ (Errno::NOSPC | Errno::DQUOT | Errno::IO)) => return Err(error.into()),
                 // The file system does not support it, or reports success and leaves the file sparse, as ZFS does.
                 Ok(()) | Err(_) => {}
@@ -182,6 +192,7 @@ impl OsFile {
 
     pub(super) fn is_allocated(&self) -> io::Result<bool> {
         let metadata = self.0.metadata()?;
+        // `st_blocks` counts units of 512 bytes, whatever the file system's block size is.
         Ok(metadata.len() > 0 && metadata.blocks().saturating_mul(512) >= metadata.len())
     }
 
@@ -189,6 +200,7 @@ impl OsFile {
         Ok(self.0.metadata()?.len())
     }
 
+    /// The inode number and the length, if the file was opened in this watched directory and has been deleted since.
     pub(super) fn deleted_in(&self, directory: &Path) -> Option<(u64, u64)> {
         self.calls().filter(|calls| calls.root() == directory)?;
         let metadata = self.0.metadata().ok()?;
@@ -201,6 +213,8 @@ impl OsFile {
     }
 }
 
+/// The entries of a directory, in no particular order, without those whose names are not UTF-8. A stamp changes when
+/// its file is replaced or written. A directory has the default stamp.
 pub(super) fn list(path: &Path) -> io::Result<Vec<(Entry, FileStamp)>> {
     let mut entries = Vec::new();
     for entry in std::fs::read_dir(path)? {
@@ -228,6 +242,8 @@ fn metadata_of_file(entry: &DirEntry) -> io::Result<Option<Metadata>> {
     Ok((!metadata.is_dir()).then_some(metadata))
 }
 
+/// Replaces a file atomically, by renaming a temporary file. If `durably`, it fsyncs the content before the rename and
+/// the directory after it.
 pub(super) fn replace(path: &Path, content: &[u8], durably: bool) -> io::Result<()> {
     let mut temporary = PathBuf::from(path).into_os_string();
     temporary.push(".tmp");
@@ -252,9 +268,11 @@ pub(super) fn read_bounded(path: &Path, limit: usize) -> io::Result<Option<Vec<u
     if metadata.is_file() && metadata.len() > limit as u64 {
         return Ok(None);
     }
-    // A pipe has no length. Reserved pages cost nothing until they are written, while a growing buffer is copied.
+    // A pipe has no length, so the whole limit is reserved for it. Reserved pages cost nothing until they are written,
+    // while a growing buffer is copied. If the reservation fails, the buffer grows as usual.
     let mut bytes = Vec::new();
     let _ = bytes.try_reserve_exact(if metadata.is_file() { metadata.len() as usize } else { limit }.saturating_add(1));
+    // One byte beyond the limit shows that the input is too large.
     io::Read::read_to_end(&mut io::Read::take(file, (limit as u64).saturating_add(1)), &mut bytes)?;
     if bytes.len() > limit {
         return Ok(None);
@@ -264,6 +282,7 @@ pub(super) fn read_bounded(path: &Path, limit: usize) -> io::Result<Option<Vec<u
 }
 
 pub(super) fn sync_dir(path: &Path) -> io::Result<()> {
+    // The parent of a bare file name is the empty path, which cannot be opened.
     let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
     File::open(path)?.sync_all()
 }

@@ -17,7 +17,7 @@ fn voluntary_switches() -> Option<u64> {
     let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
     // SAFETY: `usage` outlives the call.
     let result = unsafe { libc::getrusage(libc::RUSAGE_THREAD, &raw mut usage) };
-    // A sandbox that does not count context switches reports 0.
+    // A sandbox that does not count context switches reports 0, so 0 means unknown.
     (result == 0 && usage.ru_nvcsw > 0).then_some(usage.ru_nvcsw as u64)
 }
 

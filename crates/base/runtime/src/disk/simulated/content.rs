@@ -40,6 +40,7 @@ impl Content {
         self.pending.push(Change::Length(length));
     }
 
+    /// Simulates a successful fsync: all pending changes become durable.
     pub(super) fn sync(&mut self) {
         for change in self.pending.drain(..) {
             match change {
@@ -55,6 +56,7 @@ impl Content {
     }
 
     /// Simulates a power loss. Afterwards, reads return only the bytes that survived.
+    /// `loss` says whether none, some or all of the pending changes are lost.
     pub(super) fn lose_power(&mut self, random: &SeededRandom, loss: Loss) {
         let length = self.visible.len();
         self.persist_partially(random, loss);
@@ -62,6 +64,7 @@ impl Content {
         if self.durable.len() < length && loss == Loss::Some && random.one_in(4) {
             resize(&mut self.durable, length);
         }
+        // A file that was never written has only zeros, so its length is enough. A copy would touch all its pages.
         if self.is_written {
             self.visible.clone_from(&self.durable);
         } else {
@@ -71,11 +74,12 @@ impl Content {
 
     /// Persists a random subset of the pending changes, sector by sector, and discards the rest.
     fn persist_partially(&mut self, random: &SeededRandom, loss: Loss) {
-        // Most systems write back in order and stop at some point, but none guarantees that.
-        let stop =
+        // Most systems write back in order and stop at some point, but none guarantees that. So half of the partial
+        // losses have a last change that can survive, and the others consider every change.
+        let last_change =
             if loss == Loss::Some && random.one_in(2) { random.below(self.pending.len() as u64 + 1) } else { u64::MAX };
         for (number, change) in self.pending.drain(..).enumerate() {
-            if number as u64 > stop {
+            if number as u64 > last_change {
                 break;
             }
             match change {
@@ -83,6 +87,7 @@ impl Content {
                     let mut from = 0;
                     while from < bytes.len() {
                         let at = offset + from as u64;
+                        // Each step ends at the next sector boundary of the file.
                         let to = (from + (SECTOR - at % SECTOR) as usize).min(bytes.len());
                         if loss.keeps(random) {
                             write_at(&mut self.durable, at, &bytes[from..to]);
@@ -100,7 +105,8 @@ impl Content {
     }
 }
 
-/// A new zeroed allocation touches no page, so the large reserve file of each node costs neither time nor memory.
+/// Truncates the content or extends it with zeros. A new zeroed allocation touches no page, so the large reserve file,
+/// with which each node sets disk space aside, costs neither time nor memory.
 fn resize(content: &mut Vec<u8>, length: usize) {
     if content.is_empty() {
         *content = vec![0; length];

@@ -15,6 +15,7 @@ pub(super) struct Gate {
 }
 
 impl Gate {
+    /// Blocks the operations whose path contains `part`, instead of any earlier pattern.
     pub(super) fn close_for(&self, part: &str) {
         *self.pattern.lock() = Some(part.to_owned());
     }
@@ -38,6 +39,7 @@ impl Gate {
 
     /// The number of threads that the gate blocks.
     pub(super) fn waiting(&self) -> usize {
+        // Threads that `open` has woken may still be counted, but are not blocked.
         let pattern = self.pattern.lock();
         if pattern.is_some() { self.waiting.load(Ordering::Relaxed) } else { 0 }
     }

@@ -60,6 +60,7 @@ struct State {
     locks: BTreeMap<PathBuf, u64>,
     /// The number of mutating operations so far.
     operations: u64,
+    /// The scheduled faults, by the number of the operation that they hit.
     faults: BTreeMap<u64, Fault>,
     /// A fault for the next operation whose path contains this string.
     path_fault: Option<(String, Fault)>,
@@ -99,6 +100,7 @@ impl fmt::Debug for SimulatedDisk {
 impl Drop for LockGuard {
     fn drop(&mut self) {
         let mut state = self.disk.0.lock();
+        // A restart releases all locks. A guard from before it must not release a lock that was taken since.
         if state.locks.get(&self.path) == Some(&self.boot) {
             state.locks.remove(&self.path);
         }
@@ -199,6 +201,7 @@ impl SimulatedDisk {
     pub fn restore_power(&self) {
         let mut state = self.0.lock();
         let state = &mut *state;
+        // One draw decides for the whole disk whether none, some or all of the unflushed changes are lost.
         let loss = Loss::draw(&state.random);
         state.tree.lose_power(&state.random, loss);
         for content in state.files.values_mut() {
@@ -226,6 +229,7 @@ impl SimulatedDisk {
     }
 
     /// Runs a mutating operation, and passes it the fault that is due, if any.
+    /// `description` is the operation's line in the trace. `run` must apply the fault and return its error.
     fn operate<T>(
         &self,
         description: impl FnOnce() -> String,
@@ -239,6 +243,7 @@ impl SimulatedDisk {
         state.operations += 1;
         let description = description();
 
+        // The description contains the operation's paths.
         let path_fault =
             state.path_fault.take_if(|(part, _)| description.contains(part.as_str())).map(|(_, fault)| fault);
         let mut fault = state.faults.remove(&number).or(path_fault);
@@ -274,12 +279,14 @@ impl SimulatedDisk {
         })
     }
 
+    /// Runs a read-only operation. It fails while the power is off, but is not numbered and gets no injected fault.
     fn read_state<T>(&self, run: impl FnOnce(&State) -> io::Result<T>) -> io::Result<T> {
         let state = self.0.lock();
         state.check_power()?;
         run(&state)
     }
 
+    /// Opens a file. Only creating one counts as a mutating operation.
     pub(super) fn open(&self, path: &Path, mode: Open) -> io::Result<SimulatedFile> {
         let found = self.read_state(|state| Ok((state.tree.find(path).ok(), state.boot)));
         let (found, boot) = found?;
@@ -317,6 +324,7 @@ impl SimulatedDisk {
         temporary.push(".tmp");
         let temporary = PathBuf::from(temporary);
         let file = self.open(&temporary, Open::Create)?;
+        // Truncate a temporary file that an earlier failure has left behind.
         if file.len()? > 0 {
             file.set_len(0)?;
         }
@@ -332,6 +340,7 @@ impl SimulatedDisk {
     }
 
     pub(super) fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        // `ancestors` lists the innermost directory first, so `pop` creates parents before their children.
         let mut missing: Vec<&Path> =
             path.ancestors().filter(|path| path.file_name().is_some() && !self.exists(path)).collect();
         while let Some(path) = missing.pop() {
@@ -360,14 +369,17 @@ impl SimulatedDisk {
         })
     }
 
+    /// Renames an entry within one directory.
     pub(super) fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.operate_atomically(
             || format!("rename {} {}", from.display(), to.display()),
             SpaceNeed::Needed,
             |state| {
+                // Fail if the source does not exist.
                 state.tree.find(from)?;
                 let (parent, old) = state.tree.parent(from)?;
                 let (target, new) = state.tree.parent(to)?;
+                // The tree records each change in a single directory, so it cannot simulate a move between two.
                 if parent != target {
                     return Err(io::ErrorKind::CrossesDevices.into());
                 }
@@ -378,6 +390,7 @@ impl SimulatedDisk {
     }
 
     pub(super) fn remove_file(&self, path: &Path) -> io::Result<()> {
+        // A missing file fails here, without counting as a mutating operation.
         self.read_state(|state| state.tree.find(path).map(|_| ()))?;
         self.operate_atomically(
             || format!("remove {}", path.display()),
@@ -390,15 +403,18 @@ impl SimulatedDisk {
         )
     }
 
+    /// Removes the entries one by one, so that a fault can leave a part of them.
     pub(super) fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         for (entry, _) in self.list(path)? {
             let path = path.join(&entry.name);
             if entry.is_dir { self.remove_dir_all(&path)? } else { self.remove_file(&path)? }
         }
+        // `remove_file` unlinks any entry, including the emptied directory.
         self.remove_file(path)
     }
 
     pub(super) fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        // Field 1 is the gate with which a test blocks writes.
         self.1.wait_until_open(path);
         self.operate_atomically(
             || format!("sync {}/", path.display()),
@@ -424,6 +440,7 @@ impl SimulatedDisk {
         Space { total: state.capacity, available: if state.full { 0 } else { state.available() } }
     }
 
+    /// Returns `None` if the path is locked already. No file is created.
     pub(super) fn lock(&self, path: &Path) -> io::Result<Option<LockGuard>> {
         let mut state = self.0.lock();
         state.check_power()?;
@@ -456,6 +473,7 @@ impl State {
         if self.powered { Ok(()) } else { Err(power_off_error()) }
     }
 
+    /// The capacity minus the lengths of all linked files. A deleted file takes no space, even while it is open.
     fn available(&self) -> u64 {
         let length = |id: Id| self.files.get(&id).map_or(0, |content| content.bytes().len() as u64);
         self.capacity.saturating_sub(self.tree.linked_ids().map(length).sum())
@@ -471,6 +489,7 @@ impl State {
         Entry { name: name.to_owned(), is_dir: self.tree.is_directory(id), length }
     }
 
+    /// The content of an open file. Fails for a handle from before a restart.
     fn content(&self, file: &SimulatedFile) -> io::Result<&Content> {
         self.files.get(&file.id).filter(|_| file.boot == self.boot).ok_or_else(power_off_error)
     }

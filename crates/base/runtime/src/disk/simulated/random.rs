@@ -32,6 +32,7 @@ pub(super) enum Loss {
 }
 
 impl Loss {
+    /// Picks the outcome of a failure. A partial loss has the most variants, and gets half of the draws.
     pub(super) fn draw(random: &SeededRandom) -> Loss {
         match random.below(4) {
             0 => Loss::Nothing,

@@ -45,6 +45,7 @@ fn not_found(path: &Path) -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, format!("{} does not exist", path.display()))
 }
 
+/// The names in a path. The root, `.` and `..` are ignored, so every path starts at `ROOT`.
 fn parts(path: &Path) -> impl Iterator<Item = &str> {
     path.components().filter_map(|part| match part {
         Component::Normal(name) => name.to_str(),
@@ -103,6 +104,7 @@ impl DirectoryTree {
         self.change(parent, Change::Rename(from.to_owned(), to.to_owned()));
     }
 
+    /// Makes a change visible at once, and queues it until the directory's next fsync.
     fn change(&mut self, parent: Id, change: Change) {
         if let Some(directory) = self.directories.get_mut(&parent) {
             change.apply(&mut directory.visible);
@@ -110,6 +112,7 @@ impl DirectoryTree {
         }
     }
 
+    /// Simulates a directory's fsync: its pending changes become durable.
     pub(super) fn sync(&mut self, id: Id) {
         if let Some(directory) = self.directories.get_mut(&id) {
             for change in directory.pending.drain(..) {
