@@ -83,8 +83,8 @@ impl JavaPattern {
             ('s' | 'S', _) if !is_unicode => self.push(&format!("[[:{negation}space:]]")),
             ('b' | 'B', _) if !is_unicode => {
                 self.linear.push_str(&format!("(?-u:\\{escaped})"));
-                // The backtracking engine has no ASCII word boundary, so it keeps the Unicode one. Java before version 19
-                // does the same.
+                // The backtracking engine has no ASCII word boundary, so it keeps the Unicode one. Java before
+                // version 19 does the same.
                 self.backtracking.push_str(&format!("\\{escaped}"));
             }
             ('p' | 'P', Some((name, after))) => {
@@ -101,7 +101,7 @@ impl JavaPattern {
                 *rest = after;
                 self.push(&regex::escape(quoted));
             }
-            // Rust reads `\<` and `\>` as word boundaries, and Java as literals. A hexadecimal escape is a literal in both.
+            // Rust reads `\<` and `\>` as word boundaries, and Java as literals. A hex escape is a literal in both.
             ('<' | '>', _) => self.push(&format!("\\x{:x}", u32::from(escaped))),
             _ if escaped.is_ascii_graphic() || escaped == ' ' => self.push(&format!("\\{escaped}")),
             // Java allows a backslash before any other character, and Rust does not, so the backslash is dropped.
