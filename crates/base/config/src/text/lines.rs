@@ -84,7 +84,7 @@ impl<'a> Lines<'a> {
     /// The next line, or `None` at the end of the input.
     pub fn next_line(&mut self) -> Result<Option<Vec<u8>>, LineError> {
         if std::mem::take(&mut self.is_in_long_line) {
-            self.input.skip_until(b'\n')?;
+            self.skip_rest_of_line()?;
         }
 
         // The two extra bytes are for the line end.
@@ -106,6 +106,21 @@ impl<'a> Lines<'a> {
         self.is_in_long_line = !is_complete && line.len() >= allowed;
         line.pop_if(|byte| *byte == b'\r');
         if line.len() > self.limit { Err(LineError::TooLong(self.limit)) } else { Ok(Some(line)) }
+    }
+
+    fn skip_rest_of_line(&mut self) -> io::Result<()> {
+        if self.content == Content::Bytes {
+            return self.input.skip_until(b'\n').map(drop);
+        }
+        // Text can also end a line with CR alone. The line is read in pieces, because it may never end.
+        let mut piece = Vec::new();
+        loop {
+            piece.clear();
+            self.read_text_line(1, &mut piece)?;
+            if piece.last().is_none_or(|byte| *byte == b'\n') {
+                return Ok(());
+            }
+        }
     }
 
     /// Reads up to the next CR or LF, which it appends as LF. It stops early once the line has `allowed` bytes.
@@ -177,6 +192,11 @@ mod tests {
         let mut lines = Lines::new(&unmarked[..], Content::Bytes, 5).unwrap();
         assert!(lines.is_unconverted_utf16());
         assert_eq!(lines.next_line().unwrap().as_ref(), Some(&unmarked));
+    }
+
+    #[test]
+    fn lines_that_end_with_cr_are_read_after_a_long_one() {
+        assert_eq!(read(b"123456789012\ra\rb", Content::Text), ["!", "a", "b"].map(str::as_bytes));
     }
 
     #[test]
