@@ -101,8 +101,9 @@ impl MemoryDisk {
 
     pub(super) fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut namespace = self.namespace.lock();
-        if let Some(file) = namespace.files.remove(from) {
+        if let Some(file) = namespace.files.get(from).cloned() {
             namespace.require_parent(to)?;
+            namespace.files.remove(from);
             namespace.files.insert(to.to_owned(), file);
             return Ok(());
         }

@@ -509,6 +509,7 @@ mod tests {
         assert!(disk.open(&path, Open::Read).is_err());
         let file = disk.open(&path, Open::CreateNew).unwrap();
         assert!(disk.open(&path, Open::CreateNew).is_err());
+        assert!(disk.rename(&path, &root.join("absent/a.log")).is_err() && disk.exists(&path));
 
         file.write_all_at(&[IoSlice::new(b"hello "), IoSlice::new(b""), IoSlice::new(b"world")], 0).unwrap();
         file.write_all_at(&[IoSlice::new(b"W")], 6).unwrap();
