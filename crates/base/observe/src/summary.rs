@@ -1,4 +1,4 @@
-//! `Summary`: a histogram of fixed size. It has 4 buckets for each power of two, so a quantile's error is at most 12 %.
+//! `Summary`: a histogram of fixed size. It has 4 buckets for each power of two, so a quantile is up to 25 % too high.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
