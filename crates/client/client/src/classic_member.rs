@@ -22,6 +22,8 @@ use crate::group::ConsumerGroupMetadata;
 const JOIN_MARGIN: Duration = Duration::from_secs(5);
 /// Vltava's coordinator delays a heartbeat for up to half of this time, regardless of `request.timeout.ms`.
 pub(crate) const MIN_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
+/// No upper limit on a request's version: the newest one that both sides support is used.
+const NO_VERSION_LIMIT: i16 = i16::MAX;
 /// The first version of LeaveGroup that has a list of members.
 const LEAVE_LIST_VERSION: i16 = 3;
 
@@ -46,6 +48,7 @@ pub enum MemberError {
     Failed(CoordinatorError),
 }
 
+/// The advice that is appended to the message for this error code, or an empty string.
 fn remedy(code: ErrorCode) -> &'static str {
     match code {
         ErrorCode::InconsistentGroupProtocol => {
@@ -70,6 +73,7 @@ impl From<CoordinatorError> for MemberError {
 /// A member of a classic group, from [`CoordinatorLink::classic_member`]. Clones are the same member.
 #[derive(Clone, Debug)]
 pub struct ClassicMember {
+    /// Finds the group's coordinator and sends requests to it, without retries.
     link: CoordinatorLink,
     protocol_type: &'static str,
     session_timeout: Duration,
@@ -129,7 +133,8 @@ impl ClassicMember {
             ..Default::default()
         };
 
-        let response = self.link.send(&request, i16::MAX, self.join_timeout()).await?;
+        let response = self.link.send(&request, NO_VERSION_LIMIT, self.join_timeout()).await?;
+        // MEMBER_ID_REQUIRED delivers the id with which a new member must join again (KIP-394).
         if matches!(ErrorCode::from_code(response.error_code), ErrorCode::None | ErrorCode::MemberIdRequired) {
             let mut member = self.identity.lock();
             member.member_id = response.member_id.to_string();
@@ -158,7 +163,7 @@ impl ClassicMember {
             ..Default::default()
         };
 
-        let response = self.link.send(&request, i16::MAX, self.join_timeout()).await?;
+        let response = self.link.send(&request, NO_VERSION_LIMIT, self.join_timeout()).await?;
         self.check(response.error_code).map(|()| response.assignment)
     }
 
@@ -174,20 +179,23 @@ impl ClassicMember {
         };
         // Waiting at most half the session timeout leaves time to find a new coordinator.
         let timeout = self.link.request_timeout().max(MIN_HEARTBEAT_TIMEOUT).min(self.session_timeout / 2);
-        let response = self.link.send_on(self.heartbeats, &request, i16::MAX, timeout).await?;
+        let response = self.link.send_on(self.heartbeats, &request, NO_VERSION_LIMIT, timeout).await?;
         let current = self.identity();
+        // If a join has completed meanwhile, the response is about the earlier generation. A negative generation means
+        // that the member was reset instead, and then the response still counts.
         if current != member && current.generation_id >= 0 { Ok(()) } else { self.check(response.error_code) }
     }
 
     /// Leaves the group, even if this is a static member. If this fails, the session timeout removes the member.
     pub async fn leave(&self, reason: &str) -> Result<(), MemberError> {
         let member = self.identity();
+        // The member has never joined or has already left, so the coordinator has nothing to remove.
         if member.member_id.is_empty() && member.group_instance_id.is_none() {
             return Ok(());
         }
 
         let mut request = LeaveGroupRequest { group_id: member.group_id.into(), ..Default::default() };
-        let version = self.link.version::<LeaveGroupRequest>(i16::MAX).await?;
+        let version = self.link.version::<LeaveGroupRequest>(NO_VERSION_LIMIT).await?;
         if version < LEAVE_LIST_VERSION {
             request.member_id = member.member_id.into();
         } else {
@@ -202,9 +210,12 @@ impl ClassicMember {
 
         // A delayed JoinGroup may block the usual connection.
         let response = self.link.send_on(Purpose::Data, &request, version, self.link.request_timeout()).await?;
-        self.check(response.error_code).map(|()| self.reset(true))
+        let clears_member_id = true;
+        self.check(response.error_code).map(|()| self.reset(clears_member_id))
     }
 
+    /// Marks this member as being outside the group, which generation -1 stands for. Without its member id, it joins
+    /// next as a new member.
     pub(crate) fn reset(&self, clears_member_id: bool) {
         let mut member = self.identity.lock();
         member.generation_id = -1;
@@ -213,10 +224,13 @@ impl ClassicMember {
         }
     }
 
+    /// The timeout for JoinGroup and SyncGroup, which the coordinator delays for up to the rebalance timeout.
     fn join_timeout(&self) -> Duration {
         self.link.request_timeout().max(self.rebalance_timeout.saturating_add(JOIN_MARGIN))
     }
 
+    /// Classifies the error code of a response. It also resets a member that the group has dropped, and discards a
+    /// cached coordinator that may have moved.
     fn check(&self, code: i16) -> Result<(), MemberError> {
         match ErrorCode::from_code(code) {
             ErrorCode::None => Ok(()),
@@ -227,6 +241,7 @@ impl ClassicMember {
                 Err(MemberError::Lost(code))
             }
             code if code.is_retriable() => {
+                // A coordinator that is loading is the right one. After any other error, look it up again.
                 if code != ErrorCode::CoordinatorLoadInProgress {
                     self.link.forget();
                 }

@@ -43,9 +43,12 @@ pub struct CoordinatorLink {
 impl CoordinatorLink {
     /// A link to the coordinator of `group`. Call this within a tokio runtime.
     pub fn new(config: ClientConfig, group: impl Into<String>) -> Result<CoordinatorLink, ConfigError> {
+        // `AdminConfig` serves only to validate the settings.
         let config = AdminConfig::new(config);
         config.check()?;
-        let cluster = Cluster::new(&config.client, &config.client.bootstrap_servers, ServerKind::Broker, false);
+        let creates_topics = false;
+        let cluster =
+            Cluster::new(&config.client, &config.client.bootstrap_servers, ServerKind::Broker, creates_topics);
         Ok(CoordinatorLink { cluster, group: Arc::from(group.into()) })
     }
 
@@ -64,6 +67,8 @@ impl CoordinatorLink {
         self.send_on(Purpose::Coordination, request, at_most, timeout).await
     }
 
+    /// Like `send`, on the connection for `purpose`. The client has one connection to a node for each purpose, so that
+    /// a request that the broker delays does not block the others.
     pub(crate) async fn send_on<R: Request>(
         &self,
         purpose: Purpose,
@@ -79,6 +84,7 @@ impl CoordinatorLink {
     /// Makes the next request find the coordinator again.
     pub fn forget(&self) {
         self.cluster.invalidate_coordinator(CoordinatorKind::Group, &self.group);
+        // The coordinator's broker may have failed or moved, which fresh metadata would show.
         self.cluster.refresh();
     }
 
@@ -92,6 +98,7 @@ impl CoordinatorLink {
         self.cluster.config().request_timeout
     }
 
+    /// Like `connect`, with the public error type.
     async fn connection(&self, purpose: Purpose) -> Result<Connection, CoordinatorError> {
         self.connect(purpose).await.map_err(|error| match error {
             Ok(error) => error.into(),
@@ -99,6 +106,8 @@ impl CoordinatorLink {
         })
     }
 
+    /// Finds the coordinator and connects to it. In the error, `Ok` has a request error, and `Err` has the code and
+    /// message with which a broker rejected FindCoordinator.
     pub(crate) async fn connect(&self, purpose: Purpose) -> Result<Connection, NoCoordinator> {
         let deadline = Instant::now() + self.request_timeout();
         let node = self.cluster.coordinator(CoordinatorKind::Group, &self.group, deadline).await?;

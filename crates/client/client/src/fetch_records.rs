@@ -26,8 +26,10 @@ const LAST_VERSION_WITH_NAMES: i16 = 12;
 /// iteration ends after an error.
 #[derive(Debug)]
 pub struct FetchedRecords {
+    /// The consumer's decoder, which skips markers and, with `read_committed`, aborted records.
     records: Fetched,
     end_offset: Offset,
+    /// All fetched bytes, including those that `records` has already decoded.
     batches: Bytes,
     throttle_time: Duration,
 }
@@ -48,6 +50,7 @@ pub struct FetchedBatch {
 impl FetchedRecords {
     /// The complete batches in the response, including markers and aborted batches.
     pub fn batches(&self) -> Vec<FetchedBatch> {
+        // The response may end in an incomplete batch, at which the list stops.
         let headers = Batches::stored(&self.batches).map_while(Result::ok).map(|view| *view.header());
         let batches = headers.map(|header| FetchedBatch {
             offsets: header.base_offset()..header.next_offset(),
@@ -94,6 +97,7 @@ impl FetchedRecords {
         self.records.failed_batch_end
     }
 
+    /// Wraps one partition of a response to a fetch at `offset`. The caller sets the throttle time.
     fn new(partition: TopicPartition, offset: Offset, response: PartitionResponse, isolation: IsolationLevel) -> Self {
         let end_offset = match isolation {
             IsolationLevel::ReadUncommitted => response.high_watermark,
@@ -102,7 +106,8 @@ impl FetchedRecords {
         let batches = response.records.and_then(|records| records.as_bytes().cloned()).unwrap_or_default();
         let aborted = response.aborted_transactions.unwrap_or_default();
         let aborted = aborted.iter().map(|transaction| (transaction.first_offset, transaction.producer_id)).collect();
-        let records = Fetched::new(partition, batches.clone(), offset, aborted, isolation, true);
+        let check_crcs = true;
+        let records = Fetched::new(partition, batches.clone(), offset, aborted, isolation, check_crcs);
         FetchedRecords { records, end_offset, batches, throttle_time: Duration::ZERO }
     }
 }
@@ -129,8 +134,10 @@ impl Admin {
     ) -> Each<TopicPartition, FetchedRecords> {
         let offsets: BTreeMap<TopicPartition, Offset> = offsets.iter().cloned().collect_map();
         let partition_max_bytes = i32::try_from(max_partition_bytes).unwrap_or(i32::MAX);
+        // `keys` are the partitions of one leader.
         let build = |keys: &[TopicPartition], _: i16| {
             let metadata = self.cluster().metadata();
+            // With the leader epoch, a broker that has stale metadata rejects the request (KIP-320).
             let epoch = |topic: &str, partition| metadata.leader(topic, partition).map_or(NO_EPOCH, |(_, epoch)| epoch);
             let topics = by_topic(keys).into_iter().map(|(topic, partitions)| Topic {
                 partitions: partitions
@@ -151,7 +158,10 @@ impl Admin {
 
         // Kafka classifies CORRUPT_MESSAGE as retriable, but a retry would read the same corrupt batch.
         let call = Call::new("fetch_records", |code| code != ErrorCode::CorruptMessage && is_retriable(code));
+        // The request names its topics, and later versions of Fetch accept only topic ids.
         let call = call.at_most(LAST_VERSION_WITH_NAMES);
+        // `rounds` sends the request from `build` to each leader, and repeats it for the partitions that failed with a
+        // retriable error.
         self.rounds(call, Route::Leader(TopicPartition::clone), offsets.keys().cloned(), build, |keys, response| {
             read(&offsets, keys, response, isolation)
         })
@@ -178,6 +188,8 @@ fn read(
     let mut results = Vec::new();
     for partition in keys {
         let offset = offsets[partition];
+        // The substitute has the error code of the whole response. The real end is unknown, so it reports the fetch
+        // offset.
         let found = partitions.remove(partition).unwrap_or_else(|| PartitionResponse {
             error_code: response.error_code,
             high_watermark: offset,
@@ -187,6 +199,7 @@ fn read(
         let code = found.error_code;
         let records =
             FetchedRecords { throttle_time, ..FetchedRecords::new(partition.clone(), offset, found, isolation) };
+        // `key_result` returns the records unless the code is an error. Fetch has no error message.
         results.push((partition.clone(), key_result(code, None, records)));
     }
     results

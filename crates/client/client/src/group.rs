@@ -8,6 +8,7 @@ const MAX_COMMIT_BYTES: usize = 512 * 1024;
 const OFFSET_RECORD_BYTES: usize = 80;
 
 /// Splits a group's offsets into parts that the coordinator can write as one batch each. There is at least one part.
+/// `describe` returns an item's partition and the length of its metadata string.
 pub(crate) fn commit_parts<'a, T>(
     group: &str,
     items: &'a [T],
@@ -19,6 +20,7 @@ pub(crate) fn commit_parts<'a, T>(
     for (index, item) in items.iter().enumerate() {
         let (partition, metadata_bytes) = describe(item);
         let size = OFFSET_RECORD_BYTES + group.len() + partition.topic.len() + metadata_bytes;
+        // An item that exceeds the limit by itself still gets a part, so no part is empty unless `items` is.
         if bytes + size > MAX_COMMIT_BYTES && index > start {
             parts.push(&items[start..index]);
             start = index;

@@ -8,6 +8,7 @@ pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Waits for all futures and returns their outputs in the same order.
 pub(crate) async fn join_all<T>(futures: Vec<Boxed<'_, T>>) -> Vec<T> {
+    // A slot is `Err` with the future while that runs, and `Ok` with its output afterwards. Neither means a failure.
     let mut running: Vec<Result<T, Boxed<'_, T>>> = futures.into_iter().map(Err).collect();
     std::future::poll_fn(|context| {
         let mut all_done = true;

@@ -32,6 +32,7 @@ pub(crate) fn report(began: Instant, operation: &str, cause: &dyn Display) {
 /// Awaits a call, and informs the reporter if the call is slow.
 pub(crate) async fn report_if_slow<T>(call: &str, mut work: impl Future<Output = T> + Unpin) -> T {
     if let Some(reporter) = REPORTER.get() {
+        // The timeout only borrows `work`, so the call continues below after the report.
         match tokio::time::timeout(REPORT_SILENCE_AFTER, &mut work).await {
             Ok(done) => return done,
             Err(_) => reporter(&format!("the cluster has not responded to {call} for {REPORT_SILENCE_AFTER:?}")),
@@ -44,6 +45,7 @@ pub(crate) async fn report_if_slow<T>(call: &str, mut work: impl Future<Output =
 #[derive(Debug, Default)]
 pub struct LongWait(Option<Series>);
 
+/// Consecutive failures, with the times of the first and the last.
 #[derive(Debug)]
 struct Series {
     first: Instant,
@@ -61,6 +63,7 @@ impl LongWait {
     /// Counts a failure, and returns whether it was logged. `operation` follows "cannot" in the log line.
     pub fn failed(&mut self, operation: &'static str, cause: &dyn Display) -> bool {
         let now = Instant::now();
+        // After a long gap, a new series begins. One that was logged is kept, so that its recovery is logged too.
         self.0.take_if(|series| series.logged.is_none() && now - series.last > MAX_GAP);
         let series = self.0.get_or_insert(Series { first: now, last: now, logged: None });
         series.last = now;

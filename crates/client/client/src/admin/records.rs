@@ -81,6 +81,7 @@ impl Admin {
         self.list_offsets_boxed(partitions.into_iter().collect(), isolation).await
     }
 
+    /// The body of `list_offsets`. It is boxed so that it is compiled once, and not in each crate that awaits it.
     fn list_offsets_boxed(
         &self,
         partitions: Vec<(TopicPartition, OffsetSpec)>,
@@ -89,17 +90,22 @@ impl Admin {
         Box::pin(async move { self.list_offsets_of(partitions.into_iter().collect_map(), isolation).await })
     }
 
+    /// Sends one ListOffsets request to each leader, and returns a separate result for each partition.
     async fn list_offsets_of(
         &self,
         specs: BTreeMap<TopicPartition, OffsetSpec>,
         isolation: IsolationLevel,
     ) -> Each<TopicPartition, ListedOffset> {
+        // The broker's limit is this call's timeout, capped at `request.timeout.ms`.
         let timeout_ms = self.broker_timeout_ms();
         let spec = |topic: &str, partition| specs.get(&TopicPartition::new(topic, partition)).copied();
+        // `keys` are the partitions of one leader, and `version` is the newest version that both sides support.
         let build = |keys: &[TopicPartition], version: i16| {
+            // An older broker does not know the special timestamp, so all partitions of its request fail.
             if keys.iter().any(|key| specs[key].since() > version) {
                 return Err(AdminError::refused(ErrorCode::UnsupportedVersion));
             }
+
             // Send the leader epoch, so that a broker with stale metadata rejects the request (KIP-320).
             let metadata = self.cluster().metadata();
             let epoch = |topic: &str, partition| metadata.leader(topic, partition).map_or(NO_EPOCH, |(_, epoch)| epoch);
@@ -109,6 +115,7 @@ impl Admin {
                     .map(|partition_index| Partition {
                         partition_index,
                         current_leader_epoch: epoch(&name, partition_index),
+                        // Every key comes from `specs`, so the fallback to `Latest` never applies.
                         timestamp: spec(&name, partition_index).unwrap_or(OffsetSpec::Latest).timestamp(),
                         ..Partition::default()
                     })
@@ -127,14 +134,18 @@ impl Admin {
         };
 
         let call = Call::new("list_offsets", is_retriable);
+        // `rounds` sends the request from `build` to each leader, reads the response with the closure, and repeats this
+        // for the partitions that failed with a retriable error.
         self.rounds(call, Route::Leader(TopicPartition::clone), specs.keys().cloned(), build, |_, response| {
             let listed = response.topics.into_iter().flat_map(|topic| {
                 topic.partitions.into_iter().map(move |result| {
+                    // The response uses -1 for a missing value.
                     let found = ListedOffset {
                         offset: Some(result.offset).filter(|offset| *offset >= 0),
                         timestamp_ms: Some(result.timestamp).filter(|timestamp| *timestamp >= 0),
                         leader_epoch: Some(result.leader_epoch).filter(|epoch| *epoch >= 0),
                     };
+                    // `key_result` returns `found` unless the code is an error. ListOffsets has no error message.
                     (key(&topic.name, result.partition_index), key_result(result.error_code, None, found))
                 })
             });
@@ -158,6 +169,7 @@ impl Admin {
         Box::pin(async move {
             let before: BTreeMap<TopicPartition, Offset> = before.into_iter().collect_map();
             let timeout_ms = self.broker_timeout_ms();
+            // `keys` are the partitions of one leader.
             let build = |keys: &[TopicPartition], _| {
                 let topics = by_topic(keys).into_iter().map(|(name, partitions)| DeletedTopic {
                     partitions: partitions
@@ -177,6 +189,7 @@ impl Admin {
             let call = Call::new("delete_records", is_retriable);
             self.rounds(call, Route::Leader(TopicPartition::clone), before.keys().cloned(), build, |_, response| {
                 let deleted = response.topics.into_iter().flat_map(|topic| {
+                    // The low watermark is the new log start offset. DeleteRecords has no error message.
                     topic.partitions.into_iter().map(move |result| {
                         (
                             key(&topic.name, result.partition_index),

@@ -47,6 +47,7 @@ pub(crate) struct Call {
 }
 
 impl Call {
+    /// A call without limits on the request version or on the number of keys in a request.
     pub(crate) const fn new(name: &'static str, retries: fn(ErrorCode) -> bool) -> Call {
         Call { name, at_most: i16::MAX, keys_per_request: usize::MAX, retries }
     }
@@ -133,6 +134,7 @@ impl Targets {
 }
 
 impl<K> Route<K> {
+    /// Evaluates the route for each key, so that the retry loop does not depend on the key type.
     fn targets(&self, keys: &[K]) -> Targets {
         match *self {
             Route::Any => Targets::Any,
@@ -171,9 +173,12 @@ impl Admin {
         V: Send,
         R: Request,
     {
+        // `store` finds a key by binary search, so the keys must be sorted.
         let keys = sorted(keys.into_iter().collect());
+        // The requests of one round run concurrently, and each adds its successful results here.
         let done: Mutex<Each<K, V>> = Mutex::new(BTreeMap::new());
         let failures = {
+            // The closure below is `move`, and must capture only references to these values.
             let keys = &keys;
             let done = &done;
             let build = &build;
@@ -206,12 +211,14 @@ impl Admin {
             let start = Instant::now();
             let deadline = start + self.timeout();
             let mut failed = Vec::new();
+            // In this loop, a key is its index in the call's sorted keys.
             let mut pending: Vec<usize> = (0..count).collect();
-            let mut rounds = 0;
+            let mut completed_rounds = 0;
+            // The keys that failed with a retriable error in the last round, each with that error.
             let mut retried = Vec::new();
 
             while !pending.is_empty() {
-                let destinations = self.destinations(&targets, &pending, rounds, deadline).await;
+                let destinations = self.destinations(&targets, &pending, completed_rounds, deadline).await;
                 let (groups, mut unrouted) = group(pending, destinations, call.keys_per_request);
                 if Instant::now() >= deadline {
                     restore_causes(&mut unrouted, &retried);
@@ -230,15 +237,18 @@ impl Admin {
                     }
                 }
 
-                rounds += 1;
-                let next = Instant::now() + self.cluster().retry_backoff(rounds);
-                if next >= deadline || rounds as usize > self.config().retries {
+                // The call ends if the backoff would outlast the deadline, or if `retries` is used up. The remaining
+                // keys then fail as timed out, each with its last error as the cause.
+                completed_rounds += 1;
+                let next = Instant::now() + self.cluster().retry_backoff(completed_rounds);
+                if next >= deadline || completed_rounds as usize > self.config().retries {
                     failed.extend(retried.into_iter().map(|(key, last)| (key, self.timed_out(call.name, last))));
                     break;
                 }
 
                 pending = sorted(retried.iter().map(|(key, _)| *key).collect());
                 if let Some((_, cause)) = retried.first() {
+                    // A command-line tool shows this cause to its user once the call has waited for some seconds.
                     long_wait::report(start, "complete a request", &format_args!("{}: {cause}", call.name));
                     tokio::time::sleep_until(next).await;
                 }
@@ -250,6 +260,8 @@ impl Admin {
         Box::pin(long_wait::report_if_slow(call.name, all_rounds))
     }
 
+    /// Adds the failures to the client's `Unknowns`, the list from which a command or a page reports what it could not
+    /// read. A `Part` names the data that a call reads. A call that changes the cluster has none, and is not recorded.
     fn record_failures(&self, call: Call, targets: &Targets, failures: &[(usize, AdminError)]) {
         let Some(part) = Part::of_call(call.name) else { return };
         for (index, error) in failures {
@@ -276,6 +288,7 @@ impl Admin {
             let remaining = deadline.saturating_duration_since(Instant::now());
             exchange(connection, keys.clone(), remaining.min(self.cluster().config().request_timeout)).await
         };
+        // If the whole request fails, each of its keys fails with that error.
         let statuses = match exchanged.await {
             Ok(statuses) => statuses,
             Err(failure) => return keys.into_iter().map(|key| (key, failure.clone())).collect(),
@@ -283,6 +296,7 @@ impl Admin {
 
         let failures = keys.into_iter().zip(statuses).filter_map(|(key, status)| {
             let failure = match status {
+                // The response omits this key.
                 None => Failure::Fatal(AdminError::Unanswered(call.name)),
                 Some(Ok(())) => return None,
                 Some(Err((code, message))) => {
@@ -295,6 +309,7 @@ impl Admin {
         failures.collect()
     }
 
+    /// Returns one destination for each entry of `keys`. `rounds` is the number of rounds that have already run.
     /// Finds the broker for each key. After a failed round, refreshes the metadata and coordinators first.
     async fn destinations(
         &self,
@@ -304,19 +319,24 @@ impl Admin {
         deadline: Instant,
     ) -> Vec<Destination> {
         let cluster = self.cluster();
+        // This route must add its topics to the metadata requests before it waits for metadata.
         if let Targets::Leader(partitions) = targets {
             return self.route_to_leaders(&select(partitions, keys), rounds, deadline).await;
         }
+
         let metadata = match self.metadata(rounds, deadline).await {
             Ok(metadata) => metadata,
             Err(error) => return vec![Err(metadata_failure(error)); keys.len()],
         };
+
         match targets {
             Targets::Any => vec![self.any_node(deadline).await; keys.len()],
             Targets::Controller => {
+                // `Purpose::Data` selects a node's connection for ordinary requests.
                 let controller = cluster.broker(metadata.controller, Purpose::Data);
                 let first = controller.unwrap_or_else(|_| cluster.any_broker());
                 let destination = match cluster.kind() {
+                    // The client is connected to the controllers, and a standby controller does not forward requests.
                     ServerKind::Controller => Ok(first),
                     // Every broker forwards the request to the controller.
                     ServerKind::Broker => cluster.responsive_broker(first, deadline).await.map_err(Failure::from),
@@ -324,12 +344,15 @@ impl Admin {
                 vec![destination; keys.len()]
             }
             Targets::Node(nodes) => {
+                // Only the first round uses cached metadata, which may lack a node that has just started.
                 if rounds == 0 && nodes.iter().flatten().any(|id| !metadata.nodes.contains_key(id)) {
                     self.discover_nodes(deadline).await;
                 }
                 self.route_to_nodes(&select(nodes, keys), deadline).await
             }
             Targets::Coordinator(kind, names) => {
+                // One batched FindCoordinator request fills the cache for the lookups below. Later rounds drop the
+                // cached coordinators, so they would gain nothing from it.
                 if rounds == 0 {
                     cluster.prefetch_coordinators(*kind, names, deadline).await;
                 }
@@ -338,6 +361,7 @@ impl Admin {
                 });
                 join_all(found.collect()).await
             }
+            // Unreachable: this case has returned above.
             Targets::Leader(_) => Vec::new(),
         }
     }
@@ -349,6 +373,7 @@ impl Admin {
         let active = (cluster.kind() == ServerKind::Controller).then(|| cluster.metadata().controller);
         match active.and_then(|id| cluster.broker(id, Purpose::Data).ok()) {
             Some(active) => Ok(active),
+            // Start with a broker that is likely to work, and switch to another one if it does not respond.
             None => Ok(cluster.responsive_broker(cluster.working_broker(), deadline).await?),
         }
     }
@@ -364,6 +389,7 @@ impl Admin {
     /// Finds the broker for each node id. Keys without a node id all go to the same broker.
     async fn route_to_nodes(&self, nodes: &[Option<i32>], deadline: Instant) -> Vec<Destination> {
         let any = if nodes.contains(&None) { Some(self.any_node(deadline).await) } else { None };
+        // `any` is set whenever a key has no node id, so no key is filtered out.
         nodes.iter().filter_map(|node| node.map(|id| self.route_to_node(id)).or_else(|| any.clone())).collect()
     }
 
@@ -375,11 +401,13 @@ impl Admin {
     /// Finds the leader of each partition.
     async fn route_to_leaders(&self, keys: &[TopicPartition], rounds: u32, deadline: Instant) -> Vec<Destination> {
         let cluster = self.cluster();
+        // The client requests metadata only for the topics that it has registered.
         cluster.want_topics(keys.iter().map(|key| &key.topic), Some(METADATA_TTL));
         let known = self.metadata(rounds, deadline).await;
         let complete = |metadata: &Metadata| keys.iter().all(|key| metadata.topic(&key.topic).is_some());
         let metadata = match known {
             Ok(metadata) if complete(&metadata) => Ok(metadata),
+            // The snapshot is older than the registration of some topics, so wait for the next one.
             Ok(metadata) => cluster.metadata_after(metadata.version, deadline).await,
             Err(error) => Err(error),
         };
@@ -389,6 +417,8 @@ impl Admin {
         }
     }
 
+    /// Returns the partition's leader, or the error code that explains why the metadata has none. `rounds` is the
+    /// number of rounds that have already run.
     fn leader(&self, metadata: &Metadata, key: &TopicPartition, rounds: u32) -> Destination {
         let topic = metadata.topic(&key.topic);
         let code = match topic {
@@ -401,19 +431,24 @@ impl Admin {
                     .map_or(ErrorCode::UnknownTopicOrPartition, |_| ErrorCode::LeaderNotAvailable),
             },
         };
+        // An unknown topic is retriable for Kafka, but a topic that does not exist must not use up the whole timeout.
         let missing = matches!(code, ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId);
         let is_retried = code.is_retriable() && !(missing && rounds >= MISSING_TOPIC_ROUNDS);
         let error = AdminError::refused(code);
         Err(if is_retried { Failure::Retriable(error) } else { Failure::Fatal(error) })
     }
 
+    /// Finds the coordinator of the group or transactional id `key`.
     async fn coordinator(&self, kind: CoordinatorKind, key: &str, rounds: u32, deadline: Instant) -> Destination {
+        // The previous attempt failed, possibly because the coordinator has moved.
         if rounds > 0 {
             self.cluster().invalidate_coordinator(kind, key);
         }
         match self.cluster().coordinator(kind, key, deadline).await {
             Ok(node) => Ok(self.cluster().broker(node, Purpose::Data)?),
+            // The lookup got no usable response.
             Err(Ok(error)) => Err(error.into()),
+            // A broker rejected FindCoordinator.
             Err(Err((code, message))) => {
                 let error = AdminError::Refused { code, message };
                 Err(if code.is_retriable() { Failure::Retriable(error) } else { Failure::Fatal(error) })
@@ -461,6 +496,7 @@ fn group(
         match destination {
             Err(failure) => unrouted.push((key, failure)),
             Ok(broker) => {
+                // Only a broker's last group can have space left, because a new group starts when it is full.
                 match groups.iter_mut().rfind(|(known, _)| known.is(&broker)).filter(|(_, keys)| keys.len() < max_keys)
                 {
                     Some((_, keys)) => keys.push(key),
@@ -488,10 +524,12 @@ fn select<K: Clone>(keys: &[K], indices: &[usize]) -> Vec<K> {
 /// has a key twice, the last result wins.
 fn store<K: Clone + Ord, V>(keys: &[K], results: Vec<(K, KeyResult<V>)>, done: &mut Each<K, V>) -> Statuses {
     let mut statuses: Statuses = vec![None; keys.len()];
+    // The results are visited in reverse, so the first one that is seen for a key is the last in the response.
     for (key, result) in results.into_iter().rev() {
         if let Ok(index) = keys.binary_search(&key)
             && statuses[index].is_none()
         {
+            // A value moves into `done`, and the status keeps only the success or the error.
             statuses[index] = Some(result.map(|value| drop(done.insert(keys[index].clone(), Ok(value)))));
         }
     }

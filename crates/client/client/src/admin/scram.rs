@@ -97,6 +97,8 @@ impl Admin {
         self.describe_scram_credentials_boxed(users.into_iter().map(Into::into).collect()).await
     }
 
+    /// The body of `describe_scram_credentials`. Like the other `_boxed` methods, it is boxed so that it is compiled
+    /// once, and not in each crate that awaits it.
     fn describe_scram_credentials_boxed(
         &self,
         users: Vec<String>,
@@ -106,15 +108,19 @@ impl Admin {
             let users: Vec<String> = users;
             let build = |_: &[()], _| {
                 let users = users.iter().map(|name| User { name: name.into(), ..User::default() }).collect::<Vec<_>>();
+                // A null list requests all users.
                 let users = (!users.is_empty()).then_some(users);
                 Ok(DescribeUserScramCredentialsRequest { users, ..DescribeUserScramCredentialsRequest::default() })
             };
 
+            // `rounds` is the retry loop of the admin calls, and returns a result for each key. One request covers all
+            // users, so the call has the single key `()`, whose result `only` extracts. No error code is retried.
             let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
                 if let Some(rejection) = error_of(response.error_code, response.error_message.as_ref()) {
                     return vec![((), Err(rejection))];
                 }
                 let described = response.results.into_iter().map(|result| {
+                    // A credential with an unknown mechanism or a negative iteration count is left out.
                     let credentials = result.credential_infos.iter().filter_map(|info| {
                         let hash = ScramHash::from_code(info.mechanism)?;
                         let mechanism = ScramMechanism::ALL.into_iter().find(|mechanism| mechanism.hash() == hash)?;
@@ -150,6 +156,8 @@ impl Admin {
             for (user, change) in changes {
                 remaining.entry(user).or_default().push_back(change);
             }
+
+            // A user's result is a success until one of that user's changes fails.
             let mut outcomes: Each<String, ()> = remaining.keys().map(|user| (user.clone(), Ok(()))).collect_map();
             // A request may contain only one change for each user.
             while !remaining.is_empty() {
@@ -169,6 +177,7 @@ impl Admin {
         })
     }
 
+    /// Applies one change for each user in a single request, and returns each user's result.
     async fn alter_one_credential_per_user(&self, changes: &BTreeMap<String, ScramChange>) -> Each<String, ()> {
         let build = |users: &[String], _| {
             let mut request = AlterUserScramCredentialsRequest::default();
@@ -181,6 +190,7 @@ impl Admin {
                     }),
                     ScramChange::Set { mechanism, password, iterations } => {
                         let iterations = iterations.unwrap_or(DEFAULT_ITERATIONS);
+                        // The salt consists of 16 random bytes from the operating system.
                         let salt = runtime::Random::system().next_16();
                         request.upsertions.push(upsertion(user, *mechanism, password, &salt, iterations)?);
                     }
@@ -189,6 +199,8 @@ impl Admin {
             Ok(request)
         };
 
+        // Any broker forwards the request to the controller. The call is retried if the controller has changed or has
+        // throttled it.
         let call = Call::new("alter_scram_credentials", is_controller_retry);
         self.rounds(call, Route::Any, changes.keys().cloned(), build, |_, response| {
             let altered = response.results.into_iter();
@@ -230,6 +242,8 @@ impl Admin {
     }
 }
 
+/// Builds the request entry that creates or replaces a credential. It has the salted password, which is derived with
+/// PBKDF2, and not the password itself.
 fn upsertion(
     user: &str,
     mechanism: ScramMechanism,

@@ -17,6 +17,7 @@ use super::{Admin, AdminError, Each, GroupDescription, GroupKind, GroupMember, O
 use crate::cluster::CoordinatorKind;
 use crate::join_all::Boxed;
 
+/// Routes the request for a group id to that group's coordinator.
 const COORDINATOR: Route<String> = Route::Coordinator(CoordinatorKind::Group, String::clone);
 
 /// The progress of a share group in one partition. The values are unknown until the group's first fetch.
@@ -38,6 +39,8 @@ impl Admin {
         self.describe_share_groups_boxed(groups).await
     }
 
+    /// The body of `describe_share_groups`. Like the other `_boxed` methods, it is boxed so that it is compiled once,
+    /// and not in each crate that awaits it.
     fn describe_share_groups_boxed<'a>(&'a self, groups: &'a [String]) -> Boxed<'a, Each<String, GroupDescription>> {
         Box::pin(async move {
             let call = Call::new("describe_share_groups", is_coordinator_change);
@@ -47,10 +50,15 @@ impl Admin {
                     ..Default::default()
                 })
             };
+
+            // `rounds` sends the request from `build` to each coordinator, reads the response with the closure, and
+            // retries the groups whose coordinator has changed.
             let found = self.rounds(call, COORDINATOR, groups.to_vec(), build, |_, response| {
                 response.groups.into_iter().map(description).collect()
             });
             let mut found = found.await;
+            // The response does not name the coordinator, but the routing has just cached it. `flatten` skips the
+            // groups that failed.
             for group in found.values_mut().flatten() {
                 group.coordinator = self.cluster().cached_coordinator(CoordinatorKind::Group, &group.group_id);
             }
@@ -69,6 +77,7 @@ impl Admin {
     ) -> Boxed<'a, Result<Each<TopicPartition, ShareOffset>, AdminError>> {
         Box::pin(async move {
             let mut found = self.list_offsets_of_share_groups(&[group.to_owned()]).await;
+            // `Unanswered` means that the response has no result for the group.
             found.remove(group).unwrap_or(Err(AdminError::Unanswered("list_share_group_offsets")))
         })
     }
@@ -88,6 +97,7 @@ impl Admin {
         Box::pin(async move {
             let call = Call::new("list_share_group_offsets", is_coordinator_change);
             let build = |groups: &[String], _| {
+                // A null topic list requests all partitions of the group.
                 let groups =
                     groups.iter().map(|id| list::Group { group_id: id.into(), topics: None, ..Default::default() });
                 Ok(DescribeShareGroupOffsetsRequest { groups: groups.collect(), ..Default::default() })
@@ -115,13 +125,18 @@ impl Admin {
         mut targets: BTreeMap<TopicPartition, OffsetTarget>,
     ) -> Boxed<'a, Result<Each<TopicPartition, PlannedOffset>, AdminError>> {
         Box::pin(async move {
+            // `plan_group_offsets` resolves targets to offsets without changing anything, but would count a relative
+            // target from a consumer group's committed offset. So relative targets are made absolute here first.
             let is_relative =
                 targets.values().any(|target| matches!(target, OffsetTarget::Current | OffsetTarget::ShiftBy(_)));
             let mut current = if is_relative { self.list_share_group_offsets(group).await? } else { Each::new() };
             let mut planned = Each::new();
+
+            // A target that cannot be made absolute leaves `targets`, and its error goes straight into the result.
             targets.retain(|partition, target| {
                 let start = current.remove(partition).map_or(Ok(None), |found| found.map(|offset| offset.start_offset));
                 let absolute = match *target {
+                    // Without a start offset, the current position is taken to be the end of the log.
                     OffsetTarget::Current => {
                         start.map(|offset| offset.map_or(OffsetTarget::Latest, OffsetTarget::Offset))
                     }
@@ -137,6 +152,7 @@ impl Admin {
                 }
                 absolute.is_ok()
             });
+
             planned.extend(self.plan_group_offsets(group, targets).await?);
             Ok(planned)
         })
@@ -175,6 +191,8 @@ impl Admin {
                 })
             };
 
+            // `for_group` sends the request to the group's coordinator, and retries it if the closure returns an error
+            // that indicates a coordinator change.
             self.for_group(call, group, build, |response: wire::AlterShareGroupOffsetsResponse| {
                 let mut results = initial_results(call, offsets.keys());
                 for topic in &response.responses {
@@ -228,6 +246,7 @@ impl Admin {
     }
 }
 
+/// Marks each key as missing from the response. The caller overwrites the keys for which the response has a result.
 fn initial_results<'a, K: Clone + Ord + 'a>(call: Call, keys: impl Iterator<Item = &'a K>) -> Each<K, ()> {
     keys.map(|key| (key.clone(), Err(AdminError::Unanswered(call.name)))).collect()
 }
@@ -240,10 +259,13 @@ fn partition_result<V>(code: i16, message: Option<&Str>, value: V) -> KeyResult<
     }
 }
 
+/// Converts one group of a DescribeShareGroupOffsets response to its id and result. The group and each of its
+/// partitions can fail separately.
 fn offsets(group: &listed::Group) -> (String, KeyResult<Each<TopicPartition, ShareOffset>>) {
     let mut found = Each::new();
     for topic in &group.topics {
         for partition in &topic.partitions {
+            // The response uses -1 for an unknown value.
             let offset = ShareOffset {
                 start_offset: (partition.start_offset >= 0).then_some(partition.start_offset),
                 leader_epoch: (partition.leader_epoch >= 0).then_some(partition.leader_epoch),
@@ -257,9 +279,12 @@ fn offsets(group: &listed::Group) -> (String, KeyResult<Each<TopicPartition, Sha
     (group.group_id.to_string(), key_result(group.error_code, group.error_message.as_ref(), found))
 }
 
+/// Converts one group of a ShareGroupDescribe response to its id and result.
 fn description(group: described::Group) -> (String, KeyResult<GroupDescription>) {
     let members = group.members.into_iter().map(|member| {
         let topics = member.assignment.topic_partitions.iter();
+        // Consumer groups use this type too. The response has no instance id, target assignment, member type
+        // (`upgraded`) or classic protocol metadata, so those fields stay empty.
         GroupMember {
             assignment: topics
                 .flat_map(|topic| topic.partitions.iter().map(|&index| key(&topic.topic_name, index)))
@@ -281,6 +306,7 @@ fn description(group: described::Group) -> (String, KeyResult<GroupDescription>)
         state: group.group_state.into(),
         protocol_type: "share".to_owned(),
         assignor: group.assignor_name.into(),
+        // The caller fills this in.
         coordinator: None,
         members: members.collect(),
         epoch: Some(group.group_epoch),

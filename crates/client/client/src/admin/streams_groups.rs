@@ -98,10 +98,13 @@ impl Admin {
         self.describe_streams_groups_boxed(groups.into_iter().map(Into::into).collect()).await
     }
 
+    /// The body of `describe_streams_groups`. It is boxed so that it is compiled once, and not in each crate that
+    /// awaits it.
     fn describe_streams_groups_boxed(&self, groups: Vec<String>) -> Boxed<'_, Each<String, StreamsGroupDescription>> {
         Box::pin(async move { self.request_streams_groups(groups).await })
     }
 
+    /// Sends StreamsGroupDescribe to the groups' coordinators, and retries the groups whose coordinator has changed.
     async fn request_streams_groups(&self, groups: Vec<String>) -> Each<String, StreamsGroupDescription> {
         let call = Call::new("describe_streams_groups", is_coordinator_change);
         let build = |groups: &[String], _| {
@@ -112,6 +115,8 @@ impl Admin {
         let described =
             self.rounds(call, route, groups, build, |_, response| response.groups.into_iter().map(group).collect());
         let mut described = described.await;
+        // The response does not name the coordinator, but the routing has just cached it. `flatten` skips the groups
+        // that failed.
         for description in described.values_mut().flatten() {
             description.coordinator = self.cluster().cached_coordinator(CoordinatorKind::Group, &description.group_id);
         }
@@ -122,6 +127,7 @@ impl Admin {
     /// active tasks.
     pub(super) async fn describe_streams_as_groups(&self, groups: Vec<String>) -> Each<String, GroupDescription> {
         let described = self.request_streams_groups(groups).await;
+        // Only a group with members has tasks, so only its topics need to be described.
         let running = described.values().flatten().filter(|group| !group.members.is_empty());
         let topics: BTreeSet<&String> =
             running.flat_map(|description| &description.subtopologies).flat_map(StreamsSubtopology::inputs).collect();
@@ -130,6 +136,7 @@ impl Admin {
         let topics = self.describe_topics(topics).await;
         let exists = |topic: &str, partition: i32| match topics.get(topic) {
             Some(Ok(topic)) => usize::try_from(partition).is_ok_and(|partition| partition < topic.partitions.len()),
+            // The topic could not be described, so the partition is assumed to exist.
             _ => true,
         };
         described.into_iter().map(|(id, group)| (id, group.map(|group| group.to_group(&exists)))).collect()
@@ -137,13 +144,17 @@ impl Admin {
 }
 
 impl StreamsSubtopology {
+    /// The topics that the subtopology reads.
     fn inputs(&self) -> impl Iterator<Item = &String> {
         self.source_topics.iter().chain(&self.repartition_source_topics)
     }
 }
 
 impl StreamsGroupDescription {
+    /// Converts the group to the description that all group types share. `exists` returns whether a topic has a
+    /// partition.
     fn to_group(&self, exists: &dyn Fn(&str, i32) -> bool) -> GroupDescription {
+        // A task reads the partition with its number in each input topic of its subtopology.
         let partitions = |tasks: &StreamsTasks| {
             let mut found = Vec::new();
             for (id, partitions) in &tasks.active {
@@ -159,6 +170,8 @@ impl StreamsGroupDescription {
             }
             found
         };
+
+        // The member type (`upgraded`) and the protocol metadata exist only in consumer and classic groups.
         let members = self.members.iter().map(|member| GroupMember {
             member_id: member.member_id.clone(),
             instance_id: None,
@@ -171,6 +184,7 @@ impl StreamsGroupDescription {
             subscription: self.subtopologies.iter().flat_map(StreamsSubtopology::inputs).cloned().collect(),
             metadata: Bytes::new(),
         });
+
         GroupDescription {
             group_id: self.group_id.clone(),
             kind: GroupKind::Streams,
@@ -203,8 +217,10 @@ macro_rules! tasks {
     };
 }
 
+/// Converts one group of a StreamsGroupDescribe response to its id and result.
 fn group(group: response::Group) -> (String, KeyResult<StreamsGroupDescription>) {
     let names = |names: Vec<Str>| names.into_iter().map(Into::into).collect();
+    // A group without a topology gets an empty list of subtopologies.
     let topology = group.topology.unwrap_or_default();
     let subtopologies = topology.subtopologies.into_iter().flatten().map(|subtopology| StreamsSubtopology {
         id: subtopology.subtopology_id.into(),
@@ -217,6 +233,7 @@ fn group(group: response::Group) -> (String, KeyResult<StreamsGroupDescription>)
         repartition_sink_topics: names(subtopology.repartition_sink_topics),
         changelog_topics: subtopology.state_changelog_topics.into_iter().map(|topic| topic.name.into()).collect(),
     });
+
     let members = group.members.into_iter().map(|member| StreamsGroupMember {
         member_id: member.member_id.into(),
         epoch: member.member_epoch,
@@ -227,9 +244,11 @@ fn group(group: response::Group) -> (String, KeyResult<StreamsGroupDescription>)
         assignment: tasks!(member.assignment),
         target: tasks!(member.target_assignment),
     });
+
     let description = StreamsGroupDescription {
         group_id: group.group_id.into(),
         state: group.group_state.into(),
+        // The caller fills this in.
         coordinator: None,
         epoch: group.group_epoch,
         assignment_epoch: group.assignment_epoch,

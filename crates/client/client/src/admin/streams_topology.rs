@@ -9,7 +9,10 @@ use super::{Admin, Each};
 use crate::cluster::CoordinatorKind;
 use crate::join_all::Boxed;
 
+/// The `topology_description_status` of a group whose description the broker's plugin could not read.
 const PLUGIN_FAILED: i8 = 2;
+
+// The values of `node_type`. Any other value is a processor.
 const SOURCE: i8 = 1;
 const SINK: i8 = 3;
 
@@ -20,25 +23,32 @@ impl Admin {
         self.describe_streams_topologies_boxed(groups).await
     }
 
+    /// The body of `describe_streams_topologies`. It is boxed so that it is compiled once, and not in each crate that
+    /// awaits it.
     fn describe_streams_topologies_boxed(&self, groups: Vec<String>) -> Boxed<'_, Each<String, Option<String>>> {
         Box::pin(async move {
             let call = Call::new("describe_streams_topologies", is_coordinator_change);
             let build = |groups: &[String], version: i16| {
                 Ok(StreamsGroupDescribeRequest {
                     group_ids: groups.iter().map(Into::into).collect(),
+                    // Version 0 does not have this field, so an older broker returns no description.
                     include_topology_description: version >= 1,
                     ..Default::default()
                 })
             };
 
             let route = Route::Coordinator(CoordinatorKind::Group, String::clone);
+            // `rounds` sends the request from `build` to each coordinator, and retries the groups whose coordinator has
+            // changed.
             self.rounds(call, route, groups, build, |_, response| response.groups.into_iter().map(result).collect())
                 .await
         })
     }
 }
 
+/// Converts one group of the response to its id and its topology text.
 fn result(mut group: Group) -> (String, KeyResult<Option<String>>) {
+    // The broker reports this failure only in the status. Without an error, it would look like a missing description.
     if group.topology_description_status == PLUGIN_FAILED {
         group.error_code = ErrorCode::UnknownServerError.code();
         group.error_message = Some(Str::from_static("the broker cannot read the topology description; see its log"));
@@ -47,6 +57,7 @@ fn result(mut group: Group) -> (String, KeyResult<Option<String>>) {
     (group.group_id.into(), key_result(group.error_code, group.error_message.as_ref(), text))
 }
 
+/// A source, processor or sink of a topology.
 struct Node<'a> {
     name: &'a Str,
     kind: i8,
@@ -68,24 +79,29 @@ macro_rules! node {
     }};
 }
 
+/// Joins the sorted names with commas, or returns `if_empty` if there are none.
 fn list<'a>(names: impl IntoIterator<Item = &'a Str>, if_empty: &str) -> String {
     let mut names: Vec<&str> = names.into_iter().map(Str::as_str).collect();
     names.sort_unstable();
     if names.is_empty() { if_empty.to_owned() } else { names.join(", ") }
 }
 
+/// Formats a topology as a heading followed by one string for each subtopology and each global store.
 fn text(topology: &TopologyDescription) -> Vec<String> {
     let mut parts = vec!["Topologies:\n".to_owned()];
     for part in &topology.subtopology_descriptions {
         parts.push(subtopology(&part.subtopology_id, &Vec::from_iter(part.nodes.iter().map(|node| node!(node)))));
     }
     for store in &topology.global_stores {
+        // A global store has no id, so it gets the next number after the subtopologies. `parts` also has the heading,
+        // which is not counted.
         let title = format!("{} for global store (will not generate tasks)", parts.len() - 1);
         parts.push(subtopology(&title, &[node!(store.source), node!(store.processor)]));
     }
     parts
 }
 
+/// Formats each node with its successors (`-->`) and its predecessors (`<--`).
 fn subtopology(title: &str, nodes: &[Node<'_>]) -> String {
     let mut text = format!("   Sub-topology: {title}\n");
     for node in nodes {
@@ -94,6 +110,7 @@ fn subtopology(title: &str, nodes: &[Node<'_>]) -> String {
             text += &format!("      --> {}\n", list(node.successors, "none"));
         }
         if node.kind != SOURCE {
+            // The response lists only successors, so the predecessors are derived from them.
             let predecessors = nodes.iter().filter(|other| other.successors.contains(node.name)).map(|node| node.name);
             text += &format!("      <-- {}\n", list(predecessors, "none"));
         }

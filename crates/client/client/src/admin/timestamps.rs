@@ -49,6 +49,7 @@ impl Admin {
         self.record_timestamps_boxed(offsets).await
     }
 
+    /// The body of `record_timestamps`. It is boxed so that it is compiled once, and not in each crate that awaits it.
     fn record_timestamps_boxed(
         &self,
         offsets: BTreeMap<TopicPartition, Offset>,
@@ -73,6 +74,8 @@ impl Admin {
                     found.insert(partition, outcome);
                 }
             }
+
+            // These partitions returned no record even with the largest fetch size.
             for partition in pending.into_keys() {
                 found.insert(partition, Err(AdminError::Unanswered("record_timestamps")));
             }
@@ -80,11 +83,13 @@ impl Admin {
         })
     }
 
+    /// Fetches up to `partition_max_bytes` from the offset of each partition, and searches the batches for a record.
     async fn probe_timestamps(
         &self,
         offsets: &BTreeMap<TopicPartition, Offset>,
         partition_max_bytes: i32,
     ) -> Each<TopicPartition, Probe> {
+        // `keys` are the partitions of one leader.
         let build = |keys: &[TopicPartition], _: i16| {
             let mut topics = Vec::new();
             for (topic, numbers) in by_topic(keys) {
@@ -103,15 +108,18 @@ impl Admin {
             for topic in response.responses {
                 for data in topic.partitions {
                     let partition = key(&topic.topic, data.partition_index);
+                    // Ignore a partition that was not requested.
                     let Some(&offset) = offsets.get(&partition) else { continue };
                     let bytes = data.records.and_then(|records| records.as_bytes().cloned()).unwrap_or_default();
                     let probe = first_timestamp(bytes, offset, data.high_watermark);
+                    // `key_result` discards the probe if the code is an error. Fetch has no error message.
                     probes.push((partition, key_result(data.error_code, None, probe)));
                 }
             }
             probes
         };
 
+        // The request names its topics, and later versions of Fetch accept only topic ids.
         let call = Call::new("record_timestamps", is_retriable).at_most(LAST_VERSION_WITH_TOPIC_NAMES);
         let keys: Vec<TopicPartition> = offsets.keys().cloned().collect();
         self.rounds(call, Route::Leader(TopicPartition::clone), keys, build, read).await
@@ -120,17 +128,22 @@ impl Admin {
 
 /// Searches fetched batches for the first record at or after `offset`. The last batch may be incomplete.
 fn first_timestamp(mut bytes: Bytes, mut offset: Offset, high_watermark: Offset) -> Probe {
+    // Parsing fails at the end of the bytes or at an incomplete batch, which ends the search in this response.
     while let Ok((size, header)) = BatchView::parse_stored(&bytes).map(|view| (view.bytes().len(), *view.header())) {
         let records = match Records::with_limit(&bytes, DecompressionLimit::bytes(MAX_DECOMPRESSED_BYTES)) {
             Ok(records) => records.limit_headers(MAX_HEADERS),
+            // The batch is too large to decompress, so its maximum timestamp serves as an approximation.
             Err(BatchError::UnpacksTooLarge { .. }) => return Probe::Record(header.max_timestamp()),
             Err(error) => return Probe::Corrupt(error.to_string()),
         };
         let header = *records.header();
+        // A control batch has only a transaction marker, which does not count as a record.
         for record in records.filter(|_| !header.is_control()) {
             match record {
                 Ok(record) if record.offset >= offset => return Probe::Record(record.timestamp),
+                // A fetch returns whole batches, so this record precedes the offset.
                 Ok(_) => {}
+                // The record is unreadable or has too many headers, so the batch's maximum timestamp is used.
                 Err(_) => return Probe::Record(header.max_timestamp()),
             }
         }

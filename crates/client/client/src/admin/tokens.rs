@@ -18,6 +18,8 @@ use super::rounds::{Call, Route, is_controller_retry, key_result};
 use super::{Admin, AdminError, only};
 use crate::join_all::Boxed;
 
+/// The value for a period that the caller has not set. Each request defines its own meaning for it.
+const NO_PERIOD_MS: i64 = -1;
 /// A delegation token.
 ///
 /// To authenticate with it, use SCRAM with `tokenauth="true"`, the token id as the username, and
@@ -74,6 +76,8 @@ impl Admin {
         self.create_delegation_token_boxed(token).await
     }
 
+    /// The body of `create_delegation_token`. Like the other `_boxed` methods, it is boxed so that it is compiled once,
+    /// and not in each crate that awaits it.
     fn create_delegation_token_boxed(
         &self,
         token: NewDelegationToken,
@@ -93,11 +97,14 @@ impl Admin {
                     owner_principal_type: owner.map(|(kind, _)| kind.into()),
                     owner_principal_name: owner.map(|(_, name)| name.into()),
                     renewers: renewers.collect(),
-                    max_lifetime_ms: token.max_lifetime.map_or(-1, millis),
+                    max_lifetime_ms: token.max_lifetime.map_or(NO_PERIOD_MS, millis),
                     ..CreateDelegationTokenRequest::default()
                 })
             };
 
+            // `rounds` is the retry loop of the admin calls, and returns a result for each key. The calls in this file
+            // send one request, so they have the single key `()`, whose result `only` extracts. Any broker forwards the
+            // request to the controller.
             let outcome = self.rounds(Call::new(CALL, is_controller_retry), Route::Any, [()], build, |_, response| {
                 let created = DelegationToken {
                     id: response.token_id.into(),
@@ -107,11 +114,13 @@ impl Admin {
                         &response.token_requester_principal_type,
                         &response.token_requester_principal_name,
                     ),
+                    // The response does not repeat the renewers.
                     renewers: token.renewers.clone(),
                     issued_ms: response.issue_timestamp_ms,
                     expires_ms: response.expiry_timestamp_ms,
                     last_ms: response.max_timestamp_ms,
                 };
+                // `key_result` returns the token unless the code is an error. The token APIs have no error messages.
                 vec![((), key_result(response.error_code, None, created))]
             });
             only(CALL, outcome.await)
@@ -139,7 +148,7 @@ impl Admin {
             const CALL: &str = "renew_delegation_token";
             let build = |_: &[()], _| {
                 let hmac = Bytes::copy_from_slice(hmac);
-                let renew_period_ms = period.map_or(-1, millis);
+                let renew_period_ms = period.map_or(NO_PERIOD_MS, millis);
                 Ok(RenewDelegationTokenRequest { hmac, renew_period_ms, ..RenewDelegationTokenRequest::default() })
             };
 
@@ -170,7 +179,7 @@ impl Admin {
             const CALL: &str = "expire_delegation_token";
             let build = |_: &[()], _| {
                 let hmac = Bytes::copy_from_slice(hmac);
-                let expiry_time_period_ms = period.map_or(-1, millis);
+                let expiry_time_period_ms = period.map_or(NO_PERIOD_MS, millis);
                 Ok(ExpireDelegationTokenRequest {
                     hmac,
                     expiry_time_period_ms,
@@ -210,10 +219,12 @@ impl Admin {
                     ..Owner::default()
                 });
                 let owners: Vec<Owner> = owners.collect();
+                // A null list requests all tokens.
                 let owners = (!owners.is_empty()).then_some(owners);
                 Ok(DescribeDelegationTokenRequest { owners, ..DescribeDelegationTokenRequest::default() })
             };
 
+            // No error code is retried.
             let outcome = self.rounds(Call::new(CALL, |_| false), Route::Any, [()], build, |_, response| {
                 let tokens = response.tokens.into_iter().map(|token| DelegationToken {
                     id: token.token_id.into(),
@@ -236,11 +247,13 @@ impl Admin {
     }
 }
 
+/// Splits a principal such as `User:alice` into its type and its name.
 fn split_principal(principal: &str) -> Result<(&str, &str), AdminError> {
     let invalid = || AdminError::Invalid(format!("`{principal}` is not a valid principal: use the form User:alice"));
     principal.split_once(':').ok_or_else(invalid)
 }
 
+/// Formats the requester's principal. The type is empty if the response's version has no requester.
 fn requester(kind: &str, name: &str) -> String {
     if kind.is_empty() { String::new() } else { format!("{kind}:{name}") }
 }

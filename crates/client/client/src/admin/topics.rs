@@ -155,6 +155,8 @@ impl Admin {
         self.create_topics_boxed(topics.into_iter().collect(), execution).await
     }
 
+    /// The body of `create_topics`. Like the other `_boxed` methods, it is boxed so that it is compiled once, and not
+    /// in each crate that awaits it.
     fn create_topics_boxed(
         &self,
         topics: Vec<NewTopic>,
@@ -163,6 +165,7 @@ impl Admin {
         Box::pin(async move {
             let topics: BTreeMap<String, NewTopic> =
                 topics.into_iter().map(|topic| (topic.name.clone(), topic)).collect_map();
+            // The broker's limit is this call's timeout, capped at `request.timeout.ms`.
             let timeout_ms = self.broker_timeout_ms();
             let build = |names: &[String], _| {
                 Ok(CreateTopicsRequest {
@@ -174,11 +177,14 @@ impl Admin {
             };
 
             let call = Call::new("create_topics", is_controller_retry);
+            // `rounds` sends the request from `build`, reads a result for each topic with the closure, and repeats this
+            // for the topics that failed because the controller has changed or has throttled the request.
             self.rounds(call, Route::Controller, topics.keys().cloned(), build, |_, response| {
                 let created = response.topics.into_iter().map(|topic| {
                     let configs = topic.configs.map(|configs| {
                         configs.into_iter().map(|entry| (entry.name.into(), entry.value.map(Into::into))).collect_map()
                     });
+                    // The response uses -1 for a count that it does not report.
                     let created = CreatedTopic {
                         id: topic.topic_id,
                         partitions: Some(topic.num_partitions).filter(|count| *count >= 0),
@@ -205,6 +211,8 @@ impl Admin {
             let timeout_ms = self.broker_timeout_ms();
             let build = |names: &[String], version| {
                 let names = names.iter().map(Str::from);
+                // The versions that take ids have a list of entries with a name or an id. Older ones have a list of
+                // names.
                 let (topics, topic_names) = if version >= DELETE_BY_ID_SINCE {
                     let named = names.map(|name| DeletedTopic { name: Some(name), ..DeletedTopic::default() });
                     (named.collect(), Vec::new())
@@ -318,13 +326,16 @@ impl Admin {
         Box::pin(async move {
             const CALL: &str = "list_topics";
             let call = Call::new(CALL, |code| code.is_retriable());
+            // A null topic list requests all topics.
             let build = |_: &[()], _| Ok(MetadataRequest { topics: None, ..MetadataRequest::default() });
+            // The call has no topics to route by, so it has the single key `()`, whose result `only` extracts.
             let outcome = self.rounds(call, Route::Any, [()], build, |_, response| {
                 let listed = response.topics.into_iter().filter(|topic| topic.error_code == 0).filter_map(|topic| {
                     Some(TopicListing { name: topic.name?.into(), id: topic.topic_id, is_internal: topic.is_internal })
                 });
                 let mut listed: Vec<TopicListing> = listed.collect();
                 listed.shared_sort_by(|a, b| a.name.cmp(&b.name));
+                // `key_result` returns the list unless the code is an error. Metadata has no error message.
                 vec![((), key_result(response.error_code, None, listed))]
             });
             only(CALL, outcome.await)
@@ -340,9 +351,11 @@ impl Admin {
     fn describe_all_topics_boxed(&self) -> Boxed<'_, Result<Vec<TopicDescription>, AdminError>> {
         Box::pin(async move {
             const CALL: &str = "describe_all_topics";
+            // A null topic list requests all topics.
             let build = |_: &[()], _| Ok(MetadataRequest { topics: None, ..MetadataRequest::default() });
             let outcome =
                 self.rounds(Call::new(CALL, |code| code.is_retriable()), Route::Any, [()], build, |_, response| {
+                    // `flat_map` leaves out the topics that have an error.
                     let mut topics: Vec<TopicDescription> =
                         response.topics.into_iter().flat_map(metadata_description).collect();
                     topics.shared_sort_by(|a, b| a.name.cmp(&b.name));
@@ -364,7 +377,9 @@ impl Admin {
 
     fn describe_topics_boxed(&self, names: Vec<String>) -> Boxed<'_, Each<String, TopicDescription>> {
         Box::pin(async move {
-            // A page succeeds although some of its topics fail, so the failures are recorded here.
+            // A recording client lists its failed reads, so that a command or a page can report what is missing.
+            // A page succeeds although some of its topics fail, so the pages are requested without recording, and each
+            // topic's failure is recorded here.
             let described = self.unrecorded().describe_named_topics(names).await;
             for (name, topic) in &described {
                 if let Err(error) = topic {
@@ -375,6 +390,7 @@ impl Admin {
         })
     }
 
+    /// Describes the topics in chunks of consecutive names.
     async fn describe_named_topics(&self, mut names: Vec<String>) -> Each<String, TopicDescription> {
         names.sort();
         names.dedup();
@@ -386,39 +402,47 @@ impl Admin {
         found
     }
 
+    /// Requests pages of DescribeTopicPartitions until all of these topics are described. Every name gets a result.
     async fn describe_in_pages(&self, mut names: Vec<String>) -> Each<String, TopicDescription> {
         let mut found = BTreeMap::new();
+        // The topic and partition at which the next page starts, or `None` for the first page.
         let mut cursor: Option<(String, i32)> = None;
         while !names.is_empty() {
             let page = self.describe_page(&names, cursor.clone()).await;
-            let (topics, next) = match page {
+            let (topics, next_cursor) = match page {
                 Ok(page) => page,
                 // Brokers before 3.8 do not support DescribeTopicPartitions.
                 Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) && found.is_empty() => {
                     return self.describe_by_metadata(names).await;
                 }
                 Err(error) => {
+                    // This includes the topic at the cursor, whose partitions from earlier pages are incomplete.
                     found.extend(names.into_iter().map(|name| (name, Err(error.clone()))));
                     return found;
                 }
             };
+
             for topic in topics {
                 add_page(&mut found, topic);
             }
-            match next {
+            match next_cursor {
                 // The topics before the cursor are complete.
                 Some((topic, partition)) if Some((&topic, partition)) > cursor.as_ref().map(|(t, p)| (t, *p)) => {
                     names.retain(|name| *name >= topic);
                     cursor = Some((topic, partition));
                 }
+                // This was the last page, or the cursor did not advance and the loop would never end.
                 _ => break,
             }
         }
+
+        // A topic that no page has mentioned fails with `Unanswered`.
         let omitted = names.into_iter().filter(|name| !found.contains_key(name)).collect::<Vec<_>>();
         found.extend(omitted.into_iter().map(|name| (name, Err(AdminError::Unanswered("describe_topics")))));
         found
     }
 
+    /// Requests the page that starts at `cursor`. Returns its topics, and the cursor of the next page if there is one.
     async fn describe_page(
         &self,
         names: &[String],
@@ -440,6 +464,7 @@ impl Admin {
             })
         };
 
+        // No error code is retried: the response has codes only for single topics, which the caller reads.
         let call = Call::new(CALL, |_| false);
         let outcome = self.rounds(call, Route::Any, [()], build, |_, response| {
             let next = response.next_cursor.map(|next| (next.topic_name.into(), next.partition_index));
@@ -448,7 +473,9 @@ impl Admin {
         only(CALL, outcome.await)
     }
 
+    /// Describes topics with a Metadata request, for brokers without DescribeTopicPartitions.
     async fn describe_by_metadata(&self, names: Vec<String>) -> Each<String, TopicDescription> {
+        // No error code is retried, so an unknown topic fails at once.
         let call = Call::new("describe_topics", |_| false);
         let build = |names: &[String], _| {
             let topics = names.iter().map(|name| MetadataTopic { name: Some(name.into()), ..MetadataTopic::default() });
@@ -469,6 +496,7 @@ impl Admin {
 
     fn describe_topics_by_id_boxed(&self, ids: Vec<Uuid>) -> Boxed<'_, Each<Uuid, TopicDescription>> {
         Box::pin(async move {
+            // No error code is retried, so an unknown id fails at once.
             let call = Call::new("describe_topics_by_id", |_| false);
             let build = |ids: &[Uuid], version| {
                 if version < METADATA_BY_ID_SINCE {
@@ -490,12 +518,15 @@ impl Admin {
     pub async fn nodes(&self) -> Result<Vec<Node>, AdminError> {
         let deadline = tokio::time::Instant::now() + self.timeout();
         let metadata = self.cluster().fresh_metadata(deadline).await.map_err(AdminError::from);
+        // This call bypasses `rounds`, so it must record its own failure. `None` means that the failure concerns the
+        // whole cluster.
         let metadata =
             metadata.inspect_err(|error| self.record(Part::described("the list of brokers"), None, error))?;
         Ok(metadata.nodes.values().cloned().collect())
     }
 }
 
+/// Converts a topic to its entry in a CreateTopics request.
 fn new_topic(new: &NewTopic) -> Topic {
     let assigned = !new.assignments.is_empty();
     // −1 selects the broker's default, and is required with an explicit assignment.
@@ -534,6 +565,7 @@ fn add_page(found: &mut Each<String, TopicDescription>, topic: TopicPage) {
         eligible_leader_replicas: partition.eligible_leader_replicas,
         last_known_elr: partition.last_known_elr,
     });
+    // Otherwise this page is the first to mention the topic.
     if let Some(Ok(earlier)) = found.get_mut(&name) {
         earlier.partitions.extend(partitions);
         return;
@@ -548,6 +580,7 @@ fn add_page(found: &mut Each<String, TopicDescription>, topic: TopicPage) {
     found.insert(name, key_result(topic.error_code, None, description).map_err(rejection));
 }
 
+/// Converts a topic of a Metadata response. That API does not report eligible leader replicas.
 fn metadata_description(topic: MetadataResponseTopic) -> KeyResult<TopicDescription> {
     let mut partitions: Vec<PartitionDescription> = topic
         .partitions

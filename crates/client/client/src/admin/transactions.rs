@@ -86,6 +86,8 @@ impl Admin {
         self.describe_producers_boxed(partitions.into_iter().collect()).await
     }
 
+    /// The body of `describe_producers`. Like the other `_boxed` methods, it is boxed so that it is compiled once, and
+    /// not in each crate that awaits it.
     fn describe_producers_boxed(
         &self,
         partitions: Vec<TopicPartition>,
@@ -99,9 +101,12 @@ impl Admin {
                 Ok(DescribeProducersRequest { topics: topics.collect(), ..DescribeProducersRequest::default() })
             };
 
+            // `rounds` sends the request from `build` to each leader, reads the response with the closure, and repeats
+            // this for the partitions that failed with a retriable error.
             self.rounds(call, Route::Leader(TopicPartition::clone), partitions, build, |_, response| {
                 let described = response.topics.into_iter().flat_map(|topic| {
                     topic.partitions.into_iter().map(move |result| {
+                        // The response uses -1 for a missing epoch or offset.
                         let producers = result.active_producers.iter().map(|producer| ActiveProducer {
                             producer_id: producer.producer_id,
                             producer_epoch: producer.producer_epoch,
@@ -139,6 +144,7 @@ impl Admin {
         Box::pin(async move {
             let call = Call::new("list_transactions", |code| code.is_retriable());
             let build = |_: &[NodeId], version| {
+                // An older version cannot express the filter, and would list transactions that do not match it.
                 let is_unsupported = (version < DURATION_SINCE && filter.open_longer_than_ms.is_some())
                     || (version < PATTERN_SINCE && filter.transactional_id_pattern.is_some());
                 if is_unsupported {
@@ -147,12 +153,14 @@ impl Admin {
                 Ok(ListTransactionsRequest {
                     state_filters: filter.states.iter().map(Into::into).collect(),
                     producer_id_filters: filter.producer_ids.clone(),
+                    // -1 disables the filter.
                     duration_filter: filter.open_longer_than_ms.unwrap_or(-1),
                     transactional_id_pattern: filter.transactional_id_pattern.as_ref().map(Into::into),
                     ..ListTransactionsRequest::default()
                 })
             };
 
+            // The keys of this call are the broker ids, so each broker gets one request and has its own result.
             let nodes = self.nodes().await?.into_iter().map(|node| node.id);
             let outcomes = self.rounds(call, Route::Node(|node| Some(*node)), nodes, build, |nodes, response| {
                 let listed = response.transaction_states.into_iter().map(|state| TransactionListing {
@@ -161,8 +169,10 @@ impl Admin {
                     state: state.transaction_state.into(),
                 });
                 let listed: Vec<TransactionListing> = listed.collect();
+                // `nodes` has only the broker that responded. ListTransactions has no error message.
                 nodes.iter().map(|node| (*node, key_result(response.error_code, None, listed.clone()))).collect()
             });
+            // Merge the brokers' lists, and keep the error of each broker that failed.
             let mut gathered = Gathered::of(outcomes.await);
             gathered.found.shared_sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
             Ok(gathered)
@@ -182,7 +192,10 @@ impl Admin {
 
     fn fence_producers_boxed(&self, transactional_ids: Vec<String>) -> Boxed<'_, Each<String, (i64, i16)>> {
         Box::pin(async move {
+            // CONCURRENT_TRANSACTIONS means that the coordinator is still completing the open transaction.
             let retries = |code| is_coordinator_change(code) || code == ErrorCode::ConcurrentTransactions;
+            // InitProducerId increases the producer epoch, which fences the old producer. It takes only one
+            // transactional id.
             let call = Call::new("fence_producers", retries).keys_per_request(1);
             let build = |ids: &[String], _| {
                 Ok(InitProducerIdRequest {
@@ -235,10 +248,12 @@ impl Admin {
                     let description = TransactionDescription {
                         transactional_id: transactional_id.clone(),
                         state: state.transaction_state.into(),
+                        // The response does not name the coordinator, but the routing has just cached it.
                         coordinator: self.cluster().cached_coordinator(CoordinatorKind::Transaction, &transactional_id),
                         producer_id: state.producer_id,
                         producer_epoch: state.producer_epoch,
                         timeout_ms: state.transaction_timeout_ms,
+                        // The response has -1 if no transaction is open.
                         start_time_ms: Some(state.transaction_start_time_ms).filter(|start| *start >= 0),
                         partitions: partitions.collect(),
                     };

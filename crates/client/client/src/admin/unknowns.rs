@@ -24,8 +24,10 @@ pub struct Unknowns(Arc<Mutex<Recorded>>);
 
 #[derive(Clone, Debug, Default)]
 struct Recorded {
+    /// Complete sentences from `Unknowns::note`.
     notes: Vec<String>,
     failures: Vec<FailedRead>,
+    /// Whether a note or a failure was dropped at `MAX_SENTENCES`.
     has_more: bool,
 }
 
@@ -36,6 +38,7 @@ struct FailedRead {
     error: AdminError,
     /// Such as `broker 2`. Empty if the read was about the whole cluster.
     names: Vec<String>,
+    /// Whether a name was dropped at `MAX_NAMES`.
     has_more_names: bool,
 }
 
@@ -105,6 +108,7 @@ fn means_none(error: &AdminError) -> bool {
     )
 }
 
+/// Whether the error means that the principal lacks an ACL.
 fn is_denial(error: &AdminError) -> bool {
     use ErrorCode::*;
     matches!(
@@ -143,6 +147,7 @@ impl Unknowns {
     pub fn without_broker(&self, id: i32) -> Unknowns {
         let name = format!("broker {id}");
         let mut recorded = self.0.lock().clone();
+        // Drop the failures that concern only this broker, and remove its name from the others.
         recorded.failures.retain(|failure| failure.names != [name.as_str()]);
         for failure in &mut recorded.failures {
             failure.names.retain(|other| *other != name);
@@ -167,15 +172,19 @@ impl Unknowns {
         sentences
     }
 
+    /// Records a failed read of the object `name`, or of the whole cluster for `None`. Reads of the same part with the
+    /// same error share one entry, so that they become one sentence.
     fn add(&self, part: Part, name: Option<String>, error: &AdminError) {
         let mut recorded = self.0.lock();
-        let known = recorded.failures.iter().position(|failure| failure.part == part && failure.error == *error);
-        let index = known.unwrap_or(recorded.failures.len());
+        let existing_index =
+            recorded.failures.iter().position(|failure| failure.part == part && failure.error == *error);
+        let index = existing_index.unwrap_or(recorded.failures.len());
+        // Only a new entry can have this index, and the list is full.
         if index == MAX_SENTENCES {
             recorded.has_more = true;
             return;
         }
-        if known.is_none() {
+        if existing_index.is_none() {
             recorded.failures.push(FailedRead { part, error: error.clone(), names: Vec::new(), has_more_names: false });
         }
 
@@ -183,22 +192,26 @@ impl Unknowns {
         match name.filter(|name| !failure.names.contains(name)) {
             Some(name) if failure.names.len() < MAX_NAMES => failure.names.push(name),
             Some(_) => failure.has_more_names = true,
+            // The read has no name, or the name is already listed.
             None => {}
         }
     }
 }
 
 impl FailedRead {
-    /// `None` if the `reported` lines cover it.
+    /// Describes the failure in one sentence. Returns `None` if the `reported` lines, which the answer prints anyway,
+    /// already cover it.
     fn sentence(&self, reported: &[&str], explain: fn(&AdminError) -> String) -> Option<String> {
         let plain = self.error.to_string();
         let explained = explain(&self.error);
-        let mut lines = reported.to_vec();
-        lines.retain(|line| line.contains(&plain) || line.contains(&explained));
+        // A line may have the error in either wording.
+        let mut lines_with_error = reported.to_vec();
+        lines_with_error.retain(|line| line.contains(&plain) || line.contains(&explained));
 
+        // Leave out the objects that such a line names. A failure without names is covered by any line with its error.
         let mut names: Vec<&str> = self.names.iter().map(String::as_str).collect();
-        names.retain(|name| !lines.iter().any(|line| has_name(line, name)));
-        if names.is_empty() && !lines.is_empty() {
+        names.retain(|name| !lines_with_error.iter().any(|line| has_name(line, name)));
+        if names.is_empty() && !lines_with_error.is_empty() {
             return None;
         }
 
@@ -209,6 +222,7 @@ impl FailedRead {
         if self.has_more_names {
             subject += " and others";
         }
+        // For an authorization failure, name the missing ACL operation.
         let permission =
             if is_denial(&self.error) { format!(" without {}", self.part.operation) } else { String::new() };
         Some(format!("{subject} could not be read{permission}: {explained}"))
@@ -217,9 +231,10 @@ impl FailedRead {
 
 /// Whether the line has this name, and not only a longer one such as `broker 21` for `broker 2`.
 fn has_name(line: &str, name: &str) -> bool {
-    let is_of_name = |character: char| character.is_alphanumeric() || "-_".contains(character);
-    let is_whole =
-        |start: usize| !line[..start].ends_with(is_of_name) && !line[start + name.len()..].starts_with(is_of_name);
+    let is_name_character = |character: char| character.is_alphanumeric() || "-_".contains(character);
+    let is_whole = |start: usize| {
+        !line[..start].ends_with(is_name_character) && !line[start + name.len()..].starts_with(is_name_character)
+    };
     line.match_indices(name).any(|(start, _)| is_whole(start))
 }
 

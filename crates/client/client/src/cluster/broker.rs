@@ -27,10 +27,13 @@ pub(crate) struct Broker(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
+    /// Opens the connections, including TLS and SASL.
     dialer: Dialer,
+    /// The source of jitter for the backoffs.
     random: Random,
     peer: Mutex<Peer>,
     state: watch::Sender<State>,
+    /// The number of consecutive failed attempts, which determines the backoff and the setup timeout.
     failures: Mutex<u32>,
     setup_time: Mutex<Duration>,
 }
@@ -81,6 +84,7 @@ impl Broker {
         let mut peer = self.0.peer.lock();
         if peer.address != address {
             address.clone_into(&mut peer.address);
+            // The failures and the backoff belong to the old address.
             *self.0.failures.lock() = 0;
             self.0.state.send_replace(State::Idle);
         }
@@ -106,6 +110,8 @@ impl Broker {
     /// returns its error if it fails.
     pub(crate) async fn connection(&self) -> Result<Connection, ConnectError> {
         let mut states = self.0.state.subscribe();
+        // Only the failure of an attempt that this call has waited for is returned. An earlier failure just imposes its
+        // backoff.
         let mut waits_for_attempt = false;
         loop {
             let state = states.borrow_and_update().clone();
@@ -117,6 +123,7 @@ impl Broker {
                     continue;
                 }
                 State::Connecting => {}
+                // `Ready` has a closed connection here, and `Failed` has an expired backoff.
                 State::Idle | State::Ready(_) | State::Failed { .. } => self.attempt(),
             }
 
@@ -131,13 +138,14 @@ impl Broker {
     /// Starts a connection attempt unless one is in progress or the connection is open.
     fn attempt(&self) {
         let mut starts_attempt = false;
+        // The check and the change happen under the channel's lock, so only one of several callers starts an attempt.
         self.0.state.send_if_modified(|state| {
-            let usable = match state {
+            let is_open_or_connecting = match state {
                 State::Connecting => true,
                 State::Ready(connection) => !connection.is_closed(),
                 State::Idle | State::Failed { .. } => false,
             };
-            if !usable {
+            if !is_open_or_connecting {
                 *state = State::Connecting;
                 starts_attempt = true;
             }
@@ -145,19 +153,23 @@ impl Broker {
         });
 
         if starts_attempt {
+            // The attempt runs in its own task, so that it continues for the other callers if this one is cancelled.
             let broker = self.clone();
             tokio::spawn(async move { broker.connect().await });
         }
     }
 
+    /// Makes one connection attempt, and publishes its result as the new state.
     async fn connect(&self) {
         let shared = &self.0;
         let failures = *shared.failures.lock();
         let peer = self.peer();
         let config = &shared.dialer.config;
-        let setup = Backoff::new(config.connection_setup_timeout, config.connection_setup_timeout_max);
+        // The timeout doubles with each failure. `delay` counts from 1, so the first attempt gets the initial timeout.
+        let setup_timeouts = Backoff::new(config.connection_setup_timeout, config.connection_setup_timeout_max);
         let began = Instant::now();
-        let outcome = shared.dialer.connect(peer.clone(), setup.delay(failures + 1, shared.random.next_u64())).await;
+        let outcome =
+            shared.dialer.connect(peer.clone(), setup_timeouts.delay(failures + 1, shared.random.next_u64())).await;
 
         let next = match outcome {
             Ok(connection) => {
@@ -183,6 +195,7 @@ impl Broker {
     }
 
     /// The rank for least-loaded selection: connected nodes first, then by in-flight requests.
+    /// The lowest value is the best. The `bool` is true for a node without an open connection.
     pub(crate) fn load(&self) -> (bool, usize) {
         match self.ready() {
             Some(connection) => (false, connection.in_flight()),

@@ -62,9 +62,12 @@ impl Cluster {
             }
         }
 
+        // A single key gains nothing from a batched request.
         if coordinator_keys.len() < 2 {
             return;
         }
+        // The prefetch is only an optimization, so any failure ends it silently. `i16::MAX` sets no limit on the
+        // version.
         let Ok(connection) = self.connect_any(deadline).await else { return };
         let Ok(version) = connection.version::<FindCoordinatorRequest>(i16::MAX) else { return };
         if version < FIRST_BATCHED_VERSION {
@@ -78,6 +81,7 @@ impl Cluster {
 
         for found in response.coordinators.iter().filter(|found| found.error_code == 0) {
             let host = found.host.as_str().to_owned();
+            // The metadata may not list the coordinator yet. The response has no rack.
             self.add_node(Node { id: found.node_id, host, port: found.port, rack: None });
             self.cache_coordinator(kind, found.key.as_str(), found.node_id);
         }
@@ -101,17 +105,21 @@ impl Cluster {
         self.shared().coordinators.lock().remove(&(kind, key.to_owned()));
     }
 
+    /// Sends FindCoordinator to any broker, without reading or filling the cache. `map_err(Ok)` wraps a request error
+    /// as a `NoCoordinator`.
     pub(super) async fn find_coordinator(
         &self,
         kind: CoordinatorKind,
         key: &str,
         deadline: Instant,
     ) -> Result<NodeId, NoCoordinator> {
+        // Wait until the client knows the cluster's brokers. `connect_any` then chooses among them.
         self.known_metadata(deadline).await.map_err(Ok)?;
         let connection = self.connect_any(deadline).await.map_err(Ok)?;
         let version = connection.version::<FindCoordinatorRequest>(i16::MAX).map_err(Ok)?;
         let is_batched = version >= FIRST_BATCHED_VERSION;
 
+        // The batched versions have a list of keys in place of the single key.
         let request = FindCoordinatorRequest {
             key_type: kind as i8,
             key: if is_batched { Default::default() } else { key.into() },
@@ -123,6 +131,7 @@ impl Cluster {
         let response = connection.request_version(version, &request, timeout).await.map_err(Ok)?;
         let node = read(response)?;
         let id = node.id;
+        // The metadata may not list the coordinator yet, and the caller needs its address to connect.
         self.add_node(node);
         Ok(id)
     }
@@ -130,6 +139,7 @@ impl Cluster {
     /// Adds a node from a FindCoordinator response. It is kept until the next metadata update.
     fn add_node(&self, node: Node) {
         self.shared().metadata.send_if_modified(|metadata| {
+            // A node that the metadata already lists keeps its entry. Subscribers are notified only if a node is added.
             let is_new = metadata.nodes.get(&node.id) != Some(&node) && !metadata.nodes.contains_key(&node.id);
             if is_new {
                 let mut changed = (**metadata).clone();
@@ -141,6 +151,8 @@ impl Cluster {
     }
 }
 
+/// Extracts the coordinator from the response to a lookup of one key. The batched versions return it in a list, and
+/// older versions in top-level fields.
 fn read(response: FindCoordinatorResponse) -> Result<Node, NoCoordinator> {
     let first = response.coordinators.into_iter().next();
     let (code, message, id, host, port) = match first {

@@ -43,17 +43,22 @@ pub(super) struct NodeHealth {
 }
 
 impl NodeHealth {
+    /// Whether requests that any broker can serve should go elsewhere, because a response of this one was late
+    /// recently.
     pub(super) fn avoids(&self, broker: &Broker) -> bool {
         broker.node().and_then(|node| self.late.get(&node)).is_some_and(|at| at.elapsed() < AVOID_FOR)
     }
 
     /// Records the leaderships that have moved, and removes the nodes that are no longer in the metadata.
     pub(super) fn observe(&mut self, old: &Metadata, new: &Metadata, kind: ServerKind) {
+        // Pair the old and the new state of each partition that both snapshots have.
         let topics = old.topics.iter().filter_map(|(name, topic)| Some((topic, new.topic(name)?)));
         let partitions = topics.flat_map(|(old, new)| old.partitions.iter().zip(&new.partitions));
         // A broker reports an arbitrary broker as the controller.
+        // A change of that id therefore counts only if the client is connected to the controllers.
         let controllers = (kind == ServerKind::Controller).then_some((old.controller, new.controller));
         let leaders = partitions.map(|(old, new)| (old.leader, new.leader)).chain(controllers);
+
         let lost_role: BTreeSet<NodeId> = leaders.filter(|(old, new)| old != new).map(|(old, _)| old).collect();
         self.lost_role.extend(lost_role.into_iter().map(|node| (node, Instant::now())));
         for events in [&mut self.late, &mut self.lost_role] {
@@ -65,12 +70,16 @@ impl NodeHealth {
 /// The failover check of one node's connections for one purpose. It does not keep the client alive.
 #[derive(Clone, Debug)]
 pub(super) struct NodeCheck {
+    /// The client's cluster state. The upgrade fails once the client has been dropped.
     pub(super) cluster: Weak<Handle>,
     pub(super) node: NodeId,
+    /// Which of the node's connections is checked, such as the one for fetches.
     pub(super) purpose: Purpose,
 }
 
 impl FailoverCheck for NodeCheck {
+    /// Completes when the node has been replaced. `since` is when it stopped responding, and `is_connected` is false if
+    /// a connection attempt is late, not a response.
     fn replaced(&self, since: Instant, is_connected: bool) -> Boxed<'static, ()> {
         let check = self.clone();
         Box::pin(async move {
@@ -80,6 +89,7 @@ impl FailoverCheck for NodeCheck {
                     return;
                 }
             }
+            // The client is gone. Completing would report a replacement, so the future stays pending.
             pending().await
         })
     }
@@ -95,22 +105,28 @@ impl NodeCheck {
         };
         tokio::select! {
             biased;
+            // `wait_for` fails only if the channel is closed. The pattern then disables this branch.
             true = async { metadata.wait_for(is_unlisted).await.is_ok() } => true,
             is_replaced = self.is_silent_and_replaced(cluster, since, is_connected) => is_replaced,
         }
     }
 
+    /// Returns true if the node fails the probe and has lost a role since `since`. Every path waits before it returns,
+    /// which limits the rate of the caller's loop. `LATE_AFTER` is the time after which a response counts as late.
     async fn is_silent_and_replaced(&self, cluster: &Cluster, since: Instant, is_connected: bool) -> bool {
+        // No other node could take over.
         if cluster.metadata().nodes.len() < 2 {
             sleep(LATE_AFTER).await;
             return false;
         }
 
         let node_health = &cluster.shared().node_health;
+        // A node that does not even complete a connection setup needs no probe.
         let is_silent = !is_connected || !self.responds(cluster).await;
         // Brokers delay fetches and heartbeats on purpose. Any other late response may mean that the leader is
         // isolated.
         if is_silent || self.purpose == Purpose::Data {
+            // The refreshed metadata shows whether leaderships have moved, and `NodeHealth::observe` records that.
             node_health.lock().late.insert(self.node, Instant::now());
             cluster.refresh();
         }
@@ -120,13 +136,17 @@ impl NodeCheck {
             return false;
         }
 
+        // The checks become rarer the longer the node is silent. Metadata does not show coordinator changes, so they
+        // are looked up during the wait.
         let interval = (since.elapsed() / 20).clamp(MIN_INTERVAL, MAX_INTERVAL);
         tokio::join!(self.look_up_coordinators(cluster), sleep(interval));
         node_health.lock().lost_role.get(&self.node).is_some_and(|&at| at >= since)
     }
 
     /// Probes the node, on its data connection if that is open and idle.
+    /// Returns true if it responds within the probe timeout.
     async fn responds(&self, cluster: &Cluster) -> bool {
+        // On a busy connection, the probe would wait behind the earlier requests. It then uses the dedicated one.
         let is_idle = |broker: &Broker| broker.ready().is_some_and(|connection| connection.in_flight() == 0);
         let idle = cluster.broker(self.node, Purpose::Data).ok().filter(is_idle);
         let Some(broker) = idle.or_else(|| cluster.broker(self.node, Purpose::Probe).ok()) else { return false };
@@ -135,11 +155,14 @@ impl NodeCheck {
         matches!(timeout(limit, hedge::probe(broker)).await, Ok(Ok(_)))
     }
 
+    /// Looks up some of the groups and transactional ids that this node coordinates. If one has moved, removes it from
+    /// the cache and records that the node has lost a role.
     async fn look_up_coordinators(&self, cluster: &Cluster) {
         let keys: Vec<_> = {
             let known = cluster.shared().coordinators.lock();
             known.iter().filter(|(_, node)| **node == self.node).take(MAX_LOOKUPS).map(|(key, _)| key.clone()).collect()
         };
+        // The lookups must not delay the next check beyond the longest interval.
         let deadline = Instant::now() + MAX_INTERVAL;
         for (kind, key) in keys {
             let found = timeout_at(deadline, cluster.find_coordinator(kind, &key, deadline)).await;

@@ -28,18 +28,25 @@ impl Shared {
     ) -> Result<T, RequestError> {
         let hedges = async {
             sleep(HEDGE_DELAY).await;
+            // Prefer brokers that are not in a reconnect backoff, then connected ones with few requests. Ties are
+            // random.
             let mut others = self.candidates();
             others.retain(|broker| !broker.is(first));
             others.sort_by_cached_key(|broker| (broker.backoff_until(), broker.load(), self.random.next_u64()));
+
             let mut attempts: Vec<Boxed<'a, T>> = Vec::new();
             for (broker, position) in others.into_iter().take(MAX_HEDGES).zip(0_u32..) {
                 let attempt = request(broker);
                 attempts.push(Box::pin(async move {
+                    // The attempts start one `HEDGE_DELAY` apart.
                     sleep(HEDGE_DELAY * position).await;
+                    // A failed hedge never completes, so the caller sees only an error from `first`.
                     let Ok(value) = attempt.await else { return pending().await };
                     value
                 }));
             }
+
+            // The first hedge that succeeds wins.
             poll_fn(|context| {
                 attempts
                     .iter_mut()
@@ -66,14 +73,17 @@ impl Cluster {
         if least_loaded.ready().is_some() {
             return least_loaded;
         }
+
+        // Bootstrap connections have no node id, so they are matched with the metadata's brokers by address.
         let bootstrap = self.shared().bootstrap_nodes.lock().clone();
-        let working: Vec<String> = bootstrap
+        let connected_addresses: Vec<String> = bootstrap
             .iter()
             .filter(|candidate| candidate.ready().is_some())
             .map(|candidate| candidate.peer().address)
             .collect();
+
         let metadata = self.metadata();
-        let node = metadata.nodes.values().find(|node| working.contains(&node.address()));
+        let node = metadata.nodes.values().find(|node| connected_addresses.contains(&node.address()));
         let broker = node.and_then(|node| self.broker(node.id, Purpose::Data).ok());
         broker.filter(|broker| broker.backoff_until().is_none()).unwrap_or(least_loaded)
     }
@@ -81,6 +91,7 @@ impl Cluster {
     /// Returns a broker that has just responded: `first`, or another broker if `first` does not respond. The caller's
     /// own request may change the cluster, so only the connection setup or an ApiVersions request is hedged.
     pub(crate) async fn responsive_broker(&self, first: Broker, deadline: Instant) -> Result<Broker, RequestError> {
+        // There is no other broker to switch to, so `first` is returned without a probe.
         if self.metadata().nodes.len() < 2 {
             return Ok(first);
         }
@@ -96,11 +107,13 @@ impl Cluster {
     }
 }
 
+/// Checks that the broker responds, and returns it so that a hedged call learns which broker won.
 pub(super) fn probe<'a>(broker: Broker) -> Boxed<'a, Result<Broker, RequestError>> {
     Box::pin(async move {
         if let Some(connection) = broker.ready() {
             connection.request(&api_versions_request()).await?;
         } else {
+            // The setup of a connection includes an ApiVersions request.
             broker.connection().await?;
         }
         Ok(broker)

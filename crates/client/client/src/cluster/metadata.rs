@@ -80,6 +80,7 @@ pub(crate) struct Metadata {
 
 impl Metadata {
     /// Builds the next snapshot from a response. A leader with an older epoch than the known one is ignored.
+    /// Nodes and topics that the response does not list are dropped.
     pub(crate) fn with_response(&self, response: &MetadataResponse) -> Metadata {
         let nodes = response.brokers.iter().map(|broker| {
             let rack = broker.rack.as_ref().map(|rack| rack.as_str().to_owned());
@@ -89,6 +90,7 @@ impl Metadata {
 
         let topics = response.topics.iter().filter_map(|topic| {
             let name = topic.name.as_ref()?.as_str();
+            // Share the name with the previous snapshot, which saves an allocation.
             let (name, known) = match self.topics.get_key_value(name) {
                 Some((name, known)) => (name.clone(), Some(known)),
                 None => (Arc::from(name), None),
@@ -119,10 +121,12 @@ impl Metadata {
     }
 
     /// True if the response names a leader that was ignored for its old epoch, and no newer leader is known.
+    /// Call it on the snapshot that `with_response` has built from this response.
     pub(crate) fn has_stale_leader(&self, response: &MetadataResponse) -> bool {
         response.topics.iter().any(|topic| {
             let Some(name) = &topic.name else { return false };
             let mut with_leaders = topic.partitions.iter().filter(|partition| partition.leader_id >= 0);
+            // The snapshot can lack such a leader only if it has kept an earlier entry with a higher epoch.
             with_leaders.any(|partition| self.leader(name, partition.partition_index).is_none())
         })
     }
@@ -152,6 +156,7 @@ impl Metadata {
         }
         let mut changed = self.clone();
         let info = changed.topics.get_mut(topic)?;
+        // Snapshots share their topics, so `make_mut` copies this one and leaves the old snapshot unchanged.
         let entry = Arc::make_mut(info).partitions.get_mut(usize::try_from(partition).ok()?)?;
         entry.leader = leader;
         entry.leader_epoch = epoch;
@@ -161,6 +166,8 @@ impl Metadata {
     }
 }
 
+/// Converts a topic of a response. `known` is its entry in the previous snapshot, from which a partition keeps its
+/// state if the response has an older leader epoch.
 fn topic_info(topic: &Topic, known: Option<&TopicInfo>) -> TopicInfo {
     // The epochs of a deleted topic do not apply to a new topic with the same name.
     let known = known.filter(|known| known.id == topic.topic_id);
@@ -168,13 +175,15 @@ fn topic_info(topic: &Topic, known: Option<&TopicInfo>) -> TopicInfo {
     let mut partitions = vec![PartitionInfo::default(); count];
 
     for partition in &topic.partitions {
+        // The response lists the partitions in any order. One with an impossible index is ignored.
         let Some(index) = usize::try_from(partition.partition_index).ok().filter(|index| *index < count) else {
             continue;
         };
-        let stale = known
+        // A negative epoch means that the broker reports none, so it cannot be compared.
+        let newer_known = known
             .and_then(|known| known.partitions.get(index))
             .filter(|known| partition.leader_epoch >= 0 && known.leader_epoch > partition.leader_epoch);
-        partitions[index] = match stale {
+        partitions[index] = match newer_known {
             Some(newer) => newer.clone(),
             None => PartitionInfo {
                 error: ErrorCode::from_code(partition.error_code),

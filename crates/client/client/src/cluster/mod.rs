@@ -76,6 +76,7 @@ struct MetadataFailure {
 }
 
 impl MetadataFailure {
+    /// The error, if it is an authentication failure that is not retried.
     fn authentication_failure(&self) -> Option<&RequestError> {
         (self.is_final && self.error.is_authentication_failure()).then_some(&self.error)
     }
@@ -100,38 +101,48 @@ impl Drop for Handle {
 
 #[derive(Debug)]
 struct Shared {
+    /// The owner of this state, for the failover checks. It is weak so that a connection does not keep the client
+    /// alive.
     handle: Weak<Handle>,
+    /// Opens the connections, including TLS and SASL.
     dialer: Dialer,
     random: Random,
     bootstrap: Vec<String>,
     /// Whether a metadata request may create a missing topic.
     creates_topics: bool,
+    /// The connection handle for each node and purpose, created on first use.
     nodes: Mutex<BTreeMap<(NodeId, Purpose), Broker>>,
     bootstrap_nodes: Mutex<Vec<Broker>>,
     interest: Mutex<Interest>,
     metadata: watch::Sender<Arc<Metadata>>,
     /// The error of the last metadata request, if it failed.
     last_failure: watch::Sender<Option<MetadataFailure>>,
+    /// Wakes the refresh task.
     wanted: Notify,
     /// Whether the last metadata response had an older leader epoch than the client had already seen.
     is_stale: AtomicBool,
     coordinators: Mutex<BTreeMap<(CoordinatorKind, String), NodeId>>,
+    /// The nodes that have responded late or lost a leadership recently.
     node_health: Mutex<NodeHealth>,
 }
 
 impl Cluster {
     /// Creates a cluster handle with these bootstrap addresses. It connects on first use.
+    /// `creates_topics` allows its metadata requests to create missing topics.
     pub(crate) fn new(config: &ClientConfig, bootstrap: &[String], kind: ServerKind, creates_topics: bool) -> Cluster {
         Cluster::with_dialer(Dialer::new(Arc::new(config.clone()), kind), bootstrap, creates_topics)
     }
 
-    /// The same cluster through new connections, which name a service's caller.
+    /// Returns a handle for the same cluster with its own connections. They tell the broker on whose behalf a service,
+    /// which has its own credentials, makes the requests. Vltava records that `caller` in its history of changes.
     pub(crate) fn for_caller(&self, caller: &str) -> Cluster {
         let shared = self.shared();
         Cluster::with_dialer(shared.dialer.for_caller(caller), &shared.bootstrap, shared.creates_topics)
     }
 
+    /// Creates the shared state and starts the metadata refresh task.
     fn with_dialer(dialer: Dialer, bootstrap: &[String], creates_topics: bool) -> Cluster {
+        // `Shared` needs a weak reference to the handle that owns it.
         Cluster(Arc::new_cyclic(|handle| {
             let shared = Arc::new(Shared {
                 handle: handle.clone(),
@@ -207,10 +218,12 @@ impl Cluster {
         let until = keep.map(|keep| Instant::now() + keep);
         let metadata = self.metadata();
         let mut missing = false;
+        // With `Interest::All`, the requests already cover every topic.
         if let Interest::Topics(wanted) = &mut *self.shared().interest.lock() {
             for topic in topics {
                 missing |= !metadata.topics.contains_key(topic);
                 let kept = wanted.entry(topic.clone()).or_insert(until);
+                // The later expiry wins. `zip` yields `None`, which never expires, if either side is `None`.
                 *kept = kept.zip(until).map(|(kept, until)| kept.max(until));
             }
         }
@@ -255,15 +268,17 @@ impl Cluster {
     pub(crate) async fn metadata_after(&self, version: u64, deadline: Instant) -> Result<Arc<Metadata>, RequestError> {
         let mut changes = self.metadata_changes();
         let mut last_failure = self.shared().last_failure.subscribe();
+        // Only a failure from now on ends the wait early, so an earlier one gets a new attempt.
         last_failure.mark_unchanged();
         let mut has_requested = false;
 
         loop {
-            let now = changes.borrow_and_update().clone();
-            if now.version > version {
-                return Ok(now);
+            let current = changes.borrow_and_update().clone();
+            if current.version > version {
+                return Ok(current);
             }
 
+            // Request the refresh only once. The refresh task repeats a failed request itself.
             if !std::mem::replace(&mut has_requested, true) {
                 self.refresh();
             }
@@ -278,6 +293,7 @@ impl Cluster {
                     }
                 }
                 () = tokio::time::sleep_until(deadline) => {
+                    // The last failure, if there is one, explains more than a plain timeout.
                     let last = last_failure.borrow().clone();
                     return Err(last.map_or(RequestError::Metadata(ErrorCode::RequestTimedOut), |last| last.error));
                 }
@@ -312,6 +328,8 @@ impl Cluster {
     }
 
     /// See [`crate::Admin::bootstrap_failure`].
+    /// Completes with the error when no bootstrap address can be reached and the requests are still retried, or with
+    /// `None` when the client is dropped.
     pub(crate) fn bootstrap_failure(&self) -> impl Future<Output = Option<RequestError>> + use<> {
         let mut last_failure = self.shared().last_failure.subscribe();
         async move {
@@ -324,6 +342,7 @@ impl Cluster {
 
     /// Returns the current metadata, or waits for the first response.
     pub(crate) async fn known_metadata(&self, deadline: Instant) -> Result<Arc<Metadata>, RequestError> {
+        // The empty snapshot before the first response has version 0.
         self.metadata_after(0, deadline).await
     }
 
@@ -345,6 +364,8 @@ impl Cluster {
             Ok(Err(error)) => {
                 // Nobody retries such a failure, so nobody else would learn that the node has left the cluster, as one
                 // with a revoked certificate does.
+                // `is_final` means that a retry does not help. A bootstrap address has no node id, and is not in the
+                // metadata.
                 if error.reason.is_final() && broker.node().is_some() {
                     self.refresh();
                 }
@@ -367,6 +388,8 @@ impl Cluster {
         let endpoints: Vec<Node> = endpoints.into_iter().filter(|node| node.id == leader).collect();
         let mut is_updated = false;
         self.shared().metadata.send_if_modified(|metadata| {
+            // The new leader may be a node that the metadata lacks, so its address is added first. The copy is
+            // discarded if the leader epoch is not newer than the known one.
             let mut with_nodes = (**metadata).clone();
             with_nodes.nodes.extend(endpoints.iter().map(|node| (node.id, node.clone())));
             if let Some(changed) = with_nodes.with_leader(topic, partition, leader, epoch) {
@@ -402,15 +425,19 @@ impl Shared {
         }
     }
 
+    /// Returns the handle for a node's connection of this purpose, and creates it on first use. Does not connect.
     fn broker(&self, id: NodeId, purpose: Purpose) -> Result<Broker, RequestError> {
         let mut nodes = self.nodes.lock();
         if let Some(broker) = nodes.get(&(id, purpose)) {
             return Ok(broker.clone());
         }
+
         let metadata = self.metadata.borrow();
         let node = metadata.nodes.get(&id).ok_or(RequestError::UnknownNode(id))?;
         let peer = Peer { node: Some(id), address: node.address() };
         let mut dialer = self.dialer.clone();
+        // The failover check closes a connection early if its node is silent and has been replaced. The check itself
+        // uses the probe connection, which therefore has no check.
         if purpose != Purpose::Probe {
             dialer = dialer.with_failover(Arc::new(NodeCheck { cluster: self.handle.clone(), node: id, purpose }));
         }
@@ -426,6 +453,7 @@ impl Shared {
     /// The broker for the next Metadata request. A broker that has lost the controller keeps returning old metadata,
     /// so an open connection gets no preference after a stale response.
     fn metadata_broker(&self) -> Broker {
+        // With an equal rank for all brokers, the choice is random.
         if self.is_stale.swap(false, Ordering::Relaxed) { self.best_by(|_| ()) } else { self.any_broker() }
     }
 
@@ -440,6 +468,8 @@ impl Shared {
     fn best_by<R: Ord>(&self, rank: impl Fn(&Broker) -> R) -> Broker {
         let best = self.candidates().into_iter().min_by_key(|broker| {
             let tie_breaker = self.random.next_u64();
+            // `None` and `false` sort first. So a reconnect backoff, and then a recent late response, outweigh the
+            // rank.
             (broker.backoff_until(), self.node_health.lock().avoids(broker), rank(broker), tie_breaker)
         });
         best.expect("a configuration without addresses is rejected when the client is created")
@@ -459,6 +489,7 @@ impl Shared {
         tracing::info!(bootstrap = ?self.bootstrap, "no known broker is reachable; rebootstrapping");
         self.nodes.lock().clear();
         self.coordinators.lock().clear();
+        // `clear_nodes` keeps the leader epochs, so that a former leader is not accepted again.
         self.metadata.send_modify(|metadata| Arc::make_mut(metadata).clear_nodes());
         self.fill_bootstrap_nodes();
     }

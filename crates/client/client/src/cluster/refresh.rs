@@ -34,29 +34,38 @@ const MIN_REFRESH_DELAY: Duration = Duration::from_millis(10);
 /// The delay before a request is repeated for a consumer after a non-retriable error.
 const REJECTION_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Runs until it is aborted.
+/// Refreshes the metadata whenever a caller requests it or it is too old. Each refresh is retried until it succeeds or
+/// fails with a final error, which the waiting callers receive through `last_failure`. Runs until it is aborted.
 pub(super) async fn refresh_loop(shared: Arc<Shared>) {
     let config = shared.dialer.config.clone();
     let backoff = Backoff::new(config.retry_backoff, config.retry_backoff_max);
     let mut progress = Progress::new();
     let mut refresh_delay = RefreshDelay::new(config.retry_backoff);
+    // The start of the very first refresh, from which `bootstrap.connect.timeout.ms` counts.
     let mut first_attempt = None;
+    // The start of the current series of authentication failures at the bootstrap addresses.
     let mut rejected_since: Option<Instant> = None;
+    // Logs a warning once the refreshes have failed for a long time.
     let mut wait = LongWait::default();
 
     loop {
-        let is_owed = shared.last_failure.borrow().is_some() && shared.has_lasting_interest();
-        let age = tokio::time::sleep(if is_owed { REJECTION_RETRY_DELAY } else { config.metadata_max_age });
+        // A failure that is still recorded here was final. A consumer does not wait for metadata, and so would not
+        // request another attempt.
+        let retries_for_consumer = shared.last_failure.borrow().is_some() && shared.has_lasting_interest();
+        let age =
+            tokio::time::sleep(if retries_for_consumer { REJECTION_RETRY_DELAY } else { config.metadata_max_age });
         let idle_since = Instant::now();
         tokio::select! {
             biased;
             () = shared.wanted.notified() => {}
-            () = age, if progress.has_responded || is_owed => {}
+            // The client connects only on first use, so the age does not count before the first response.
+            () = age, if progress.has_responded || retries_for_consumer => {}
         }
 
         let idle = idle_since.elapsed();
         let mut failures = 0_u32;
         let first_attempt = *first_attempt.get_or_insert_with(Instant::now);
+        // The loop yields whether the nodes or topics have changed. It yields false after a final failure.
         let has_changed = loop {
             let broker = progress.untried(&shared).unwrap_or_else(|| shared.metadata_broker());
             match fetch_hedged(&shared, &broker).await {
@@ -76,23 +85,27 @@ pub(super) async fn refresh_loop(shared: Arc<Shared>) {
                         progress.reset();
                     }
 
+                    // The failure is final if every bootstrap address has rejected the client, or has stayed
+                    // unreachable for `bootstrap.connect.timeout.ms`. A timeout of zero disables the second case.
                     let is_unreachable = progress.is_unreachable(&shared);
                     let limit = config.bootstrap_connect_timeout;
                     let gives_up = is_unreachable && !limit.is_zero() && first_attempt.elapsed() >= limit;
-                    let last = progress.final_failure(&shared).or_else(|| gives_up.then(|| error.clone()));
-                    let is_final = last.is_some();
+                    let final_error = progress.final_failure(&shared).or_else(|| gives_up.then(|| error.clone()));
+                    let is_final = final_error.is_some();
+                    // Only a bootstrap address has no node id. Any other kind of error there ends the series.
                     if broker.node().is_none() {
                         rejected_since =
                             error.is_authentication_failure().then(|| rejected_since.unwrap_or_else(Instant::now));
                     }
 
                     shared.last_failure.send_replace(Some(MetadataFailure {
-                        error: last.unwrap_or(error),
+                        error: final_error.unwrap_or(error),
                         is_final,
                         is_unreachable,
                         is_persistent: rejected_since.is_some_and(|since| since.elapsed() >= config.request_timeout),
                     }));
                     if is_final {
+                        // The next refresh tries all addresses again.
                         progress.reset();
                         break false;
                     }
@@ -159,14 +172,17 @@ impl Progress {
         }
     }
 
+    /// Clears the failures after a response, and records that the cluster has responded.
     fn succeeded(&mut self, _: &MetadataResponse) {
         *self = Progress { has_responded: true, ..Progress::new() };
     }
 
+    /// Clears the failures and restarts the rebootstrap timer, without counting as a response.
     fn reset(&mut self) {
         *self = Progress { has_responded: self.has_responded, ..Progress::new() };
     }
 
+    /// Records a failed request, by node id or, for a bootstrap address, by address.
     fn failed(&mut self, broker: &Broker, error: &RequestError) {
         let address = broker.peer().address;
         match broker.node() {
@@ -175,6 +191,7 @@ impl Progress {
                 if !self.has_responded {
                     self.tried.insert(address.clone(), is_unreachable_error(error));
                 }
+                // Only the latest error of an address counts, so a retriable one clears an earlier fatal one.
                 self.fatal_errors.retain(|(known, _)| *known != address);
                 if !error.is_retriable() {
                     self.fatal_errors.push((address, error.clone()));
@@ -189,12 +206,15 @@ impl Progress {
         shared.bootstrap_nodes.lock().iter().find(is_untried).cloned()
     }
 
+    /// Whether every bootstrap address has been tried and was unreachable, with no response so far.
     fn is_unreachable(&self, shared: &Shared) -> bool {
         shared.bootstrap.iter().all(|address| self.tried.get(address) == Some(&true))
     }
 
+    /// Whether the client must discard the known nodes and return to its bootstrap addresses.
     fn must_rebootstrap(&self, shared: &Shared, error: &RequestError) -> bool {
         let metadata = shared.metadata.borrow();
+        // Without known nodes, the client already uses the bootstrap addresses.
         if shared.dialer.config.metadata_recovery_strategy == RecoveryStrategy::None || metadata.nodes.is_empty() {
             return false;
         }
@@ -218,6 +238,7 @@ fn is_unreachable_error(error: &RequestError) -> bool {
         RequestError::Connect(ConnectError { reason, .. }) => {
             matches!(reason, Refused | UnknownHost(_) | Unreachable(_) | ClosedAtOnce | ClosedInTlsHandshake)
         }
+        // A SASL listener accepts the connection, and closes it on the first request after ApiVersions.
         other => other.suggests_sasl(),
     }
 }
@@ -231,6 +252,7 @@ async fn fetch_hedged<'a>(shared: &'a Shared, first: &Broker) -> Result<Metadata
 /// Requests metadata from one node, without retries.
 async fn fetch_from(shared: &Shared, broker: &Broker) -> Result<MetadataResponse, RequestError> {
     let connection = broker.connection().await?;
+    // Controllers do not support Metadata.
     if shared.dialer.kind == ServerKind::Controller {
         return describe_controllers(&connection).await;
     }
@@ -246,6 +268,7 @@ async fn fetch_from(shared: &Shared, broker: &Broker) -> Result<MetadataResponse
 
     let response = connection.request(&request).await?;
     match ErrorCode::from_code(response.error_code) {
+        // A response without brokers would leave the client with no node to contact, so it counts as a retriable error.
         ErrorCode::None if response.brokers.is_empty() => Err(RequestError::Metadata(ErrorCode::BrokerNotAvailable)),
         ErrorCode::None => Ok(response),
         code => Err(RequestError::Metadata(code)),
@@ -253,6 +276,7 @@ async fn fetch_from(shared: &Shared, broker: &Broker) -> Result<MetadataResponse
 }
 
 /// Gets the controllers' addresses and the active controller with DescribeCluster (KIP-919).
+/// The result has the form of a Metadata response without topics, so that the caller handles both alike.
 async fn describe_controllers(connection: &crate::connection::Connection) -> Result<MetadataResponse, RequestError> {
     let request = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..DescribeClusterRequest::default() };
     let response = connection.request(&request).await?;
@@ -304,11 +328,14 @@ impl Shared {
         self.metadata.send_modify(|known| {
             let updated = known.with_response(response);
             has_changed = updated.nodes != known.nodes || updated.topics != known.topics;
+            // If this broker has returned an outdated leader, the flag sends the next request to a random broker.
             self.is_stale.fetch_or(updated.has_stale_leader(response), Ordering::Relaxed);
+            // The failover checks need to know which nodes have lost a leadership.
             self.node_health.lock().observe(known, &updated, self.dialer.kind);
             *known = Arc::new(updated);
         });
         self.last_failure.send_replace(None);
+        // Point the connection handles at the new addresses, and drop those of nodes that have left.
         self.update_addresses();
         has_changed
     }

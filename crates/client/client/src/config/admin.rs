@@ -27,6 +27,7 @@ impl AdminConfig {
     /// Creates a configuration that sends calls directly to the active controller (KIP-919). `controllers` is a
     /// comma-separated list of addresses.
     pub fn for_controllers(controllers: &str) -> AdminConfig {
+        // The `ClientConfig` serves only to parse the list.
         let servers = ClientConfig::new(controllers).bootstrap_servers;
         AdminConfig { bootstrap_controllers: servers, ..AdminConfig::default() }
     }
@@ -42,6 +43,7 @@ impl AdminConfig {
         Ok((config, warnings))
     }
 
+    /// Validates the configuration. Exactly one of `bootstrap.servers` and `bootstrap.controllers` must be set.
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         if self.bootstrap_controllers.is_empty() {
             return self.client.check();
@@ -51,6 +53,7 @@ impl AdminConfig {
             return Err(ConfigError::Conflict(both.to_owned()));
         }
         check_addresses("bootstrap.controllers", &self.bootstrap_controllers)?;
+        // The full `check` would require `bootstrap.servers`.
         self.client.check_security_and_dns()
     }
 }

@@ -180,6 +180,7 @@ settings! {
 impl ClientConfig {
     /// Creates the default configuration with a comma-separated list of bootstrap servers.
     pub fn new(bootstrap_servers: &str) -> ClientConfig {
+        // Parsing a list of strings cannot fail.
         let bootstrap_servers = Vec::parse(bootstrap_servers).unwrap_or_default();
         ClientConfig { bootstrap_servers, ..ClientConfig::default() }
     }
@@ -193,7 +194,10 @@ impl ClientConfig {
         self.check_security_and_dns()
     }
 
+    /// Validates everything except the bootstrap addresses.
     pub(crate) fn check_security_and_dns(&self) -> Result<(), ConfigError> {
+        // Loading the TLS stores and the SASL credentials validates them. The result is discarded, because each client
+        // loads its own when it first connects.
         Security::of(self).map_err(ConfigError::Conflict)?;
         if self.dns_lookup != "use_all_dns_ips" {
             return Err(ConfigError::Unsupported { key: "client.dns.lookup", value: self.dns_lookup.clone() });

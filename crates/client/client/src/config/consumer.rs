@@ -94,11 +94,13 @@ impl Setting for Vec<AssignmentStrategy> {
     const EXPECTED: &str = "a list of range, roundrobin, sticky and cooperative-sticky";
     fn parse(text: &str) -> Option<Vec<AssignmentStrategy>> {
         let strategy = |name: &str| {
+            // Java prints a `Class` value with the prefix `class `.
             let class = name.strip_prefix("class ").unwrap_or(name);
             let class = class.strip_prefix("org.apache.kafka.clients.consumer.").unwrap_or(class);
             let mut all = AssignmentStrategy::ALL.into_iter();
             all.find(|strategy| strategy.name() == class || strategy.java_class() == class)
         };
+        // One unknown name makes the whole list invalid.
         let found: Option<Vec<_>> = text.split(',').map(|name| strategy(name.trim())).collect();
         found.filter(|strategies| !strategies.is_empty())
     }
@@ -219,6 +221,8 @@ impl ConsumerConfig {
         pairs: impl IntoIterator<Item = (K, V)>,
     ) -> Result<(ConsumerConfig, Vec<KeyWarning>), ConfigError> {
         let pairs: Vec<(K, V)> = pairs.into_iter().collect();
+        // A key of the other group protocol is rejected even if it has its default value, which `check` cannot detect.
+        // An empty value counts as unset.
         let given = pairs.iter().filter(|(_, value)| !value.as_ref().trim().is_empty());
         let given: Vec<String> = given.map(|(key, _)| key.as_ref().to_owned()).collect();
         let mut config = ConsumerConfig::default();
@@ -228,6 +232,7 @@ impl ConsumerConfig {
         Ok((config, warnings))
     }
 
+    /// Fails if `is_set` is true for a key that belongs to the other group protocol.
     fn reject_foreign_keys(&self, is_set: impl Fn(&str) -> bool) -> Result<(), ConfigError> {
         let protocol = self.group_protocol;
         match protocol.foreign_keys().iter().find(|key| is_set(key)) {
@@ -250,8 +255,10 @@ impl ConsumerConfig {
         }
     }
 
+    /// Validates the configuration.
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         self.client.check()?;
+        // A typed configuration does not record which keys were set, so a value other than the default counts as set.
         self.reject_foreign_keys(|key| self.has_changed(key))?;
         let conflict = |text: &str| Err(ConfigError::Conflict(text.to_owned()));
         if self.heartbeat_interval >= self.session_timeout {
@@ -260,6 +267,7 @@ impl ConsumerConfig {
         if self.max_poll_records == 0 {
             return conflict("`max.poll.records` must be at least 1");
         }
+        // A broker may delay a fetch for `fetch.max.wait.ms`, which must not look like a timeout.
         if self.client.request_timeout <= self.fetch_max_wait {
             return conflict("`request.timeout.ms` must be greater than `fetch.max.wait.ms`");
         }

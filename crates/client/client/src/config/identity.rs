@@ -32,21 +32,28 @@ pub struct ProcessLogin {
 impl ProcessLogin {
     /// Returns `None` if the configuration does not use the process's own credentials. Does not read any file.
     pub fn of<K: AsRef<str>, V: AsRef<str>>(pairs: impl IntoIterator<Item = (K, V)>) -> Option<ProcessLogin> {
+        // `AdminConfig` is used because it has both kinds of bootstrap addresses. librdkafka's keys are translated
+        // first.
         let mut admin = AdminConfig::default();
         for (key, value) in with_java_names(pairs) {
             // An invalid value can be ignored here, because it prevents the client from starting.
             let _ = admin.set(&key, value.trim());
         }
+
         let config = Some(&admin.client).filter(|config| config.security_protocol.has_sasl())?;
         let servers = config.bootstrap_servers.iter().chain(&admin.bootstrap_controllers);
         let servers = servers.map(|address| super::without_scheme(address).to_owned()).collect();
+
         if msk_form(config).is_some() {
+            // With an access key in the login module's options, the process's AWS role is not used.
             let has_own_keys = aws::has_own_keys(&options(config).ok()?);
             return (!has_own_keys).then_some(ProcessLogin { servers, file: None, uses_default_file: false });
         }
+
         if config.sasl_mechanism != Mechanism::Gssapi.name() {
             return None;
         }
+        // The first element is the Kerberos login. Its path is `None` for the default keytab or ticket cache.
         let file = kerberos_login(config).ok()?.0.path().map(str::to_owned);
         Some(ProcessLogin { servers, uses_default_file: file.is_none(), file })
     }
@@ -67,6 +74,7 @@ pub fn is_listed_server(server: &str, allowed: &[String]) -> bool {
 /// Returns the keytab or ticket cache path in a client property or a login module option, if there is one.
 #[doc(hidden)]
 pub fn kerberos_file<'a>(name: &str, value: &'a str) -> Option<&'a str> {
+    // `option_file` knows only the options of the login module, so librdkafka's key is mapped to its equivalent.
     kerberos::option_file(if name.ends_with("sasl.kerberos.keytab") { "keyTab" } else { name }, value)
 }
 
@@ -75,11 +83,13 @@ pub(super) fn is_aws_handler(key: &str, value: &str) -> bool {
     key == "sasl.client.callback.handler.class" && value.starts_with(AWS_PACKAGE)
 }
 
+/// The login modules in `sasl.jaas.config`; none if the key is not set.
 fn modules(config: &ClientConfig) -> Result<Vec<LoginModule>, String> {
     let Some(text) = &config.sasl_jaas_config else { return Ok(Vec::new()) };
     LoginModule::parse(text.reveal()).map_err(jaas_error)
 }
 
+/// The options of all login modules, merged into one map.
 fn options(config: &ClientConfig) -> Result<BTreeMap<String, String>, String> {
     Ok(modules(config)?.into_iter().flat_map(|module| module.options).collect())
 }
@@ -88,6 +98,8 @@ fn jaas_error(error: impl std::fmt::Display) -> String {
     format!("`sasl.jaas.config`: {error}")
 }
 
+/// How the IAM signature for Amazon MSK is sent: as JSON for AWS_MSK_IAM, or as an OAUTHBEARER token. Returns `None` if
+/// the configuration does not use IAM.
 pub(super) fn msk_form(config: &ClientConfig) -> Option<Form> {
     let handler = config.sasl_login_callback_handler_class.as_deref();
     match Mechanism::parse_for_client(&config.sasl_mechanism)? {
@@ -97,10 +109,12 @@ pub(super) fn msk_form(config: &ClientConfig) -> Option<Form> {
     }
 }
 
+/// Builds the MSK IAM login from the login module's options and the process's environment.
 pub(super) fn msk(config: &ClientConfig, form: Form) -> Result<Arc<MskLogin>, String> {
     MskLogin::new(form, &options(config)?, Environment::of_process(), Clock::system()).map(Arc::new).map_err(jaas_error)
 }
 
+/// Builds the client's side of Kerberos authentication, which obtains the tickets for the brokers' service.
 pub(super) fn kerberos(config: &ClientConfig) -> Result<Arc<Initiator>, String> {
     let (login, service) = kerberos_login(config)?;
     Initiator::new(login, &service)
@@ -114,25 +128,32 @@ fn kerberos_login(config: &ClientConfig) -> Result<(kerberos::Login, String), St
              OAUTHBEARER or AWS_MSK_IAM, or configure Kerberos with Krb5LoginModule and `{SERVICE_NAME}`"
         )
     };
+
     // Otherwise a program that checks its users' passwords with a client would accept any password.
     if config.sasl_username.is_some() || config.sasl_password.is_some() {
         return Err(gssapi_error("a user name or a password is set"));
     }
+
     let modules = modules(config)?;
     let keys = config.login_config();
     let service = keys.kerberos_service_name.as_ref();
     let Some(module) = modules.iter().find(|module| module.class == KERBEROS_LOGIN_MODULE) else {
+        // Without Java's Kerberos module, librdkafka's keys apply.
         let principal = keys.kerberos_principal.clone();
+        // `option_file` strips a `file:` prefix, and returns `None` for an empty path.
         let keytab = keys.kerberos_keytab.as_deref().and_then(|path| kerberos::option_file("keyTab", path));
         let login = match (keytab, principal) {
             _ if !modules.is_empty() => return Err(gssapi_error("`sasl.jaas.config` has another login module")),
             (Some(path), Some(principal)) => kerberos::Login::Keytab { principal, path: Some(path.to_owned()) },
             (Some(_), None) => return Err("`sasl.kerberos.keytab` needs `sasl.kerberos.principal`".to_owned()),
             (None, None) if service.is_none() => return Err(gssapi_error("no Kerberos key is set")),
+            // Use the default ticket cache, with whichever principal it has.
             (None, _) => kerberos::Login::TicketCache { principal: None, path: None },
         };
+        // `kafka` is librdkafka's default service name. With Java's module, the name is required.
         return Ok((login, service.map_or("kafka", String::as_str).to_owned()));
     };
+
     let service = match (module.options.get("serviceName"), service) {
         (Some(option), Some(key)) if option != key => {
             return Err(format!(

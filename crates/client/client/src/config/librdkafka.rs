@@ -55,14 +55,17 @@ pub(super) const WITHOUT_EFFECT: &[&str] = &[
 pub fn with_java_names<K: AsRef<str>, V: AsRef<str>>(pairs: impl IntoIterator<Item = (K, V)>) -> Vec<(String, String)> {
     let pairs: Vec<(K, V)> = pairs.into_iter().collect();
     let pairs: Vec<(&str, &str)> = pairs.iter().map(|(key, value)| (key.as_ref(), value.as_ref())).collect();
+    // `all_plain` converts values with units, such as `10GiB` or `7d`, to the plain numbers that Kafka's keys take.
     config::units::all_plain(translate(&pairs))
 }
 
+/// Renames librdkafka's keys and converts their values. Other keys keep their names.
 fn translate(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
     let is_given = |key: &str| pairs.iter().any(|(given, _)| *given == key);
     let mut translated = Vec::new();
     for &(key, value) in pairs {
         let Some(&(name, java)) = RENAMED.iter().find(|(name, _)| *name == key) else {
+            // A key that both clients share can still have a value that only librdkafka accepts.
             translated.push((key.to_owned(), java_value(key, value)));
             continue;
         };
@@ -70,6 +73,7 @@ fn translate(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
             continue;
         }
         translated.push((java.to_owned(), java_value(name, value)));
+        // librdkafka's values are PEM, but the Java client's default store type is JKS.
         match name {
             "ssl.ca.location" | "ssl.ca.pem" => translated.push(("ssl.truststore.type".to_owned(), "PEM".to_owned())),
             "ssl.key.pem" => translated.push(("ssl.keystore.type".to_owned(), "PEM".to_owned())),
@@ -79,14 +83,17 @@ fn translate(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
     translated
 }
 
+/// Converts a value to the form that the Java client expects. `key` is librdkafka's name.
 fn java_value(key: &str, value: &str) -> String {
     match (key, value.trim()) {
         ("auto.offset.reset", "smallest" | "beginning") => "earliest".to_owned(),
         ("auto.offset.reset", "largest" | "end") => "latest".to_owned(),
         ("auto.offset.reset", "error") => "none".to_owned(),
+        // The system's default size is 0 in librdkafka, and -1 in Java.
         ("socket.receive.buffer.bytes" | "socket.send.buffer.bytes", "0") => "-1".to_owned(),
         // In librdkafka, 0 means no limit.
         ("message.timeout.ms", "0") => i32::MAX.to_string(),
+        // `buffer.memory` is in bytes. A value that is not a number stays unchanged for that key's parser.
         ("queue.buffering.max.kbytes", text) => {
             text.parse::<u64>().map_or_else(|_| value.to_owned(), |size| size.saturating_mul(1024).to_string())
         }

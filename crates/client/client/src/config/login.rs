@@ -34,6 +34,7 @@ pub(crate) enum Credential {
         /// Whether `user` is the id of a delegation token.
         by_token: bool,
     },
+    /// OAuth tokens that the client obtains and refreshes itself, and the SASL extensions that are sent with them.
     Bearer {
         tokens: Box<Tokens>,
         extensions: BTreeMap<String, String>,
@@ -41,6 +42,7 @@ pub(crate) enum Credential {
     /// The value of `sasl.oauthbearer.token`.
     Token(Secret),
     Kerberos(Arc<kerberos::Initiator>),
+    /// IAM authentication with Amazon MSK.
     Msk(Arc<aws::MskLogin>),
 }
 
@@ -88,6 +90,7 @@ impl fmt::Debug for Login {
 
 impl Login {
     /// Returns the secret and its generation, if the application renews the secret after it expires.
+    /// The generation is the number of renewals so far.
     pub(crate) fn renewable_secret(&self) -> Option<(Secret, u64)> {
         let (Credential::Password { password: secret, .. } | Credential::Token(secret)) = &self.credential else {
             return None;
@@ -104,18 +107,23 @@ impl Login {
                  AWS_MSK_IAM are supported"
             )
         })?;
+
         if let (Mechanism::OAuthBearer, Some(token)) = (mechanism, &config.sasl_token) {
             return Ok(Login { mechanism, credential: Credential::Token(token.clone()) });
         }
+        // This check precedes the OAuth logins, because MSK IAM can also use the mechanism OAUTHBEARER.
         if let Some(form) = identity::msk_form(config) {
             return Ok(Login { mechanism, credential: Credential::Msk(identity::msk(config, form)?) });
         }
         if mechanism == Mechanism::Gssapi {
             return Ok(Login { mechanism, credential: Credential::Kerberos(identity::kerberos(config)?) });
         }
+
         let modules = match &config.sasl_jaas_config {
             Some(text) => LoginModule::parse(text.reveal()).map_err(|error| format!("`sasl.jaas.config`: {error}"))?,
+            // OAUTHBEARER can be configured with the `sasl.oauthbearer.*` keys alone.
             None if mechanism == Mechanism::OAuthBearer => Vec::new(),
+            // These are librdkafka's keys, which apply only without a login module.
             None if config.sasl_username.is_some() || config.sasl_password.is_some() => {
                 let (Some(user), Some(password)) = (config.sasl_username.clone(), &config.sasl_password) else {
                     return Err("`sasl.username` and `sasl.password` must be set together".to_owned());
@@ -129,6 +137,7 @@ impl Login {
                 );
             }
         };
+
         let options = modules.into_iter().flat_map(|module| module.options).collect();
         let credential = match mechanism {
             Mechanism::OAuthBearer => bearer(config, options)?,
@@ -138,6 +147,7 @@ impl Login {
     }
 }
 
+/// Reads the PLAIN or SCRAM credential from the login module's options. `tokenauth` marks a delegation token.
 fn password(mut options: BTreeMap<String, String>) -> Result<Credential, String> {
     let by_token = options.get("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true"));
     match (options.remove("username"), options.remove("password")) {
@@ -146,6 +156,8 @@ fn password(mut options: BTreeMap<String, String>) -> Result<Credential, String>
     }
 }
 
+/// Builds the OAUTHBEARER credential. The name of the Java callback handler selects the behaviour to emulate: unsigned
+/// tokens, Kafka's requests to an identity provider, or those of Strimzi's OAuth library.
 fn bearer(config: &ClientConfig, options: BTreeMap<String, String>) -> Result<Credential, String> {
     let handler = config.sasl_login_callback_handler_class.as_deref();
     let is_unsecured = match handler {
@@ -158,9 +170,12 @@ fn bearer(config: &ClientConfig, options: BTreeMap<String, String>) -> Result<Cr
                 strimzi::LOGIN
             ));
         }
+        // Without a handler, tokens are unsigned only if no endpoint is set and the module has options for them.
         None => config.sasl_token_endpoint.is_none() && options.keys().any(|name| name.starts_with("unsecuredLogin")),
     };
+
     let is_strimzi = handler == Some(strimzi::LOGIN);
+    // Each handler has its own prefix for the options that are SASL extensions (KIP-342).
     let prefix = match (is_strimzi, is_unsecured) {
         (true, _) => strimzi::EXTENSION_PREFIX,
         (_, true) => "unsecuredLoginExtension_",
@@ -168,7 +183,10 @@ fn bearer(config: &ClientConfig, options: BTreeMap<String, String>) -> Result<Cr
     };
     let named = options.iter().filter_map(|(name, value)| Some((name.strip_prefix(prefix)?.to_owned(), value.clone())));
     let extensions: BTreeMap<String, String> = named.collect();
+    // Build a SASL message with an empty token and discard it, so that an invalid extension fails now and not at the
+    // first connection.
     bearer_token("", &extensions).map_err(|error| format!("`sasl.jaas.config`: {error}"))?;
+
     let times = RenewalTimes {
         window_factor: config.sasl_login_refresh_window_factor,
         window_jitter: config.sasl_login_refresh_window_jitter,
@@ -187,6 +205,8 @@ fn bearer(config: &ClientConfig, options: BTreeMap<String, String>) -> Result<Cr
     Ok(Credential::Bearer { tokens: Box::new(tokens), extensions })
 }
 
+/// Determines how the client obtains tokens: from a file, with a signed assertion, or with its client id and secret.
+/// `options` are those of the login module.
 fn grant(config: &ClientConfig, options: &BTreeMap<String, String>) -> Result<Grant, String> {
     let url = config.sasl_token_endpoint.as_ref();
     let url = url.ok_or_else(|| {
@@ -209,6 +229,7 @@ fn grant(config: &ClientConfig, options: &BTreeMap<String, String>) -> Result<Gr
 
     let option = |name: &str| options.get(name).map(|value| value.trim().to_owned()).filter(|value| !value.is_empty());
     let endpoint = || Endpoint::new(uri, options, &Disk::os(), times).map_err(jaas_error);
+    // A configuration key takes precedence over the login module's option.
     let client_id = config.sasl_client_id.clone().or_else(|| option("clientId"));
     let scope = config.sasl_scope.clone().or_else(|| option("scope"));
     let login = config.login_config();
@@ -216,8 +237,10 @@ fn grant(config: &ClientConfig, options: &BTreeMap<String, String>) -> Result<Gr
         return Ok(Grant::Request(endpoint()?, request));
     }
 
+    // Returns the configured value, or else the login module's option `name`. `key` is only for the error message.
     let required = |set: Option<String>, key: &str, name: &str| {
         set.or_else(|| option(name)).ok_or_else(|| {
+            // A private key shows that an assertion was intended, which only the missing issuer has prevented.
             if login.assertion_key_file.is_some() {
                 return "an assertion needs `sasl.oauthbearer.assertion.claim.iss`".to_owned();
             }
@@ -225,6 +248,7 @@ fn grant(config: &ClientConfig, options: &BTreeMap<String, String>) -> Result<Gr
         })
     };
 
+    // The field may exist only to store the `LoginConfig`. `own_text` is `None` in that case.
     let secret = config.sasl_client_secret.as_ref().and_then(Secret::own_text).map(str::to_owned);
     let credentials = ClientCredentials {
         id: required(client_id, "client.id", "clientId")?,

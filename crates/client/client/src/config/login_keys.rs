@@ -53,7 +53,10 @@ impl LoginConfig {
         Ok(is_known)
     }
 
+    /// Stores these keys in the client's `sasl_client_secret`, and keeps the secret's text.
     fn store_in(self, client: &mut ClientConfig) {
+        // The defaults are not stored, so that the field stays `None` in a client that has neither a secret nor such
+        // keys.
         let login = Some(self).filter(|login| *login != LoginConfig::default());
         client.sasl_client_secret = Secret::with_login(client.sasl_client_secret.take(), login);
     }

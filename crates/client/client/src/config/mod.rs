@@ -151,9 +151,12 @@ pub(crate) fn fill<K: AsRef<str>, V: AsRef<str>>(
     pairs: impl IntoIterator<Item = (K, V)>,
 ) -> Result<Vec<KeyWarning>, ConfigError> {
     let mut warnings = Vec::new();
+    // `with_java_names` translates librdkafka's keys and values.
     for (key, value) in with_java_names(pairs) {
         let key = key.as_str();
         let value = value.trim();
+        // `set` returns false for an unknown key. The handler key of AWS's library gets no warning, because the
+        // mechanism already implies it.
         if !table.set(key, value)? && !identity::is_aws_handler(key, value) && !KERBEROS_RENEWAL.contains(&key) {
             warnings.push(warning(table, key));
         }
@@ -161,14 +164,18 @@ pub(crate) fn fill<K: AsRef<str>, V: AsRef<str>>(
     Ok(warnings)
 }
 
+/// Classifies a key that the table lacks: as a key of another client that has no effect here, or as unknown.
 fn warning(table: &impl Table, key: &str) -> KeyWarning {
+    // The supported key with the most similar spelling, if one is close enough.
     let nearest = config::nearest_of(table.keys().into_iter(), key).map(str::to_owned);
+    // The first column of `java.tsv` lists the keys of Kafka's Java clients.
     let is_java_key = || include_str!("java.tsv").lines().any(|line| line.split('\t').next() == Some(key));
-    let known = WITHOUT_EFFECT.contains(&key)
+    // An `ssl.` or `sasl.` key that resembles a supported one is probably misspelled, unless Java really has it.
+    let is_without_effect = WITHOUT_EFFECT.contains(&key)
         || librdkafka::WITHOUT_EFFECT.contains(&key)
         || (WITHOUT_EFFECT_PREFIXES.iter().any(|prefix| key.starts_with(prefix))
             && (nearest.is_none() || is_java_key()));
-    if known {
+    if is_without_effect {
         return KeyWarning::WithoutEffect(key.to_owned());
     }
     KeyWarning::Unknown { key: key.to_owned(), nearest }
@@ -243,6 +250,7 @@ fn read<T: Setting>(key: &str, text: &str) -> Result<T, ConfigError> {
     T::parse(text).ok_or_else(|| ConfigError::Invalid {
         key: key.to_owned(),
         value: text.to_owned(),
+        // `mistake` explains a common error in a number, if the value has one.
         expected: match config::units::mistake(key, text) {
             Some(mistake) => format!("{}: {mistake}", T::EXPECTED),
             None => T::EXPECTED.to_owned(),

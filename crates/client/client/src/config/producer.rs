@@ -78,6 +78,7 @@ pub enum Partitioner {
 impl Setting for Partitioner {
     const EXPECTED: &str = "org.apache.kafka.clients.producer.RoundRobinPartitioner or an empty value";
     fn parse(text: &str) -> Option<Partitioner> {
+        // Only the class's simple name counts. An empty value selects the default partitioner.
         match text.rsplit('.').next() {
             Some("") | None => Some(Partitioner::ByKey),
             Some("RoundRobinPartitioner") => Some(Partitioner::RoundRobin),
@@ -195,9 +196,11 @@ impl ProducerConfig {
         Ok(())
     }
 
+    /// The codec and the level with which the producer compresses its batches.
     pub(crate) fn compression_of_batches(&self) -> Compression {
         let codec = self.compression.codec();
         match codec {
+            // The gzip level -1 falls through to the codec's default level.
             Codec::Gzip if self.gzip_level >= 1 => Compression::with_level(codec, self.gzip_level),
             Codec::Lz4 => Compression::with_level(codec, self.lz4_level),
             Codec::Zstd => Compression::with_level(codec, self.zstd_level),

@@ -26,10 +26,13 @@ impl Security {
     }
 }
 
+/// Builds the TLS configuration: the protocols and cipher suites, the trusted CAs and the client's certificate.
 fn tls(config: &ClientConfig) -> Result<Arc<rustls::ClientConfig>, String> {
     let choice = Choice::read(&config.ssl_enabled_protocols, &config.ssl_cipher_suites)
         .map_err(|error| format!("`ssl.enabled.protocols`: {error}"))?;
+    // `ReloadingKeys` collects the `ssl.*` settings. A configuration built from it reloads the files that they name.
     let keys = ReloadingKeys::new(|name| value(config, name));
+    // librdkafka's two PEM files apply only if no key store is set.
     let keys = match (&config.ssl_certificate_location, &config.ssl_key_location) {
         _ if config.ssl_keystore_location.is_some() || config.ssl_keystore_key.is_some() => keys,
         (Some(chain), Some(key)) => keys.with_pem_files(chain, key),
@@ -40,6 +43,7 @@ fn tls(config: &ClientConfig) -> Result<Arc<rustls::ClientConfig>, String> {
     keys.client_config(&http_client::OsFiles, choice, http_client::system_roots)
 }
 
+/// The value of an `ssl.*` key by its name, with secrets in plain text. Returns `None` for an unset or unknown key.
 fn value<'a>(config: &'a ClientConfig, name: &str) -> Option<&'a str> {
     let reveal = |secret: &'a Option<Secret>| secret.as_ref().map(Secret::reveal);
     match name {

@@ -33,12 +33,15 @@ pub struct Secret {
     /// `None` if the secret exists only to store `login`.
     text: Option<String>,
     renewed: Arc<Mutex<RenewalState>>,
+    /// The Kerberos and OAuth assertion keys. `ClientConfig` stores them in its client secret, because a new field
+    /// would break its API.
     login: Option<Box<LoginConfig>>,
 }
 
 /// The renewal state, shared by all clones of a secret.
 #[derive(Default)]
 struct RenewalState {
+    /// The latest value from `renew_token`, which supersedes the secret's own text.
     text: Option<String>,
     /// The number of renewals.
     generation: u64,
@@ -75,6 +78,7 @@ impl Secret {
         self
     }
 
+    /// The current value: the latest renewal, or else the configured text.
     pub(crate) fn token(&self) -> String {
         self.renewed.lock().text.clone().unwrap_or_else(|| self.reveal().to_owned())
     }
@@ -98,11 +102,12 @@ impl Secret {
         }
     }
 
-    /// The text.
+    /// The configured text, without regard to renewals. It is empty if the secret only stores `login`.
     pub(crate) fn reveal(&self) -> &str {
         self.own_text().unwrap_or_default()
     }
 
+    /// Like `reveal`, but `None` if the secret only stores `login`.
     pub(super) fn own_text(&self) -> Option<&str> {
         self.text.as_deref()
     }
@@ -139,10 +144,12 @@ impl From<&str> for Secret {
 /// An empty value means unset.
 impl Setting for Option<Secret> {
     const EXPECTED: &str = "a string";
+    /// The outer `Option` is the success of the parsing, and the inner one is the setting's value.
     fn parse(text: &str) -> Option<Option<Secret>> {
         Some(Some(text).filter(|text| !text.is_empty()).map(Secret::from))
     }
 
+    /// Replaces the secret, but keeps the `LoginConfig` that is stored in it unless `value` has its own.
     fn assign(&mut self, value: Option<Secret>) {
         let login = [&value, &*self].into_iter().flatten().find_map(Secret::login).cloned();
         *self = Secret::with_login(value, login);

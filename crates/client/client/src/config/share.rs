@@ -78,6 +78,7 @@ impl ShareConsumerConfig {
     ) -> Result<(ShareConsumerConfig, Vec<KeyWarning>), ConfigError> {
         let mut config = ShareConsumerConfig::default();
         let warnings = fill(&mut config, pairs)?;
+        // The table lacks the keys of consumer groups, so `fill` has reported them as unknown. They become errors here.
         for warning in &warnings {
             let KeyWarning::Unknown { key, .. } = warning else { continue };
             let conflict = |remedy: &str| ConfigError::Conflict(format!("a share consumer has no `{key}`: {remedy}"));
@@ -106,6 +107,7 @@ impl ShareConsumerConfig {
         if self.max_poll_records == 0 || self.max_poll_interval.is_zero() {
             return conflict("`max.poll.records` and `max.poll.interval.ms` must be at least 1");
         }
+        // A broker may delay a fetch for `fetch.max.wait.ms`, which must not look like a timeout.
         if self.client.request_timeout <= self.fetch_max_wait {
             return conflict("`request.timeout.ms` must be greater than `fetch.max.wait.ms`");
         }

@@ -31,12 +31,14 @@ pub(super) trait SaslTransport {
 }
 
 /// Authenticates the connection. If the session expires (KIP-368), returns its remaining time, which may be zero.
+/// `exchange` is the mechanism's state machine, which produces the client's tokens and checks the server's.
 pub(super) async fn authenticate(
     transport: &mut impl SaslTransport,
     versions: &Versions,
     mut exchange: Exchange,
 ) -> Result<Option<Duration>, ConnectFailure> {
     let version = pick::<SaslHandshakeRequest>(versions)?;
+    // After version 0 of the handshake, the tokens are sent as raw frames, which this client does not implement.
     if version == 0 {
         return Err(ConnectFailure::Authentication(
             "the server is too old: it does not support SaslAuthenticate".to_owned(),
@@ -69,12 +71,15 @@ pub(super) async fn authenticate(
         let code = ErrorCode::from_code(response.error_code);
         if !code.is_none() {
             let reason = response.error_message.map_or_else(|| code.name().to_owned(), |message| message.to_string());
+            // `rejected` decides whether the failure is final or a retry may succeed.
             return Err(exchange.rejected(reason));
         }
 
         match exchange.next(&response.auth_bytes).await? {
+            // The mechanism needs another round trip.
             Some(next) => token = next,
             None => {
+                // A lifetime of 0 means that the session does not expire.
                 let lifetime = u64::try_from(response.session_lifetime_ms).unwrap_or(0);
                 // The server's session may have begun as soon as the request was sent.
                 let remaining = Duration::from_millis(lifetime).saturating_sub(sent.elapsed());
@@ -84,6 +89,7 @@ pub(super) async fn authenticate(
     }
 }
 
+/// The newest version of a SASL request that both sides support.
 fn pick<R: Request>(versions: &Versions) -> Result<i16, ConnectFailure> {
     let missing = || ConnectFailure::Authentication(format!("the server does not support {}", R::NAME));
     versions.pick::<R>(i16::MAX).ok_or_else(missing)
@@ -110,6 +116,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> SaslTransport for DirectTransport
         let bytes = encoded
             .and_then(wire::Encoded::into_bytes)
             .map_err(|error| ConnectFailure::Unreachable(error.to_string()))?;
+        // An I/O error is not a rejection of the credentials, so it becomes the retriable `Unreachable`.
         let frame = self.exchange(&bytes).await.map_err(|error| match error.kind() {
             io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => {
                 ConnectFailure::Unreachable("the server closed the connection during authentication".to_owned())
@@ -118,13 +125,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> SaslTransport for DirectTransport
         })?;
 
         match decode_response::<R::Response>(frame, R::API, version) {
-            Ok((got, response)) if got == correlation => Ok(response),
+            Ok((response_correlation, response)) if response_correlation == correlation => Ok(response),
             _ => Err(ConnectFailure::NotKafka("a malformed response".to_owned())),
         }
     }
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> DirectTransport<'_, S> {
+    /// Writes one request frame, and reads the response frame without its length prefix.
     async fn exchange(&mut self, bytes: &[u8]) -> io::Result<Bytes> {
         self.stream.write_all(bytes).await?;
         self.stream.flush().await?;

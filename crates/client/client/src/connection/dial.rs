@@ -51,6 +51,7 @@ pub(crate) struct Dialer {
     security: Arc<OnceLock<Result<Security, String>>>,
     /// The first request of each connection.
     introduction: ApiVersionsRequest,
+    /// Detects that the cluster has replaced an unresponsive node. Only the dialers of known nodes have it.
     failover: Option<Arc<dyn FailoverCheck>>,
     /// The timeout for detecting a half-open connection. It applies only to raw connections.
     pub(super) half_open_limit: Option<Duration>,
@@ -80,13 +81,15 @@ impl Dialer {
         self
     }
 
-    /// A dialer with the same credentials, whose connections name a service's caller.
+    /// Returns a dialer with the same credentials. Its ApiVersions request names the `caller` on whose behalf a service
+    /// connects, which Vltava records in its history of changes.
     pub(crate) fn for_caller(&self, caller: &str) -> Dialer {
         let mut introduction = api_versions_request();
         introduction.set_caller(caller.to_owned());
         Dialer { introduction, ..self.clone() }
     }
 
+    /// The TLS configuration and the SASL credentials. They are loaded once, and an error is cached too.
     fn security(&self) -> Result<&Security, ConnectFailure> {
         let security = self.security.get_or_init(|| Security::of(&self.config));
         security.as_ref().map_err(|reason| ConnectFailure::Configuration(reason.clone()))
@@ -95,11 +98,14 @@ impl Dialer {
     /// Connects to `host:port`; each of the host's addresses is tried for at most `setup_timeout`.
     pub(crate) async fn connect(&self, peer: Peer, setup_timeout: Duration) -> Result<Connection, ConnectError> {
         let address = peer.address.clone();
+        // If the attempt is still pending after `LATE_AFTER`, the failover check starts. It abandons the attempt once
+        // other nodes have taken over. Without a check this yields `None`, which disables its branch below.
         let replaced = async {
             let check = self.failover.as_ref()?;
             let since = Instant::now();
             sleep(LATE_AFTER).await;
-            check.replaced(since, false).await;
+            let is_connected = false;
+            check.replaced(since, is_connected).await;
             Some(ConnectFailure::Unreachable(REPLACED.to_owned()))
         };
 
@@ -115,6 +121,7 @@ impl Dialer {
         outcome.map_err(|reason| ConnectError { address, reason })
     }
 
+    /// Runs all steps of the setup, over the simulated network if a test has installed one.
     async fn establish(&self, peer: Peer, setup_timeout: Duration) -> Result<Connection, ConnectFailure> {
         let login = self.begin_login(&peer.address).await?;
         let stream = match environment::network() {
@@ -125,6 +132,7 @@ impl Dialer {
     }
 
     /// Performs the handshake and the authentication on a stream, and starts the connection's task.
+    /// `login` has the credentials and their first SASL exchange, or is `None` without SASL.
     async fn open(
         &self,
         stream: Box<dyn Stream>,
@@ -135,6 +143,7 @@ impl Dialer {
         let (login, exchange) = login.unzip();
         let raw = negotiate(stream, self.kind, config, &self.introduction, exchange).await?;
         let versions = Versions::new(&raw.api_versions);
+        // A session with a lifetime needs re-authentication before it expires (KIP-368).
         let renewal = login
             .zip(raw.session_lifetime)
             .map(|(login, lifetime)| Renewal::new(login, &peer.address, &versions, config, lifetime));
@@ -145,6 +154,8 @@ impl Dialer {
     pub(super) async fn connect_raw(&self, address: &str, setup: Duration) -> Result<RawConnection, ConnectFailure> {
         let exchange = self.begin_login(address).await?.map(|(_, exchange)| exchange);
         let stream = self.tcp(address, setup).await?;
+        // A half-open connection is one whose peer has vanished without closing it. With zero linger, dropping the
+        // stream discards its unsent bytes, so the kernel cannot deliver an abandoned request after its retry.
         self.half_open_limit
             .map_or(Ok(()), |limit| runtime::socket::fail_when_half_open(&stream, limit))
             .and_then(|()| stream.set_zero_linger())
@@ -154,6 +165,7 @@ impl Dialer {
 
     /// Fetches a token if the mechanism needs one. This happens before connecting, so that the server does not wait for
     /// the token.
+    /// Returns the credentials and the prepared SASL exchange, or `None` if the client does not use SASL.
     async fn begin_login(&self, address: &str) -> Result<Option<(Arc<Login>, Exchange)>, ConnectFailure> {
         match &self.security()?.login {
             Some(login) => Ok(Some((login.clone(), login.begin(address).await?))),
@@ -161,19 +173,24 @@ impl Dialer {
         }
     }
 
+    /// Performs the TLS handshake, or returns the stream unchanged if the client does not use TLS.
     async fn secure(&self, stream: TcpStream, address: &str) -> Result<Box<dyn Stream>, ConnectFailure> {
         let Some(config) = &self.security()?.tls else { return Ok(Box::new(stream)) };
         let name = server_name(address)?;
+        // The interrupter lets another thread shut the socket down if the server's certificate is revoked later.
         let stream = Interruptible::new(stream);
         let socket = stream.interrupter();
+        // rustls reads small pieces, which would cost one system call each without a buffer.
         let stream = BufferedReads::new(stream);
         match timeout(self.config.request_timeout, TlsConnector::from(config.clone()).connect(name, stream)).await {
             Err(_) => Err(ConnectFailure::Silent(self.config.request_timeout)),
             Ok(Err(error)) if is_closed(&error) => Err(ConnectFailure::ClosedInTlsHandshake),
             Ok(Err(error)) => Err(tls_failure(&error)),
             Ok(Ok(mut stream)) => {
+                // The handshake is complete, so turn the read buffer on.
                 stream.get_mut().0.enable();
                 let chain = stream.get_ref().1.peer_certificates();
+                // The revocation watch lasts as long as its guard, which `Revocable` keeps with the stream.
                 let watch = tls::close_when_revoked(chain, &address, move || socket.shut_down());
                 Ok(Box::new(Revocable { stream, _watch: watch }))
             }
@@ -191,6 +208,7 @@ impl Dialer {
         connect_within(setup_timeout, network.connect(&self.config.client_id, address)).await
     }
 
+    /// Resolves the host and tries its addresses in order. If all fail, returns the error of the last one.
     async fn tcp(&self, address: &str, setup_timeout: Duration) -> Result<TcpStream, ConnectFailure> {
         let looked_up = timeout(setup_timeout, tokio::net::lookup_host(address)).await;
         let found: Vec<SocketAddr> = match looked_up {
@@ -201,6 +219,7 @@ impl Dialer {
             }
         };
 
+        // This error remains only if the name has resolved to no address.
         let mut failure = ConnectFailure::UnknownHost("the host name does not resolve".to_owned());
         for socket_address in found {
             match connect_within(setup_timeout, TcpStream::connect(socket_address)).await {
@@ -208,6 +227,7 @@ impl Dialer {
                 Ok(stream) => {
                     let send = self.config.send_buffer;
                     let receive = self.config.receive_buffer;
+                    // Sets `TCP_NODELAY`, keepalive and the buffer sizes.
                     let prepared = runtime::socket::prepare(&stream, send, receive);
                     return prepared.map(|()| stream).map_err(|error| ConnectFailure::Unreachable(error.to_string()));
                 }
@@ -231,6 +251,7 @@ async fn connect_within<S>(
 }
 
 /// Sends ApiVersions, checks the kind of the server, and authenticates.
+/// `introduction` is the ApiVersions request, and `exchange` is the SASL exchange, if the client uses SASL.
 async fn negotiate(
     mut stream: Box<dyn Stream>,
     kind: ServerKind,
@@ -242,6 +263,7 @@ async fn negotiate(
     let first = handshake(&mut stream, &config.client_id, introduction);
     let api_versions = timeout(config.request_timeout, first).await.map_err(silent)??;
     let versions = Versions::new(&api_versions);
+    // Controller listeners do not support Metadata.
     let is_broker = versions.supported_range(wire::ApiKey::Metadata).is_some();
 
     let session_lifetime = match (kind, exchange) {

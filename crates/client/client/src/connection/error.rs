@@ -153,6 +153,7 @@ fn without_preamble(reason: &str) -> &str {
 pub(super) fn rounded(duration: &Duration) -> Duration {
     let step = if duration.as_secs() == 0 { 1 } else { 100 };
     let millis = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    // Adding half a step makes the integer division round to the nearest step.
     Duration::from_millis(millis.saturating_add(step / 2) / step * step)
 }
 
@@ -226,6 +227,7 @@ pub enum RequestError {
 impl RequestError {
     /// True if the server closed an unauthenticated connection on its first request after ApiVersions.
     pub(crate) fn suggests_sasl(&self) -> bool {
+        // The connection's task appends this hint to the reason in exactly that case.
         matches!(self, RequestError::Disconnected { reason, .. } if reason.ends_with(super::task::SASL_HINT))
     }
 

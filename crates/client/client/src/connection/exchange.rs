@@ -13,23 +13,30 @@ use crate::config::{Credential, Login, Secret};
 impl Login {
     /// A new exchange with the server at `address`. This fetches a token or a ticket if no valid one is cached.
     pub(super) async fn begin(&self, address: &str) -> Result<Exchange, ConnectFailure> {
+        // This is set for a secret that the application replaces when it has expired.
         let renewable_secret = self.renewable_secret();
         // The same secret would only be rejected again.
         if let Some(cause) = renewable_secret.as_ref().and_then(|(secret, _)| secret.rejection()) {
+            // `NoToken` is retriable, so the client keeps trying until the secret is renewed.
             return Err(ConnectFailure::NoToken(cause));
         }
 
+        // Each mechanism yields the client's first token, and what the server must send next. `token()` returns the
+        // current value of a secret, including renewals.
         let (first, expected) = match (&self.credential, self.mechanism) {
             (Credential::Password { user, password, by_token }, Mechanism::Scram(hash)) => {
                 let nonce = data_encoding::HEXLOWER.encode(&runtime::random_bytes::<24>());
                 let client = ScramClient::new(hash, user, &password.token(), &nonce);
+                // `by_token` means that the user name and the password are those of a delegation token.
                 let client = if *by_token { client.with_token() } else { client };
                 (client.first(), Expected::Challenge(Box::new(client)))
             }
+            // PLAIN is the only other mechanism with a password.
             (Credential::Password { user, password, .. }, _) => {
                 (plain_token(user, &password.token()), Expected::Nothing)
             }
             (Credential::Token(token), _) => {
+                // A fixed token has no SASL extensions.
                 let first = bearer_token(&token.token(), &BTreeMap::new());
                 (first.map_err(|error| ConnectFailure::Authentication(error.to_string()))?, Expected::Acceptance)
             }
@@ -39,6 +46,8 @@ impl Login {
             }
             (Credential::Msk(login), _) => {
                 let token = login.token(host_of(address)).await.map_err(aws_failure)?;
+                // Amazon MSK takes the IAM signature as JSON for AWS_MSK_IAM, or as an OAUTHBEARER token without
+                // extensions.
                 if login.form() == Form::Json {
                     (token.into_bytes(), Expected::MskResponse)
                 } else {
@@ -55,6 +64,8 @@ impl Login {
                 (first.map_err(|error| ConnectFailure::Configuration(error.to_string()))?, Expected::Acceptance)
             }
         };
+
+        // `Exchange::rejected` needs the MSK login to interpret the broker's error messages.
         let msk = if let Credential::Msk(login) = &self.credential { Some(login.clone()) } else { None };
         Ok(Exchange { mechanism: self.mechanism, first: first.into(), expected, msk, renewable_secret })
     }
@@ -65,6 +76,7 @@ pub(super) fn host_of(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
 }
 
+/// Selects the variant by its effect: callers retry after `NoToken`, and `Authentication` is final.
 fn failure(message: String, is_retriable: bool) -> ConnectFailure {
     if is_retriable { ConnectFailure::NoToken(message) } else { ConnectFailure::Authentication(message) }
 }
@@ -108,16 +120,21 @@ enum Expected {
 impl Exchange {
     /// Converts the server's error message to a failure. Some MSK authentication errors are retriable.
     pub(super) fn rejected(&self, message: String) -> ConnectFailure {
+        // The application will renew this secret, so the failure is retriable. The recorded rejection keeps further
+        // attempts from sending the same value.
         if let Some((secret, generation)) = &self.renewable_secret {
             secret.record_rejection(*generation, &message);
             return ConnectFailure::NoToken(message);
         }
+        // `note_rejection` discards cached AWS credentials that have expired, and returns true if a new connection may
+        // succeed.
         let is_retriable = self.msk.as_ref().is_some_and(|login| login.note_rejection(&message));
         if let Some(login) = self.msk.as_ref().filter(|_| message.contains("Access denied")) {
             let remedy =
                 format!("check the credentials of {}, and that it has kafka-cluster:Connect", login.identity());
             return failure(format!("{message}; {remedy}"), is_retriable);
         }
+        // This is the status in an OAUTHBEARER error (RFC 7628), which does not say what is wrong with the token.
         if message.contains(r#""invalid_token""#) {
             return failure(format!("{message}; the broker's log has the reason"), is_retriable);
         }
@@ -132,7 +149,10 @@ impl Exchange {
                 let proof = scram.prove(server_token).map_err(scram_failure)?;
                 (proof.into(), Expected::Signature(scram))
             }
+            // The signature proves that the server knows the credential too.
             Expected::Signature(scram) => return scram.check(server_token).map(|()| None).map_err(scram_failure),
+            // The token is an OAUTHBEARER error message. The client must acknowledge it with `BEARER_NOTED`, and the
+            // server then fails the exchange.
             Expected::Acceptance if !server_token.is_empty() => (
                 Bytes::from_static(BEARER_NOTED),
                 Expected::Failure(String::from_utf8_lossy(server_token).into_owned()),

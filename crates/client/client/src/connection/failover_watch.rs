@@ -19,15 +19,18 @@ pub(super) const REPLACED: &str = "it does not respond, and other nodes have tak
 /// Detects that the cluster has replaced an unresponsive server.
 pub(crate) trait FailoverCheck: Debug + Send + Sync {
     /// Completes if the cluster has replaced the server. `since` is the time at which the server stopped responding.
+    /// `is_connected` is false if a connection attempt is late, not a response.
     fn replaced(&self, since: Instant, is_connected: bool) -> Boxed<'static, ()>;
 }
 
 /// Tracks how long a connection has waited without receiving any bytes.
 pub(super) struct FailoverWatch {
     check: Arc<dyn FailoverCheck>,
+    /// When the current wait began, or `None` if the connection is not waiting.
     since: Option<Instant>,
     /// Reset only when it expires, so that a response costs no timer operation.
     timer: Pin<Box<Sleep>>,
+    /// The failover check, once a response is late.
     running: Option<Boxed<'static, ()>>,
 }
 
@@ -51,9 +54,11 @@ impl FailoverWatch {
                 return running.as_mut().poll(context);
             }
             ready!(self.timer.as_mut().poll(context));
+            // The timer may have been set for an earlier wait, so compute when this one is late.
             let late_at = throttle.extend(since + LATE_AFTER, LATE_AFTER);
             if late_at <= Instant::now() {
-                self.running = Some(self.check.replaced(since, true));
+                let is_connected = true;
+                self.running = Some(self.check.replaced(since, is_connected));
             } else {
                 self.timer.as_mut().reset(late_at);
             }

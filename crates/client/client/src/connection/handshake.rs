@@ -32,15 +32,20 @@ pub(super) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
     request: &ApiVersionsRequest,
 ) -> Result<ApiVersionsResponse, ConnectFailure> {
     let newest = NEWEST_VERSION;
-    let frame = request_versions(stream, client_id, request, newest, 0).await?;
+    let first_correlation = 0;
+    let frame = request_versions(stream, client_id, request, newest, first_correlation).await?;
     let version = if is_unsupported_version(&frame) { 0 } else { newest };
-    let mut response = read(frame, version, 0)?;
+    let mut response = read(frame, version, first_correlation)?;
+
     if response.error_code == ErrorCode::UnsupportedVersion.code() {
+        // Retry with the server's newest version, or with version 0 if the server does not report its range.
         let supported = response.api_keys.iter().find(|row| row.api_key == ApiKey::ApiVersions.code());
         let version = supported.map_or(0, |row| row.max_version.min(newest));
-        let frame = request_versions(stream, client_id, request, version, 1).await?;
-        response = read(frame, version, 1)?;
+        let retry_correlation = 1;
+        let frame = request_versions(stream, client_id, request, version, retry_correlation).await?;
+        response = read(frame, version, retry_correlation)?;
     }
+
     match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => Ok(response),
         code => Err(ConnectFailure::Handshake(code)),
@@ -56,6 +61,7 @@ pub(crate) fn api_versions_request() -> ApiVersionsRequest {
     }
 }
 
+/// Sends ApiVersions in this version, and returns the undecoded response frame.
 async fn request_versions<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     client_id: &str,
@@ -81,8 +87,10 @@ async fn request_versions<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 /// Reads the response frame, or identifies what the peer sent instead.
+/// The outer error is an I/O error, and the inner one means that the peer has sent no Kafka frame.
 async fn receive<S: AsyncRead + Unpin>(stream: &mut S) -> io::Result<Result<Bytes, ConnectFailure>> {
     let mut prefix = [0u8; LENGTH_SIZE];
+    // Unlike `read_exact`, this loop distinguishes an immediate close from a few bytes of another protocol.
     let mut filled = 0;
     while filled < LENGTH_SIZE {
         match stream.read(&mut prefix[filled..]).await? {
@@ -98,8 +106,10 @@ async fn receive<S: AsyncRead + Unpin>(stream: &mut S) -> io::Result<Result<Byte
     }
 
     let length = match frame_length(prefix) {
+        // A response has at least its 4-byte correlation id.
         Ok(length @ 4..=MAX_RESPONSE_BYTES) => length,
         _ => {
+            // Read a few more bytes for the error message. If that fails, the prefix alone is shown.
             let mut seen = BytesMut::from(&prefix[..]);
             let mut more = [0u8; SHOWN_BYTES];
             let read = stream.read(&mut more).await.unwrap_or(0);
@@ -121,13 +131,15 @@ fn not_kafka(seen: &[u8]) -> ConnectFailure {
 /// Whether the response is UNSUPPORTED_VERSION, and so encoded in version 0. The error code comes first in all
 /// versions.
 fn is_unsupported_version(frame: &Bytes) -> bool {
+    // The error code follows the 4-byte correlation id.
     frame.get(4..6) == Some(&ErrorCode::UnsupportedVersion.code().to_be_bytes())
 }
 
+/// Decodes an ApiVersions response. A malformed frame or a wrong correlation id means that the peer is not Kafka.
 fn read(frame: Bytes, version: i16, correlation: i32) -> Result<ApiVersionsResponse, ConnectFailure> {
     let decoded = decode_response::<ApiVersionsResponse>(frame.clone(), ApiKey::ApiVersions, version);
     match decoded {
-        Ok((got, response)) if got == correlation => Ok(response),
+        Ok((response_correlation, response)) if response_correlation == correlation => Ok(response),
         _ => Err(not_kafka(&frame)),
     }
 }

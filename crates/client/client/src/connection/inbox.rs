@@ -56,28 +56,34 @@ impl Inbox {
             self.full_capacity = 0;
         }
 
+        // The declared length is not trusted: beyond the fixed limit, the buffer at most doubles the bytes received.
         let declared_size = self.declared_size().unwrap_or(0);
         let preallocated = declared_size.min(MAX_PREALLOCATED_BYTES.max(2 * self.buffer.len()));
-        let wanted = preallocated.saturating_sub(self.buffer.len()).max(READ_BYTES / 2);
-        let more = wanted.max(READ_BYTES);
-        if self.buffer.capacity() - self.buffer.len() >= wanted || self.buffer.try_reclaim(more) {
+        // A read needs at least half of `READ_BYTES` free, but the buffer grows by at least all of it, so that small
+        // reads do not each cause an allocation.
+        let min_free = preallocated.saturating_sub(self.buffer.len()).max(READ_BYTES / 2);
+        let growth = min_free.max(READ_BYTES);
+        // `try_reclaim` reuses the space of frames that have been dropped, without allocating.
+        if self.buffer.capacity() - self.buffer.len() >= min_free || self.buffer.try_reclaim(growth) {
             return;
         }
 
         // If no frame was split off, the buffer can grow in place.
         if self.buffer.capacity() == self.full_capacity {
-            self.buffer.reserve(more);
+            self.buffer.reserve(growth);
         } else {
-            self.swap_buffers(more);
+            self.swap_buffers(growth);
         }
         self.full_capacity = self.buffer.capacity();
     }
 
+    /// The capacity above which a buffer is freed instead of being reused.
     fn max_retained_bytes(&self) -> usize {
         if self.frees_buffers.load(Ordering::Relaxed) { READ_BYTES } else { MAX_RETAINED_BYTES }
     }
 
     /// Switches to the previous buffer, or to a new one if that is still in use.
+    /// The unread bytes are copied over, and `more` bytes are free after them.
     fn swap_buffers(&mut self, more: usize) {
         let needed = self.buffer.len() + more;
         let mut next = std::mem::take(&mut self.previous);
@@ -86,6 +92,7 @@ impl Inbox {
         }
         next.extend_from_slice(&self.buffer);
         let mut full = std::mem::replace(&mut self.buffer, next);
+        // Keep the old buffer for the next swap, unless it is too large. Its frames may be dropped by then.
         if self.full_capacity <= self.max_retained_bytes() {
             full.clear();
             self.previous = full;
@@ -99,6 +106,7 @@ impl Inbox {
     }
 
     /// Returns the next complete frame, without its length prefix.
+    /// Returns `None` if more bytes are needed.
     pub(super) fn next_frame(&mut self) -> Result<Option<Bytes>, BadFrame> {
         let Some(prefix) = self.buffer.first_chunk::<LENGTH_SIZE>() else {
             return Ok(None);

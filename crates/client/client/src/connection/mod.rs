@@ -105,11 +105,14 @@ struct Shared {
     commands: mpsc::Sender<Command>,
     next_correlation: AtomicI32,
     in_flight: Arc<AtomicUsize>,
+    /// The broker's throttle time, by which the task extends the request deadlines.
     throttle: Arc<Throttle>,
     frees_buffers: Arc<AtomicBool>,
 }
 
 impl Connection {
+    /// Spawns the task that owns `stream`, and returns the handle for it. `renewal` re-authenticates an expiring SASL
+    /// session, and `failover` detects that the cluster has replaced a silent server.
     fn start<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
         stream: S,
         peer: Peer,
@@ -129,6 +132,7 @@ impl Connection {
             failover_watch: failover.map(FailoverWatch::new),
         };
 
+        // The connection counts as open in the client's traffic counters until the task drops this guard.
         let open = OpenConnection::new(traffic);
         let task = Task::new(stream, peer.clone(), received, in_flight.clone(), throttle.clone(), limits, open);
         let frees_buffers = task.frees_buffers();
@@ -195,7 +199,8 @@ impl Connection {
         request: &R,
         timeout: Duration,
     ) -> Result<R::Response, RequestError> {
-        let version = self.version::<R>(i16::MAX)?;
+        let no_version_limit = i16::MAX;
+        let version = self.version::<R>(no_version_limit)?;
         self.request_version(version, request, timeout).await
     }
 
@@ -208,6 +213,7 @@ impl Connection {
     ) -> Result<R::Response, RequestError> {
         let (sender, receiver) = oneshot::channel();
         self.send(version, request, timeout, ResponseTarget::One(sender)).await?;
+        // The outer error means that the task was dropped without responding, and the inner one is the request's own.
         let frame = receiver.await.map_err(|_| self.disconnected(R::API, "the client shut down"))??;
         self.read::<R>(version, frame)
     }
@@ -236,6 +242,7 @@ impl Connection {
         self.0.commands.try_send(command).map_err(|_| self.disconnected(R::API, "it accepts no more requests"))
     }
 
+    /// Assigns a correlation id and encodes the request. The timeout starts here, so it includes the time in the queue.
     fn command<R: Request>(
         &self,
         version: i16,
@@ -244,6 +251,7 @@ impl Connection {
         target: ResponseTarget,
     ) -> Result<Command, RequestError> {
         let shared = &self.0;
+        // The mask keeps the id non-negative when the counter wraps around.
         let correlation = shared.next_correlation.fetch_add(1, Ordering::Relaxed) & i32::MAX;
         let encoded = wire::frame::request_frame(correlation, Some(&shared.client_id), version, request);
         let frame = encoded.map_err(|error| RequestError::Inexpressible {
@@ -259,6 +267,7 @@ impl Connection {
     pub(crate) fn read<R: Request>(&self, version: i16, frame: Bytes) -> Result<R::Response, RequestError> {
         let decoded = wire::frame::decode_response::<R::Response>(frame, R::API, version);
         let decoded = decoded.inspect(|(_, response)| self.0.throttle.record(response.throttle_time_ms()));
+        // The discarded value is the correlation id, which the task has already checked.
         decoded.map(|(_, response)| response).map_err(|error| RequestError::Malformed {
             api: R::API,
             peer: self.peer().to_string(),

@@ -23,6 +23,7 @@ impl Outbox {
     pub(super) fn push(&mut self, encoded: Encoded) {
         self.pieces.extend(encoded.pieces.into_iter().filter_map(|piece| match piece {
             Piece::Bytes(bytes) => Some(bytes),
+            // A deferred piece stands for a slice of a file, which only a broker's responses have.
             Piece::Deferred(_) => None,
         }));
     }
@@ -49,6 +50,7 @@ impl Outbox {
         Pin::new(stream).poll_flush(context)
     }
 
+    /// Removes the first `written` bytes from the queue.
     fn advance(&mut self, mut written: usize) {
         while let Some(piece) = self.pieces.front_mut() {
             if piece.len() > written {

@@ -37,15 +37,20 @@ pub(super) struct Renewal {
     versions: Versions,
     client_id: String,
     timeout: Duration,
+    /// When the current session began.
     since: Instant,
+    /// Fires when the session must be renewed.
     due: Pin<Box<Sleep>>,
     work: Option<Work>,
     /// Whether only a request starts a renewal, because the secret may have expired while the connection is idle.
     is_lazy: bool,
 }
 
+/// A re-authentication in progress.
 struct Work {
+    /// Fetches the credentials and authenticates. It yields the lifetime of the new session, if that expires.
     exchange: Pin<Box<dyn Future<Output = Result<Option<Duration>, ConnectFailure>> + Send>>,
+    /// The SASL requests of `exchange`, which the connection's task must send.
     requests: mpsc::Receiver<Command>,
     /// Whether the exchange has begun, so that other requests must wait.
     has_begun: bool,
@@ -71,6 +76,7 @@ impl Renewal {
         lifetime: Duration,
     ) -> Renewal {
         Renewal {
+            // A renewable secret is one that the application replaces, possibly only after it has expired.
             is_lazy: login.renewable_secret().is_some(),
             login,
             address: address.to_owned(),
@@ -100,14 +106,17 @@ impl Renewal {
     /// Drives the renewal and returns the next event. `last_use` is when the last request was sent.
     pub(super) fn poll(&mut self, context: &mut Context<'_>, last_use: Instant) -> Poll<Event> {
         let Some(work) = &mut self.work else {
+            // `precedes_request` starts a lazy renewal.
             if self.is_lazy {
                 return Poll::Pending;
             }
             std::task::ready!(self.due.as_mut().poll(context));
+            // No request was sent during the whole session, so the connection is not worth renewing.
             if last_use <= self.since {
                 return Poll::Ready(Event::Retire);
             }
             self.begin();
+            // Poll the new exchange at once, so that it starts and registers the waker.
             return self.poll(context, last_use);
         };
 
@@ -116,6 +125,7 @@ impl Renewal {
             return Poll::Ready(match outcome {
                 Ok(lifetime) => {
                     self.since = Instant::now();
+                    // If the new session does not expire, the task drops this `Renewal`.
                     if let Some(lifetime) = lifetime {
                         self.due.as_mut().reset(self.since + lifetime.mul_f64(RENEWAL_FRACTION));
                     }
@@ -137,7 +147,9 @@ impl Renewal {
         }
     }
 
+    /// Creates the future that re-authenticates. `poll` drives it, and passes its requests to the connection's task.
     fn begin(&mut self) {
+        // The exchange waits for each response, so it has at most one request at a time.
         let (sender, requests) = mpsc::channel(1);
         let login = self.login.clone();
         let versions = self.versions.clone();
@@ -156,6 +168,8 @@ impl Renewal {
             let exchange = login.begin(&address).await?;
             authenticate(&mut transport, &versions, exchange).await
         });
+        // A lazy renewal blocks other requests from the start, because the old session may already have expired.
+        // Otherwise they continue while a token is fetched.
         self.work = Some(Work { exchange, requests, has_begun: self.is_lazy });
     }
 }

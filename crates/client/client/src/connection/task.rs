@@ -69,11 +69,15 @@ pub(super) struct Task<S> {
     stream: S,
     peer: Peer,
     commands: mpsc::Receiver<Command>,
+    /// The encoded requests that are not written to the socket yet.
     outbox: Outbox,
+    /// The received bytes that do not form a complete response yet.
     inbox: Inbox,
+    /// The requests that await a response, in the order in which they were sent.
     waiting: VecDeque<PendingRequest>,
     /// Requests that expect no response, kept until they are written to the socket.
     unsent: Vec<PendingRequest>,
+    /// The length of `waiting`, published for the selection of the least-loaded broker.
     in_flight: Arc<AtomicUsize>,
     throttle: Arc<Throttle>,
     /// Fires at the earliest request deadline, or at the idle timeout.
@@ -87,7 +91,9 @@ pub(super) struct Task<S> {
     /// True until the first response on a connection without SASL. A SASL listener responds to ApiVersions, and closes
     /// the connection on the next request.
     may_need_sasl: bool,
+    /// Detects that the server is silent and that the cluster has replaced it.
     failover_watch: Option<FailoverWatch>,
+    /// The client's traffic counters. They count this connection as open until the task is dropped.
     open: OpenConnection,
 }
 
@@ -143,23 +149,29 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
         self.inbox.frees_buffers.clone()
     }
 
+    /// Serves the connection until it ends, and then fails all requests that are left.
     pub(super) async fn run(mut self) {
         let close_reason = std::future::poll_fn(|context| self.poll(context)).await;
+        // Closing the queue makes the handles report the connection as closed.
         self.commands.close();
         if let CloseReason::Broken(reason) = &close_reason {
             tracing::debug!(peer = %self.peer, reason, "connection ended");
         }
+        // Nothing is written any more. `begin` only makes this request pending, so that it fails with the others.
         if let Some(command) = self.deferred.take() {
             self.begin(command);
         }
         self.fail_all(&close_reason).await;
     }
 
+    /// Sends requests, delivers responses and checks the timer until none of these makes progress. Returns `Ready` when
+    /// the connection must end.
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<CloseReason> {
-        let mut open = true;
+        let mut is_queue_open = true;
         loop {
             let mut progress = false;
-            while open && self.waiting.len() < MAX_IN_FLIGHT && !self.is_renewing() {
+            // During a SASL exchange, ordinary requests stay in the queue.
+            while is_queue_open && self.waiting.len() < MAX_IN_FLIGHT && !self.is_renewing() {
                 if let Some(command) = self.deferred.take() {
                     self.begin(command);
                     progress = true;
@@ -167,6 +179,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
                 }
                 match self.commands.poll_recv(context) {
                     Poll::Ready(Some(command)) => {
+                        // This request has triggered a re-authentication, and is sent after it.
                         if self.renewal.as_mut().is_some_and(Renewal::precedes_request) {
                             self.deferred = Some(command);
                         } else {
@@ -174,19 +187,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
                         }
                         progress = true;
                     }
-                    Poll::Ready(None) => open = false,
+                    // All handles were dropped or the queue was closed, and the queue is empty.
+                    Poll::Ready(None) => is_queue_open = false,
                     Poll::Pending => break,
                 }
             }
 
             progress |= self.renew(context);
             match self.outbox.poll_flush(&mut self.stream, context) {
+                // A request without a response succeeds once it is written. Its caller gets an empty frame.
                 Poll::Ready(Ok(())) => self.unsent.drain(..).for_each(|sent| sent.target.send(Ok(Bytes::new()))),
                 Poll::Ready(Err(error)) => return Poll::Ready(CloseReason::Broken(error.to_string())),
                 Poll::Pending => {}
             }
 
-            if !open && self.waiting.is_empty() && self.unsent.is_empty() {
+            if !is_queue_open && self.waiting.is_empty() && self.unsent.is_empty() {
                 return Poll::Ready(CloseReason::Unused);
             }
             match self.receive(context) {
@@ -198,6 +213,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
                 if let Some(close_reason) = self.on_timer() {
                     return Poll::Ready(close_reason);
                 }
+                // The timer was reset, and must be polled again to register the waker.
                 progress = true;
             }
 
@@ -207,9 +223,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
         }
     }
 
+    /// Returns `Ready` if requests are pending, the server is silent, and the cluster has replaced it.
     fn poll_silence(&mut self, context: &mut Context<'_>) -> Poll<CloseReason> {
         let Some(failover_watch) = &mut self.failover_watch else { return Poll::Pending };
         if self.waiting.is_empty() && self.unsent.is_empty() {
+            // A server that has nothing to respond to is not silent.
             failover_watch.end();
             return Poll::Pending;
         }
@@ -227,6 +245,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
         match event {
             Event::Send(command) => self.begin(command),
             Event::Renewed(Some(_)) => {}
+            // The new session does not expire, so no further renewal is needed.
             Event::Renewed(None) => self.renewal = None,
             Event::Retire => {
                 // Queued requests still complete. Later callers open and authenticate a new connection.
@@ -237,12 +256,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
         true
     }
 
+    /// Moves a request to the outbox, and tracks it until its response arrives or, if it has none, until it is written.
     fn begin(&mut self, command: Command) {
         let Command { api, correlation, frame, timeout, deadline, target } = command;
         self.open.0.requests.add(1);
         self.open.0.sent_bytes.add(frame.length());
         self.outbox.push(frame);
         self.last_use = Instant::now();
+        // The timer only moves earlier here. `on_timer` recomputes it when it fires.
         if deadline < self.timer.deadline() {
             self.timer.as_mut().reset(deadline);
         }
@@ -255,12 +276,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
     }
 
     /// Reads and delivers the available responses. Returns true if there were any.
+    /// An error is the reason why the connection must close.
     fn receive(&mut self, context: &mut Context<'_>) -> Result<bool, String> {
         let mut received = false;
         while let Poll::Ready(read) = self.inbox.poll_fill(&mut self.stream, context) {
             if read.map_err(|error: io::Error| error.to_string())? == 0 {
                 return Err("the server closed it".to_owned());
             }
+            // Any bytes show that the server is alive, even if they do not complete a response.
             if let Some(failover_watch) = &mut self.failover_watch {
                 failover_watch.end();
             }
@@ -272,9 +295,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
         Ok(received)
     }
 
+    /// Passes a response to the oldest waiting request. An error is the reason why the connection must close.
     fn deliver_response(&mut self, frame: Bytes) -> Result<(), String> {
         self.may_need_sasl = false;
         self.open.0.responses.add(1);
+        // The frame lacks its length prefix, which was received too.
         self.open.0.received_bytes.add(size_of::<i32>() + frame.len());
         let correlation = frame.first_chunk::<4>().map(|bytes| i32::from_be_bytes(*bytes));
         let Some(front) = self.waiting.pop_front() else {
@@ -282,6 +307,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
         };
         self.in_flight.store(self.waiting.len(), Ordering::Relaxed);
         if correlation != Some(front.correlation) {
+            // Put the request back, so that `fail_all` reports the error to its caller.
             self.waiting.push_front(front);
             return Err("the server sent a response out of order".to_owned());
         }
@@ -303,10 +329,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
         None
     }
 
+    /// The request's deadline, extended so that it gets its full timeout after the broker's throttle time has ended.
     fn effective_deadline(&self, waiting: &PendingRequest) -> Instant {
         self.throttle.extend(waiting.deadline, waiting.timeout)
     }
 
+    /// Fails the pending and the queued requests, and closes the socket.
     async fn fail_all(mut self, close_reason: &CloseReason) {
         let now = Instant::now();
         let peer = self.peer.to_string();
@@ -320,6 +348,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
 
         let disconnected = |api| RequestError::Disconnected { api, peer: peer.clone(), reason: reason.clone() };
         for waiting in std::mem::take(&mut self.waiting).into_iter().chain(std::mem::take(&mut self.unsent)) {
+            // Only a request whose own deadline has passed fails as timed out. The others fail as disconnected.
             let is_timed_out =
                 matches!(close_reason, CloseReason::TimedOut) && self.effective_deadline(&waiting) <= now;
             let PendingRequest { api, timeout, target, .. } = waiting;

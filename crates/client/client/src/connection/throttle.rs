@@ -11,7 +11,9 @@ use tokio::time::Instant;
 /// The time until which the server throttles a connection.
 #[derive(Debug)]
 pub(super) struct Throttle {
+    /// The reference point of `until_ms`, because an `Instant` cannot be stored in an atomic.
     began: Instant,
+    /// The end of the throttle time in milliseconds since `began`, or 0 if the connection was never throttled.
     until_ms: AtomicU64,
 }
 

@@ -10,6 +10,7 @@ use wire::{Api, ApiKey, Request};
 /// The API versions that one server supports.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Versions {
+    /// The lowest and the highest version of each API, by API key.
     apis: BTreeMap<i16, (i16, i16)>,
     features: Features,
 }
@@ -34,6 +35,7 @@ impl Versions {
                 .iter()
                 .map(|row| (owned(&row.name), row.max_version_level))
                 .collect(),
+            // The response has -1 for an unknown epoch.
             finalized_epoch: Some(response.finalized_features_epoch).filter(|epoch| *epoch >= 0),
             supported: response
                 .supported_features
@@ -49,6 +51,7 @@ impl Versions {
         let (first, last) = *self.apis.get(&R::CODE)?;
         let ours = Api::of::<R>().stable_versions();
         let version = last.min(*ours.end()).min(at_most);
+        // The ranges may not overlap: the version can be below the server's lowest or below this client's.
         (version >= first && ours.contains(&version)).then_some(version)
     }
 

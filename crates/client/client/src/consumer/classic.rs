@@ -27,7 +27,9 @@ use crate::connection::RequestError;
 
 /// The membership task of the classic protocol.
 pub(super) struct ClassicTask {
+    /// The state that is shared with the consumer, and the channel for notices to it.
     pub(super) membership: Membership,
+    /// Sends the requests of the group protocol.
     pub(super) member: ClassicMember,
     /// The last assignment and its generation, for the assignors' user data.
     pub(super) last: (Vec<TopicPartition>, i32),
@@ -42,18 +44,21 @@ enum LoopExit {
 impl ClassicTask {
     pub(super) fn new(membership: Membership) -> ClassicTask {
         let config = &membership.config;
+        // `max.poll.interval.ms` is the rebalance timeout, because the consumer rejoins only during a poll.
         let mut member = membership.link().classic_member("consumer", config.session_timeout, config.max_poll_interval);
         // The committer shares the member id and generation. The task sends no heartbeat during a join, so one
         // connection is enough.
         member.identity = membership.shared.member.clone();
         member.heartbeats = Purpose::Coordination;
-        ClassicTask { membership, member, last: (Vec::new(), -1) }
+        let no_generation = -1;
+        ClassicTask { membership, member, last: (Vec::new(), no_generation) }
     }
 
     /// Runs until the consumer is dropped.
     pub(super) async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
         let mut is_member = false;
         loop {
+            // A member sends heartbeats while it waits for the next command.
             let command = if is_member {
                 match self.heartbeat_loop(&mut commands).await {
                     Some(LoopExit::Command(command)) => command,
@@ -69,6 +74,7 @@ impl ClassicTask {
                     None => return,
                 }
             };
+
             let mut next = Some(command);
             while let Some(command) = next.take() {
                 match command {
@@ -102,7 +108,8 @@ impl ClassicTask {
 
     /// Sends heartbeats until a command arrives or the membership ends. Returns `None` if the consumer was dropped.
     async fn heartbeat_loop(&mut self, commands: &mut mpsc::UnboundedReceiver<Command>) -> Option<LoopExit> {
-        let mut notified = false;
+        // Every heartbeat reports a rebalance until the member rejoins, but the consumer is notified only once.
+        let mut has_notified_rebalance = false;
         // Send the first heartbeat at once: a coordinator that delays its response can then report a rebalance
         // immediately.
         let mut next = Instant::now();
@@ -131,27 +138,33 @@ impl ClassicTask {
             match result {
                 Ok(()) => {}
                 Err(MemberError::Rebalance) => {
-                    if !std::mem::replace(&mut notified, true) {
+                    if !std::mem::replace(&mut has_notified_rebalance, true) {
                         self.membership.notify(Notice::Rebalance);
                     }
                 }
                 Err(MemberError::Lost(code)) => {
-                    self.reset_membership(false);
+                    // The heartbeat has already cleared the member id if the coordinator does not know it.
+                    let reset_id = false;
+                    self.reset_membership(reset_id);
                     self.membership.notify(Notice::Lost(code.to_string()));
                     return Some(LoopExit::Left);
                 }
+                // Another instance has taken over the static id, or an ACL is missing. Joining again would not help.
                 Err(MemberError::Rejected(
                     code @ (ErrorCode::FencedInstanceId | ErrorCode::GroupAuthorizationFailed),
                 )) => {
-                    self.reset_membership(true);
+                    let reset_id = true;
+                    self.reset_membership(reset_id);
                     self.membership.notify(Notice::Failed(self.membership.group_error(code, None)));
                     return Some(LoopExit::Left);
                 }
                 // The coordinator has moved, is loading or is unreachable. Rediscover it and retry soon.
                 Err(error) => {
+                    // After a retriable error, the member has already discarded the coordinator if that was needed.
                     if matches!(error, MemberError::Rejected(_)) {
                         self.membership.invalidate_coordinator();
                     }
+                    // The argument 1 selects the initial backoff, so the delay does not grow.
                     next = Instant::now()
                         + self.membership.cluster.retry_backoff(1).min(self.membership.config.heartbeat_interval);
                 }
@@ -162,7 +175,9 @@ impl ClassicTask {
     /// Clears the membership state, and the member id too if `reset_id` is set.
     pub(super) fn reset_membership(&mut self, reset_id: bool) {
         self.member.reset(reset_id);
+        // Only the group leader watches the topics' partition counts, and this member is no longer the leader.
         *self.membership.shared.leader_counts.lock() = None;
+        // The sticky assignor must not claim the lost partitions in the next join.
         self.last.0.clear();
     }
 
@@ -170,14 +185,19 @@ impl ClassicTask {
     async fn leave(&mut self, reason: &str) {
         let is_dynamic = self.membership.config.group_instance_id.is_none();
         if is_dynamic {
+            // If the request fails, the coordinator removes the member at the session timeout.
             let _ = tokio::time::timeout(LEAVE_TIMEOUT, self.member.leave(reason)).await;
         }
+        // A static member is still in the group, so it keeps its member id.
         self.reset_membership(is_dynamic);
     }
 
     /// Returns the partition counts of the topics, refreshing the metadata if a topic is unknown.
+    /// A topic that has an error, such as one that does not exist, is omitted.
     pub(super) async fn counts(&self, topics: &[Arc<str>]) -> Result<PartitionCounts, RequestError> {
         let deadline = Instant::now() + self.membership.cluster.config().request_timeout;
+        // The topics include those of other members. Twice the maximum age keeps them in the metadata beyond the next
+        // periodic refresh, after which the group leader registers them again.
         self.membership.cluster.want_topics(topics, Some(self.membership.cluster.config().metadata_max_age * 2));
         let mut metadata = self.membership.cluster.known_metadata(deadline).await?;
         if topics.iter().any(|topic| metadata.topic(topic).is_none()) {

@@ -35,6 +35,7 @@ pub(super) struct Committer {
     pub(super) cluster: Cluster,
     /// The member's current id and generation.
     pub(super) member: Arc<Mutex<ConsumerGroupMetadata>>,
+    /// How often the membership has ended. It is counted only in the consumer protocol.
     pub(super) ended_memberships: Arc<AtomicI32>,
     pub(super) protocol: GroupProtocol,
 }
@@ -98,6 +99,7 @@ impl Committer {
 
     /// Commits the offsets, retrying retriable errors until the timeout. `ownership_epoch` is the value of
     /// [`Self::ownership_epoch`] when the commit was requested.
+    /// `ids` has the id of the topic that each offset belongs to.
     pub(super) async fn commit(
         &self,
         (offsets, ids): (&Offsets, &TopicIds),
@@ -105,10 +107,13 @@ impl Committer {
         timeout: Duration,
     ) -> Result<(), CommitError> {
         let mut retries = Retries::new(timeout);
+        // `offsets` does not change, so the condition only skips an empty commit.
         while !offsets.is_empty() {
             // A member that has rejoined may have other partitions now, and must not overwrite the new owners' offsets.
+            // A consumer that has never been a member has no partitions to lose, so its commit is not checked.
             let was_member = ownership_epoch.is_some() || self.ended_memberships.load(Ordering::SeqCst) > 0;
             if was_member && self.ownership_epoch() != ownership_epoch {
+                // The error is the one that a coordinator returns to an outdated member in each protocol.
                 return Err(CommitError::Fenced(match self.protocol {
                     GroupProtocol::Classic => ErrorCode::IllegalGeneration,
                     GroupProtocol::Consumer => ErrorCode::StaleMemberEpoch,
@@ -137,7 +142,10 @@ impl Committer {
         }
     }
 
+    /// Finds the group's coordinator and connects to it.
     async fn coordinator(&self, group: &str, deadline: Instant) -> Result<Connection, AttemptError> {
+        // In a `NoCoordinator` error, `Ok` has a request error, and `Err` has the code with which a broker rejected the
+        // lookup. `Purpose::Data` is the connection for ordinary requests, on which no join can delay a commit.
         let connected = async {
             let node = self.cluster.coordinator(CoordinatorKind::Group, group, deadline).await?;
             let broker = self.cluster.broker(node, Purpose::Data).map_err(Ok)?;
@@ -150,6 +158,8 @@ impl Committer {
         })
     }
 
+    /// Classifies a request error. After a retriable one the coordinator may have moved, so the retry looks it up
+    /// again.
     fn request_failed(&self, group: &str, error: RequestError) -> AttemptError {
         if !error.is_retriable() {
             return AttemptError::Fatal(error.into());
@@ -158,16 +168,19 @@ impl Committer {
         AttemptError::Retriable(error.to_string())
     }
 
+    /// Makes one attempt to commit all offsets.
     async fn commit_once(&self, offsets: &Offsets, ids: &TopicIds, deadline: Instant) -> Result<(), AttemptError> {
         let member = self.member.lock().clone();
         let connection = self.coordinator(&member.group_id, deadline).await?;
         let offsets: Vec<_> = offsets.iter().collect();
+        // The coordinator writes one request as one batch, so `commit_parts` splits a large commit by its size.
         for part in commit_parts(&member.group_id, &offsets, |(key, committed)| (*key, committed.metadata.len())) {
             self.commit_part(&connection, &member, commit_topics(part, ids)).await?;
         }
         Ok(())
     }
 
+    /// Sends one OffsetCommit request, and fails with the first error of any partition.
     async fn commit_part(
         &self,
         connection: &Connection,
@@ -175,6 +188,7 @@ impl Committer {
         topics: Vec<CommitTopic>,
     ) -> Result<(), AttemptError> {
         // A commit by name would also apply to a topic that has been recreated since the records were read.
+        // So ids are used if all are known. A zero id is unknown, and forces a version with names.
         let max_version = if topics.iter().any(|topic| topic.topic_id.is_zero()) {
             LAST_VERSION_WITH_TOPIC_NAMES
         } else {
@@ -201,6 +215,7 @@ impl Committer {
         Ok(())
     }
 
+    /// Classifies an error code of OffsetCommit or OffsetFetch, and discards a cached coordinator that may have moved.
     fn check_code(&self, group: &str, code: ErrorCode) -> Result<(), AttemptError> {
         use ErrorCode::{
             CoordinatorLoadInProgress, CoordinatorNotAvailable, FencedInstanceId, IllegalGeneration, NotCoordinator,
@@ -213,7 +228,9 @@ impl Committer {
                 self.cluster.invalidate_coordinator(CoordinatorKind::Group, group);
                 Err(AttemptError::Retriable(code.to_string()))
             }
+            // UNSTABLE_OFFSET_COMMIT means that an open transaction has a pending offset for the partition.
             CoordinatorLoadInProgress | UnstableOffsetCommit => Err(AttemptError::Retriable(code.to_string())),
+            // The caller knows its topics by name, so an unknown id is reported like an unknown name.
             UnknownTopicOrPartition | ErrorCode::UnknownTopicId => {
                 Err(AttemptError::UnknownTopic(UnknownTopicOrPartition))
             }
@@ -227,6 +244,7 @@ impl Committer {
         }
     }
 
+    /// Makes one attempt to fetch the committed offsets.
     async fn fetch_once(&self, partitions: &[TopicPartition], deadline: Instant) -> Result<Offsets, AttemptError> {
         let member = self.member.lock().clone();
         let group = &member.group_id;
@@ -254,6 +272,7 @@ impl Committer {
     }
 }
 
+/// Groups the offsets by topic for OffsetCommit. An unknown topic id becomes zero, and an unknown epoch -1.
 fn commit_topics(offsets: &[(&TopicPartition, &CommittedOffset)], ids: &TopicIds) -> Vec<CommitTopic> {
     let mut topics: BTreeMap<(Str, Uuid), Vec<CommitPartition>> = BTreeMap::new();
     for (partition, committed) in offsets {
@@ -270,6 +289,8 @@ fn commit_topics(offsets: &[(&TopicPartition, &CommittedOffset)], ids: &TopicIds
     topics.into_iter().map(topic).collect()
 }
 
+/// Builds OffsetFetch in the layout of this version. With `as_member`, the request has the member's id and epoch for
+/// the coordinator to check.
 fn fetch_request(
     member: &ConsumerGroupMetadata,
     as_member: bool,
@@ -318,6 +339,7 @@ fn read_offsets(response: &OffsetFetchResponse) -> (Vec<ErrorCode>, Offsets) {
     let mut offsets = Offsets::new();
     let mut add = |topic: &Str, partition, code, offset, epoch: i32, metadata: Option<&Str>| {
         codes.push(ErrorCode::from_code(code));
+        // The offset is -1 for a partition without a committed offset.
         if code == 0 && offset >= 0 {
             let committed = CommittedOffset {
                 offset,
@@ -328,6 +350,8 @@ fn read_offsets(response: &OffsetFetchResponse) -> (Vec<ErrorCode>, Offsets) {
         }
     };
 
+    // The versions before `GROUPS_SINCE` list the topics at the top level, and later ones under each group. Only one of
+    // the two loops has anything to read.
     for topic in &response.topics {
         for partition in &topic.partitions {
             let offset = partition.committed_offset;

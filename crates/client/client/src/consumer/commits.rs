@@ -26,6 +26,7 @@ struct Job {
 pub(super) struct Commits(mpsc::Sender<Job>);
 
 impl Commits {
+    /// Spawns the task that runs the queued commits with `committer`.
     pub(super) fn start(committer: Committer) -> Commits {
         let (sender, mut jobs) = mpsc::channel::<Job>(MAX_PENDING_COMMITS);
         tokio::spawn(async move {
@@ -38,6 +39,8 @@ impl Commits {
     }
 
     /// Queues a commit. `ownership_epoch` is the current value of `Committer::ownership_epoch`.
+    /// That number changes when the member may have lost its partitions, and the commit then fails. `ids` has the id of
+    /// the topic that each offset belongs to.
     pub(super) fn push(
         &self,
         offsets: Offsets,
@@ -46,6 +49,7 @@ impl Commits {
         timeout: Duration,
     ) -> Result<PendingCommit, CommitError> {
         let (done, outcome) = oneshot::channel();
+        // A full queue is reported as a timeout that has expired at once.
         let full = |_| CommitError::TimedOut {
             after: Duration::ZERO,
             last: format!("{MAX_PENDING_COMMITS} commits are already pending"),
@@ -63,6 +67,7 @@ impl Future for PendingCommit {
     type Output = Result<(), CommitError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        // The channel closes without a result if the task was dropped.
         Pin::new(&mut self.0).poll(context).map(|done| done.unwrap_or(Err(CommitError::Dropped)))
     }
 }

@@ -33,10 +33,12 @@ pub(crate) struct Fetched {
     check_crcs: bool,
     /// Replaces the default limit on the decompressed size of a batch.
     pub(crate) decompression_limit: Option<DecompressionLimit>,
+    /// A record with more headers is an error.
     pub(crate) max_headers: i32,
     /// The end offset of a batch that has a valid header but unreadable records.
     pub(crate) failed_batch_end: Option<Offset>,
     /// The tag and the size of the response. Its partitions share one buffer.
+    /// The tag identifies the response, so that the consumer counts its memory only once.
     pub(super) response: (u64, usize),
     /// The size of the current batch, if it has been decompressed into a separate buffer.
     pub(super) decompressed_bytes: usize,
@@ -44,6 +46,7 @@ pub(crate) struct Fetched {
 
 impl Fetched {
     /// `aborted` lists the first offset and producer id of each aborted transaction, in any order.
+    /// `offset` is the fetch offset, before which records are skipped.
     pub(crate) fn new(
         partition: TopicPartition,
         batches: Bytes,
@@ -67,6 +70,7 @@ impl Fetched {
             decompression_limit: None,
             max_headers: i32::MAX,
             failed_batch_end: None,
+            // The fetcher sets this once it has handled the whole response.
             response: (0, 0),
             decompressed_bytes: 0,
         }
@@ -97,10 +101,12 @@ impl Fetched {
                     Err(reason) => return Some(Err(self.corrupt(reason))),
                 }
             };
-            let log_time = records.header().timestamp_type() == batch::TimestampType::LogAppendTime;
+            let is_log_append_time = records.header().timestamp_type() == batch::TimestampType::LogAppendTime;
             let batch_end = records.header().next_offset();
             match records.next() {
                 None => {
+                    // Compaction may have removed the batch's last records, so the position moves to the end of the
+                    // batch.
                     let epoch = *epoch;
                     self.current = None;
                     self.skip_to(batch_end, epoch);
@@ -114,7 +120,11 @@ impl Fetched {
                         partition: self.partition.clone(),
                         offset: record.offset,
                         timestamp_ms: record.timestamp,
-                        timestamp_type: if log_time { TimestampType::LogAppendTime } else { TimestampType::CreateTime },
+                        timestamp_type: if is_log_append_time {
+                            TimestampType::LogAppendTime
+                        } else {
+                            TimestampType::CreateTime
+                        },
                         leader_epoch: *epoch,
                         key: record.key,
                         value: record.value,
@@ -133,6 +143,7 @@ impl Fetched {
     }
 
     /// Opens the next batch that has records to return. Returns false at the end.
+    /// An error is the reason why the batch is corrupt.
     fn next_batch(&mut self) -> Result<bool, String> {
         while !self.rest.is_empty() {
             let view = match BatchView::parse_stored(&self.rest) {
@@ -150,6 +161,7 @@ impl Fetched {
 
             let header = *view.header();
             let batch_bytes = self.rest.slice(..size);
+            // This also tracks the aborted transactions, so it must see even the batches before the fetch offset.
             let is_skipped = self.should_skip(&header, &batch_bytes);
             self.rest.advance(size);
             let epoch = Some(header.leader_epoch()).filter(|epoch| *epoch >= 0);
@@ -158,11 +170,15 @@ impl Fetched {
                 continue;
             }
 
+            // The limit keeps a small batch from decompressing to a huge size. By default it depends on the batch's
+            // size.
             let limit = self.decompression_limit.unwrap_or_else(|| DecompressionLimit::for_stored(size));
             let records = Records::with_limit(&batch_bytes, limit).map_err(|error| {
                 self.failed_batch_end = Some(header.next_offset());
                 self.discard_remaining(&error)
             })?;
+            // Records that are larger than the stored batch have been decompressed into a buffer of their own. Others
+            // are not counted.
             self.decompressed_bytes = if records.unread_bytes() > size { records.unread_bytes() } else { 0 };
             self.current = Some((records.limit_headers(self.max_headers), epoch));
             return Ok(true);
@@ -171,6 +187,7 @@ impl Fetched {
     }
 
     /// Skips all offsets before `until`.
+    /// `epoch` is the leader epoch of the skipped batch. The position never moves back.
     fn skip_to(&mut self, until: Offset, epoch: Option<i32>) {
         if until > self.next_offset {
             self.next_offset = until;
@@ -178,6 +195,7 @@ impl Fetched {
         }
     }
 
+    /// Drops the unread batches, so that the error is returned only once. Returns the error's message.
     fn discard_remaining(&mut self, error: &batch::BatchError) -> String {
         self.rest.clear();
         error.to_string()
@@ -186,11 +204,13 @@ impl Fetched {
     /// Whether the batch is skipped: a control batch, or part of an aborted transaction.
     fn should_skip(&mut self, header: &batch::Header, batch_bytes: &Bytes) -> bool {
         if self.isolation == IsolationLevel::ReadCommitted && header.has_producer_id() {
+            // Each aborted transaction that has begun by the end of this batch marks its producer.
             while let Some((_, producer)) = self.aborted.front().filter(|(first, _)| *first <= header.last_offset()) {
                 self.aborting.insert(*producer);
                 self.aborted.pop_front();
             }
             if header.is_control() {
+                // The abort marker ends the transaction, so the producer's later batches are read again.
                 if is_abort(batch_bytes) {
                     self.aborting.remove(&header.producer_id());
                 }

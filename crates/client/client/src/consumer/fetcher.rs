@@ -37,8 +37,10 @@ pub(super) struct Fetcher {
     cluster: Cluster,
     config: Arc<ConsumerConfig>,
     brokers: BTreeMap<NodeId, BrokerFetch>,
+    /// The requests in flight, by the tag that their response will have.
     requests: BTreeMap<u64, InFlight>,
     next_tag: u64,
+    /// The channel on which the connections deliver the responses to the consumer.
     responses: mpsc::UnboundedSender<(u64, Outcome)>,
     events: mpsc::UnboundedSender<Event>,
     /// The fetched records that no poll has returned yet.
@@ -49,11 +51,15 @@ pub(super) struct Fetcher {
     pub(super) frees_buffers: bool,
 }
 
+/// The state of the fetches from one broker.
 #[derive(Debug, Default)]
 struct BrokerFetch {
+    /// The incremental fetch session (KIP-227).
     session: Session,
+    /// Whether a fetch is in flight.
     busy: bool,
     connecting: bool,
+    /// Logs a warning once the connection attempts have failed for a long time.
     wait: LongWait,
     connection: Option<Connection>,
     auth_failures: Option<AuthFailures>,
@@ -74,6 +80,7 @@ struct InFlight {
     connection: Connection,
     version: i16,
     /// The partitions' serial numbers at the time of the request.
+    /// A seek or a new assignment changes a partition's serial number, and its part of the response is then ignored.
     serials: BTreeMap<TopicPartition, u64>,
 }
 
@@ -85,6 +92,7 @@ impl Drop for Fetcher {
                 continue;
             };
             let Ok(version) = connection.version::<FetchRequest>(i16::MAX) else { continue };
+            // Nothing reads the response, so the broker need not wait for records.
             let request = FetchRequest { max_wait_ms: 0, ..request(&self.config, close_request, version) };
             let (ignored, _) = oneshot::channel();
             // If the request cannot be sent, the broker evicts the session later.
@@ -121,6 +129,7 @@ impl Fetcher {
 
     /// Sends a fetch to each idle broker, if anything has changed. Returns the positions that must be validated first.
     /// `is_revoking` means that some buffered records may never be returned.
+    /// A position is validated after a leader change, to detect that the new leader's log was truncated (KIP-320).
     pub(super) fn fetch(&mut self, states: &mut PartitionStates, is_revoking: bool) -> Vec<Validation> {
         let mut validations = Vec::new();
         if !std::mem::take(&mut self.due) {
@@ -129,8 +138,9 @@ impl Fetcher {
 
         let now = Instant::now();
         let metadata = self.cluster.metadata();
+        // The partitions to request from each broker.
         let mut wanted: BTreeMap<NodeId, BTreeMap<TopicPartition, FetchParams>> = BTreeMap::new();
-        let waiting: BTreeSet<&TopicPartition> = self.ready.iter().map(|fetched| &fetched.partition).collect();
+        let buffered: BTreeSet<&TopicPartition> = self.ready.iter().map(|fetched| &fetched.partition).collect();
         let mut leaderless = false;
         // A broker is draining if one of its partitions has buffered records. It is lagging if one of its other
         // partitions is known to have more records to fetch.
@@ -138,6 +148,8 @@ impl Fetcher {
         let mut lagging = BTreeSet::new();
 
         for (partition, state) in states.iter_mut() {
+            // A partition cannot be fetched while its position is looked up, or during its retry backoff
+            // (`not_before`).
             let Position::At { offset, .. } = state.position else { continue };
             if state.paused || state.not_before.is_some_and(|at| at > now) {
                 continue;
@@ -146,7 +158,9 @@ impl Fetcher {
                 leaderless = true;
                 continue;
             };
-            if waiting.contains(partition) {
+            if buffered.contains(partition) {
+                // `preferred` is the follower that the leader has told this consumer to read from (KIP-392), with its
+                // expiry.
                 draining.insert(state.preferred.map_or(leader, |(node, _)| node));
                 continue;
             }
@@ -161,6 +175,7 @@ impl Fetcher {
                 continue;
             }
 
+            // The consumer has already read records of a later epoch than this leader's, so the metadata is stale.
             if state.is_ahead_of(leader_epoch) {
                 // A deposed leader would return OFFSET_OUT_OF_RANGE, and the reset would rewind the group.
                 tracing::debug!(%partition, leader, leader_epoch, "the leader epoch in the metadata is older than that of the fetch position");
@@ -168,12 +183,14 @@ impl Fetcher {
                     "the position in {partition} is from a later epoch than the leader's {leader_epoch}; if it is from \
                      an earlier topic with this name, reset the group's offsets"
                 );
+                // `ahead` logs a warning if this lasts. The refresh goes to a random broker, which may know more.
                 state.ahead.failed("fetch", &cause);
                 self.cluster.refresh_stale();
                 continue;
             }
             state.ahead.succeeded();
 
+            // The leader is newer than the last record that was read. Only one validation runs at a time.
             if let Some(epoch) = state.epoch_to_validate(leader_epoch) {
                 if !std::mem::replace(&mut state.is_validating, true) {
                     let partition = partition.clone();
@@ -182,6 +199,7 @@ impl Fetcher {
                 }
                 continue;
             }
+
             state.preferred = state.preferred.filter(|(node, until)| *until > now && metadata.nodes.contains_key(node));
             let node = state.preferred.map_or(leader, |(node, _)| node);
             if state.last_stable.or(state.high_watermark).is_some_and(|end| end > offset) {
@@ -207,6 +225,8 @@ impl Fetcher {
         for (node, wanted) in wanted {
             // The broker would park a fetch of idle partitions for `fetch.max.wait.ms`, and the busy partitions would
             // have to wait for it. The fetch is therefore deferred until polls have drained the buffered records.
+            // It is sent anyway during a revocation, when those records may never be drained, and to a lagging broker,
+            // which responds at once.
             if is_revoking || (lagging.contains(&node) && !is_full) || !draining.contains(&node) {
                 self.send_fetch(node, wanted, states);
             }
@@ -214,6 +234,8 @@ impl Fetcher {
         validations
     }
 
+    /// Sends one Fetch request for the `wanted` partitions, unless the broker is busy. Without an open connection it
+    /// only connects, and the resulting event triggers the fetch.
     fn send_fetch(&mut self, node: NodeId, wanted: BTreeMap<TopicPartition, FetchParams>, states: &PartitionStates) {
         let broker = self.brokers.entry(node).or_default();
         if broker.busy || broker.connecting {
@@ -222,17 +244,20 @@ impl Fetcher {
         let connection = match &broker.connection {
             Some(connection) if !connection.is_closed() => connection.clone(),
             _ => {
+                // A new connection starts with a full fetch in a new session.
                 broker.session.end();
                 return self.connect(node);
             }
         };
 
+        // A zero id is unknown, and forces a version that identifies topics by name.
         let all_have_ids = wanted.values().all(|requested| !requested.topic_id.is_zero());
         let max_version = if all_have_ids { i16::MAX } else { LAST_VERSION_WITH_TOPIC_NAMES };
         let version = match connection.version::<FetchRequest>(max_version) {
             Ok(version) => version,
             Err(error) => return self.fail(error),
         };
+
         // The broker omits an unchanged partition of the session. The consumer would then never receive the high
         // watermark of a partition that has been assigned to it again.
         let lacks_high_watermark =
@@ -241,6 +266,7 @@ impl Fetcher {
             .keys()
             .any(|partition| lacks_high_watermark(partition) && broker.session.requested(partition).is_some())
         {
+            // The next request becomes a full fetch, whose response covers every partition.
             broker.session.renew();
         }
 
@@ -248,6 +274,7 @@ impl Fetcher {
         let request = request(&self.config, broker.session.request(wanted), version);
         let tag = self.next_tag;
         self.next_tag += 1;
+        // The broker may delay the response for `fetch.max.wait.ms`.
         let timeout = self.cluster.config().request_timeout + self.config.fetch_max_wait;
         match connection.try_send(version, &request, timeout, ResponseTarget::Tagged(tag, self.responses.clone())) {
             Ok(()) => {
@@ -255,6 +282,7 @@ impl Fetcher {
                 self.requests.insert(tag, InFlight { node, connection, version, serials });
             }
             Err(error) => {
+                // The session already includes the changes of this request, which the broker has not seen.
                 broker.session.end();
                 broker.connection = None;
                 // Both branches send an event, which triggers the next attempt.
@@ -263,12 +291,16 @@ impl Fetcher {
         }
     }
 
+    /// Reports an error to the application at a later poll.
     fn fail(&self, error: RequestError) {
         // The send cannot fail, because the consumer owns both ends of the channel.
         let _ = self.events.send(Event::Failed(error.into()));
     }
 
+    /// Connects to a broker in a background task, which reports the result as an event.
     fn connect(&mut self, node: NodeId) {
+        // Fetches have their own connection, because the broker delays them. The lookup fails if the metadata lacks the
+        // node.
         let Ok(broker) = self.cluster.broker(node, Purpose::Fetch) else {
             return self.cluster.refresh();
         };
@@ -296,6 +328,7 @@ impl Fetcher {
     ) {
         let broker = self.brokers.entry(node).or_default();
         broker.connecting = false;
+        // Any result other than another authentication failure ends the series.
         let auth_failures = broker.auth_failures.take();
 
         match outcome {
@@ -322,6 +355,7 @@ impl Fetcher {
                     let auth_failures = broker
                         .auth_failures
                         .insert(auth_failures.unwrap_or(AuthFailures { since: now, last_attempt: now }));
+                    // The application gets the error once the attempts have failed for `request.timeout.ms`.
                     if auth_failures.last_attempt - auth_failures.since >= self.cluster.config().request_timeout {
                         self.fail(error);
                     }
@@ -337,6 +371,7 @@ impl Fetcher {
 
     /// The memory that `ready` keeps allocated.
     pub(super) fn buffered_bytes(&self) -> usize {
+        // The partitions of one response share its buffer, so the map counts each response's size once, by its tag.
         let responses = BTreeMap::from_iter(self.ready.iter().map(|fetched| fetched.response));
         responses.values().sum::<usize>() + self.ready.iter().map(|fetched| fetched.decompressed_bytes).sum::<usize>()
     }
@@ -364,10 +399,12 @@ fn milliseconds(time: Duration) -> i64 {
     i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }
 
+/// Converts a byte limit to the protocol's type.
 fn limit(bytes: usize) -> i32 {
     i32::try_from(bytes).unwrap_or(i32::MAX)
 }
 
+/// Builds a Fetch request from the partitions that the session adds, changes and removes.
 fn request(config: &ConsumerConfig, session: SessionRequest, version: i16) -> FetchRequest {
     let by_id = version > LAST_VERSION_WITH_TOPIC_NAMES;
     let mut topics: Vec<Topic> = Vec::new();
@@ -380,6 +417,7 @@ fn request(config: &ConsumerConfig, session: SessionRequest, version: i16) -> Fe
             ..Partition::default()
         };
 
+        // The partitions are sorted, so those of one topic are adjacent.
         match topics.last_mut().filter(|topic| *topic.topic == *partition.topic && topic.topic_id == requested.topic_id)
         {
             Some(topic) => topic.partitions.push(data),
@@ -392,12 +430,14 @@ fn request(config: &ConsumerConfig, session: SessionRequest, version: i16) -> Fe
         }
     }
 
+    // These partitions leave the session.
     let forgotten = session.forgotten.into_iter().map(|(partition, topic_id)| ForgottenTopicsData {
         topic: Str::from(&partition.topic),
         topic_id: if by_id { topic_id } else { Uuid::ZERO },
         partitions: vec![partition.partition],
         ..ForgottenTopicsData::default()
     });
+
     FetchRequest {
         max_wait_ms: i32::try_from(config.fetch_max_wait.as_millis()).unwrap_or(i32::MAX),
         min_bytes: limit(config.fetch_min_bytes),

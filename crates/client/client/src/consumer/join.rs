@@ -23,16 +23,21 @@ impl ClassicTask {
     /// Joins the group, retrying as needed. Returns false if the coordinator rejects this member.
     pub(super) async fn join(&mut self, mut spec: JoinSpec) -> bool {
         let mut failures = 0;
+        // Logs a warning once the attempts have failed for a long time.
         let mut wait = LongWait::default();
+        // The loop ends with the code and the message of an error that a retry cannot cure.
         let (code, message) = loop {
             match self.attempt(&spec).await {
                 Ok(()) => {
                     wait.succeeded();
                     return true;
                 }
+                // Another rebalance has begun, or the member has just received its id. It joins again at once.
                 Err(MemberError::Rebalance) => {}
                 Err(MemberError::Lost(code)) => {
-                    self.reset_membership(false);
+                    // The member has already cleared its id if the coordinator does not know it.
+                    let reset_id = false;
+                    self.reset_membership(reset_id);
                     if !std::mem::take(&mut spec.owned).is_empty() {
                         // Other members own the partitions that this member kept.
                         self.membership.notify(Notice::Lost(code.to_string()));
@@ -52,11 +57,13 @@ impl ClassicTask {
             }
         };
 
-        self.reset_membership(true);
+        let reset_id = true;
+        self.reset_membership(reset_id);
         self.membership.notify(Notice::Failed(self.membership.group_error(code, message)));
         false
     }
 
+    /// Runs JoinGroup and SyncGroup once, and passes the assignment to the consumer.
     async fn attempt(&mut self, spec: &JoinSpec) -> Result<(), MemberError> {
         let protocols = self
             .membership
@@ -66,14 +73,20 @@ impl ClassicTask {
             .map(|strategy| self.protocol(*strategy, spec))
             .collect();
         let joined = self.member.join(protocols).await?;
+
+        // The coordinator has chosen one of the assignors that all members support.
         let strategy = joined.protocol_name.as_ref().and_then(|name| AssignmentStrategy::from_name(name));
         let assignments = self.compute_assignment(&joined, strategy.ok_or(MALFORMED)?).await?;
         let partitions = assignment_from_bytes(&self.member.sync(&joined, assignments).await?).ok_or(MALFORMED)?;
+
+        // The sticky assignors claim these partitions in the next join.
         self.last = (partitions.clone(), joined.generation_id);
+        // Only the consumer protocol acknowledges assignments by number, so the number is unused here.
         self.membership.notify(Notice::Assigned { number: 0, partitions });
         Ok(())
     }
 
+    /// Returns an assignor's name and the encoded subscription for it: one protocol entry of JoinGroup.
     fn protocol(&self, strategy: AssignmentStrategy, spec: &JoinSpec) -> (&'static str, Bytes) {
         let (previous, generation) = &self.last;
         let subscription = Subscription {
@@ -87,11 +100,14 @@ impl ClassicTask {
     }
 
     /// Computes the assignment if this member is the group leader. Other members return an empty list.
+    /// Each entry has a member id and that member's encoded assignment.
     async fn compute_assignment(
         &mut self,
         joined: &JoinGroupResponse,
         strategy: AssignmentStrategy,
     ) -> Result<Vec<(String, Bytes)>, MemberError> {
+        // `leader_counts` has the partition counts that the assignment is based on. The consumer starts a rebalance
+        // when one changes, but only while it is the group leader.
         *self.membership.shared.leader_counts.lock() = None;
         if joined.leader != joined.member_id {
             return Ok(Vec::new());
@@ -110,7 +126,9 @@ impl ClassicTask {
             members.iter().flat_map(|member| &member.subscription.topics).map(String::as_str).collect();
         let topics: Vec<Arc<str>> = topics.into_iter().map(Arc::from).collect();
         let counts = self.counts(&topics).await.map_err(CoordinatorError::Request)?;
+        // A static leader that has restarted must keep the existing assignment (KIP-814), but still watches the topics.
         let assigned = if joined.skip_assignment { Default::default() } else { strategy.assign(&members, &counts) };
+        // A missing topic counts as 0 partitions, so that its creation starts a rebalance.
         let watched = topics.iter().map(|topic| (topic.clone(), counts.get(topic).copied().unwrap_or(0)));
         *self.membership.shared.leader_counts.lock() = Some(watched.collect());
         Ok(assigned.into_iter().map(|(member, partitions)| (member, assignment_to_bytes(&partitions))).collect())

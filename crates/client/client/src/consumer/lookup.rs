@@ -13,12 +13,14 @@ use super::{Consumer, Event, Subscribed};
 use crate::admin::{Each, ListedOffset, OffsetSpec};
 
 /// Partitions with their serial numbers at the time of the request.
+/// A seek or a new assignment changes a partition's serial number, which invalidates the result of a lookup.
 type Requested = Vec<(TopicPartition, u64)>;
 
 impl Consumer {
     /// Starts lookups for the positions that are unknown or need a reset.
     pub(super) fn look_up(&mut self) {
         let now = Instant::now();
+        // `not_before` is the end of the partition's retry backoff.
         let due = |state: &PartitionState| state.not_before.is_none_or(|at| at <= now);
         let unknown = self.states.iter().filter(|(_, state)| state.position == Position::Unknown && due(state));
         let unknown: Requested = unknown.map(|(partition, state)| (partition.clone(), state.serial)).collect();
@@ -46,6 +48,8 @@ impl Consumer {
             let partition = &requested.0;
             let leader = metadata.leader(&partition.topic, partition.partition).map(|(leader, _)| leader);
             let topic = metadata.topic(&partition.topic);
+            // A topic with a non-retriable error will get no leader. It is requested anyway, under the key `None`, so
+            // that the application receives the error.
             if leader.is_none() && topic.is_none_or(|topic| topic.error.is_none() || topic.error.is_retriable()) {
                 // A metadata update wakes the consumer once the partition has a leader.
                 self.cluster.refresh();
@@ -58,10 +62,13 @@ impl Consumer {
         }
     }
 
+    /// Fetches the committed offsets in a background task, which reports them as an event.
     fn look_up_committed(&mut self, requested: Requested) {
         let Some(group) = &self.group else {
+            // Without a group there are no committed offsets, so `auto.offset.reset` applies at once.
             return requested.iter().for_each(|(partition, _)| self.reset(partition));
         };
+        // This state keeps the next poll from starting the same lookup again.
         for (partition, _) in &requested {
             if let Some(state) = self.states.get_mut(partition) {
                 state.position = Position::LookingUp;
@@ -79,6 +86,8 @@ impl Consumer {
         });
     }
 
+    /// Sends ListOffsets in a background task, which reports the result as an event. Each entry has a partition, its
+    /// serial number and the offset to look up.
     fn request_offsets(&mut self, requested: Vec<(TopicPartition, u64, OffsetSpec)>) {
         for (partition, _, spec) in &requested {
             if let Some(state) = self.states.get_mut(partition) {
@@ -100,11 +109,14 @@ impl Consumer {
 
     /// Applies `auto.offset.reset` to a partition without a committed offset.
     fn reset(&mut self, partition: &TopicPartition) {
+        // The argument 1 selects the initial backoff. The delay of these retries does not grow.
         let retry_at = Instant::now() + self.cluster.retry_backoff(1);
         let Some(state) = self.states.get_mut(partition) else { return };
         match reset_spec(self.config.offset_reset) {
             Some(spec) => state.position = Position::ToReset(spec),
             None => {
+                // The policy is `none`. The lookup and its error repeat until an offset is committed or the application
+                // seeks.
                 state.position = Position::Unknown;
                 state.not_before = Some(retry_at);
                 self.pending_errors.add(ConsumerError::NoOffset { partition: partition.clone() });
@@ -112,8 +124,11 @@ impl Consumer {
         }
     }
 
+    /// Sets the positions from a lookup of the committed offsets. After an error, the lookup is repeated following a
+    /// backoff.
     pub(super) fn handle_committed_offsets(&mut self, requested: &Requested, outcome: Result<Offsets, CommitError>) {
         let retry_at = Instant::now() + self.cluster.retry_backoff(1);
+        // An error is reported only if some partition still needed the result.
         let mut failed = false;
         for (partition, serial) in requested {
             let Some(state) = self.states.get_mut(partition) else { continue };
@@ -126,6 +141,7 @@ impl Consumer {
                         let offset = committed.offset;
                         let epoch = committed.leader_epoch;
                         state.position = Position::At { offset, epoch };
+                        // An automatic commit need not write this offset again.
                         state.committed = Some(offset);
                     }
                     None => self.reset(partition),
@@ -147,6 +163,7 @@ impl Consumer {
         }
     }
 
+    /// Completes the resets for which ListOffsets has returned an offset, and schedules the others again.
     pub(super) fn handle_listed_offsets(
         &mut self,
         requested: &Requested,
@@ -170,6 +187,7 @@ impl Consumer {
                     state.position = Position::ToReset(spec);
                     state.not_before = Some(retry_at);
                     if let Some(Err(error)) = failed {
+                        // An error without a Kafka code, such as a failed connection, is only retried.
                         let is_retriable = error.code().is_none_or(types::ErrorCode::is_retriable);
                         tracing::debug!(%partition, %error, "cannot look up a log end offset");
                         if !is_retriable {
@@ -215,6 +233,7 @@ impl Consumer {
         if offsets.is_empty() || matches!(self.subscribed, Subscribed::Nothing) {
             return;
         }
+        // If the commit cannot be queued, the positions stay uncommitted, and the next interval tries again.
         let Ok(pending) = self.commit(offsets.clone()) else { return };
         self.is_auto_commit_pending = true;
         let events = self.sender.clone();
@@ -225,6 +244,7 @@ impl Consumer {
         });
     }
 
+    /// Records the result of an automatic commit, so that the next one skips the positions that have not moved.
     pub(super) fn finish_auto_commit(&mut self, offsets: &Offsets, outcome: Result<(), CommitError>) {
         self.is_auto_commit_pending = false;
         match outcome {

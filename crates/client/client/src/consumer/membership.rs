@@ -94,6 +94,7 @@ impl Shared {
         Polling(self.clone())
     }
 
+    /// How long the application has not polled. It is zero during a poll, however long that waits.
     fn idle(&self) -> Duration {
         if self.polling.load(Ordering::Acquire) { Duration::ZERO } else { self.last_poll.lock().elapsed() }
     }
@@ -104,6 +105,7 @@ pub(super) struct Polling(Arc<Shared>);
 
 impl Drop for Polling {
     fn drop(&mut self) {
+        // The time is stored before the flag is cleared, so that `idle` never sees the end of the previous poll.
         *self.0.last_poll.lock() = Instant::now();
         self.0.polling.store(false, Ordering::Release);
     }
@@ -120,6 +122,7 @@ pub(super) struct Membership {
 }
 
 impl Membership {
+    /// Sends a notice to the consumer, which acts on it during a poll.
     pub(super) fn notify(&self, notice: Notice) {
         // The consumer may have been dropped.
         let _ = self.events.send(Event::Group(notice));
@@ -135,6 +138,7 @@ impl Membership {
         self.shared.idle() > self.config.max_poll_interval
     }
 
+    /// Returns a handle that finds the group's coordinator and sends requests to it.
     pub(super) fn link(&self) -> CoordinatorLink {
         CoordinatorLink { cluster: self.cluster.clone(), group: self.group.clone() }
     }

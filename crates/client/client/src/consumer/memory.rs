@@ -16,6 +16,7 @@ impl Consumer {
 
     /// Discards the buffered records. The positions do not change, so later polls fetch the records again.
     pub fn discard_buffered(&mut self) {
+        // `due` makes the next poll check for partitions to fetch. `ready` has the buffered records.
         self.fetcher.due |= !self.fetcher.ready.is_empty();
         self.fetcher.ready.clear();
     }
@@ -27,11 +28,13 @@ impl Consumer {
             return false;
         }
         // The fetcher holds a sender, so the channel stays open.
+        // The tag identifies the request that the response belongs to.
         let Some((tag, outcome)) = self.responses.recv().await else { return false };
         let errors = self.fetcher.handle_response(tag, outcome, &mut self.states);
         for error in errors {
             self.pending_errors.add(error);
         }
+        // The broker is idle again, so the next poll may send it another fetch.
         self.fetcher.due = true;
         true
     }

@@ -152,14 +152,18 @@ pub struct Consumer {
     admin: Admin,
     group: Option<Group>,
     subscribed: Subscribed,
+    /// The position and the fetch state of each assigned partition.
     states: PartitionStates,
     fetcher: Fetcher,
+    /// The fetch responses, each with the tag of its request.
     responses: mpsc::UnboundedReceiver<(u64, Outcome)>,
     events: mpsc::UnboundedReceiver<Event>,
+    /// The sending side of `events`, which is cloned for background tasks.
     sender: mpsc::UnboundedSender<Event>,
     /// The metadata has changed.
     metadata_changed: mpsc::Receiver<()>,
     listener: Option<Box<dyn RebalanceListener>>,
+    /// The consumer's phase in a rebalance.
     phase: Phase,
     /// Group notices for the next poll to handle.
     notices: VecDeque<Notice>,
@@ -168,23 +172,32 @@ pub struct Consumer {
     /// The fatal group error, which every poll returns until the next subscription.
     failed: Option<ConsumerError>,
     pending_errors: PendingErrors,
+    /// The last serial number issued. Each seek, assigned partition and revocation gets a new one, by which the results
+    /// of earlier requests are recognized as stale.
     serial: u64,
+    /// The version of the metadata that the subscription was last checked against.
     metadata_seen: u64,
     next_auto_commit: Instant,
     is_auto_commit_pending: bool,
+    /// The number of records returned since the whole poll loop last ran. It limits the fast path of streams.
     returned_records: usize,
     /// The size of the last non-empty poll, used to preallocate the next.
     last_poll_size: usize,
+    /// Wakes a poll for the next retry or automatic commit.
     timer: Pin<Box<Sleep>>,
+    /// The task that feeds `metadata_changed`.
     watcher: AbortHandle,
 }
 
 /// The consumer's group.
 struct Group {
     shared: Arc<membership::Shared>,
+    /// Sends commands to the membership task.
     commands: mpsc::UnboundedSender<Command>,
     committer: Committer,
+    /// The queue that runs the commits in order.
     commits: Commits,
+    /// The membership task.
     task: AbortHandle,
 }
 
@@ -216,14 +229,17 @@ impl Consumer {
         let config = Arc::new(config);
         let servers = &config.client.bootstrap_servers;
         let cluster = Cluster::new(&config.client, servers, ServerKind::Broker, config.allow_auto_create_topics);
+
         let admin_config = AdminConfig::new(config.client.clone()).api_timeout(config.api_timeout);
         let admin = Admin::with_cluster(cluster.clone(), admin_config);
+
         let (response_sender, responses) = mpsc::unbounded_channel();
         let (sender, events) = mpsc::unbounded_channel();
         let group = config.group_id.as_ref().map(|id| Group::new(&config, &cluster, id, &sender));
         // At most one notification is queued, however often the metadata changes between polls.
         let (changed, metadata_changed) = mpsc::channel(1);
         let watcher = tokio::spawn(watch(&cluster, changed)).abort_handle();
+
         Ok(Consumer {
             fetcher: Fetcher::new(cluster.clone(), config.clone(), response_sender, sender.clone()),
             next_auto_commit: Instant::now() + config.auto_commit_interval,
@@ -265,6 +281,8 @@ impl Consumer {
     /// Fails with [`ConsumerError::WrongUse`] if `group.id` is not set.
     pub fn subscribe<T: Into<String>>(&mut self, topics: impl IntoIterator<Item = T>) -> Result<(), ConsumerError> {
         let topics: BTreeSet<String> = topics.into_iter().map(Into::into).collect();
+        // The interest is the set of topics whose metadata the client keeps. `None` means that a topic never expires
+        // from it.
         let interest = topics.iter().map(|topic| (Arc::from(topic.as_str()), None)).collect();
         self.subscribe_to(Subscribed::Topics(topics), Interest::Topics(interest))
     }
@@ -286,19 +304,23 @@ impl Consumer {
         self.subscribe_to(Subscribed::Pattern { regex, for_coordinator, matched: None }, Interest::All)
     }
 
+    /// Replaces the subscription, and the set of topics whose metadata the client keeps.
     fn subscribe_to(&mut self, subscribed: Subscribed, interest: Interest) -> Result<(), ConsumerError> {
         if self.group.is_none() {
             let text = "subscribing requires `group.id`; use `assign` to read partitions without a group";
             return Err(ConsumerError::WrongUse(text.to_owned()));
         }
+        // Manually assigned partitions are dropped at once. Partitions from the group are revoked by the rebalance.
         if matches!(self.subscribed, Subscribed::Assigned) {
             self.states.clear();
         }
 
         self.subscribed = subscribed;
         self.failed = None;
+        // Make the next poll check the subscription against the metadata, even if that has not changed.
         self.metadata_seen = 0;
         self.cluster.set_interest(interest);
+        // A pattern starts its rebalance later, once a poll has matched it against the metadata.
         if matches!(self.subscribed, Subscribed::Topics(_)) {
             self.rebalance();
         }
@@ -317,7 +339,9 @@ impl Consumer {
 
         let partitions: BTreeSet<TopicPartition> = partitions.into_iter().collect();
         self.subscribed = Subscribed::Assigned;
+        // Make the next poll check for partitions to fetch.
         self.fetcher.due = true;
+        // A partition that stays assigned keeps its position.
         self.states.retain(|partition, _| partitions.contains(partition));
         let topics = partitions.iter().map(|partition| (partition.topic.clone(), None)).collect();
         self.cluster.set_interest(Interest::Topics(topics));
@@ -368,6 +392,8 @@ impl Consumer {
         self.group.as_ref().map(|group| group.shared.member.lock().clone())
     }
 
+    /// Returns the state of an assigned partition for a change, such as a seek or a pause. The change may affect what
+    /// can be fetched, so the next poll checks that again.
     fn partition_state(&mut self, partition: &TopicPartition) -> Result<&mut PartitionState, ConsumerError> {
         self.fetcher.due = true;
         let text = || ConsumerError::WrongUse(format!("{partition} is not assigned to this consumer"));
@@ -407,6 +433,8 @@ impl Consumer {
 }
 
 impl Group {
+    /// Starts the membership task for the configured protocol, and the commit queue. The member joins only when the
+    /// consumer subscribes.
     fn new(config: &Arc<ConsumerConfig>, cluster: &Cluster, id: &str, events: &mpsc::UnboundedSender<Event>) -> Group {
         let shared = Arc::new(membership::Shared::new(config, id));
         let protocol = config.group_protocol;
@@ -445,6 +473,7 @@ fn watch(cluster: &Cluster, changed: mpsc::Sender<()>) -> impl Future<Output = (
     // A full channel already wakes the consumer.
     let rejections = cluster.on_authentication_failure(move || _ = rejected.try_send(()));
     let changes = async move {
+        // The loop ends when the cluster or the consumer has been dropped.
         while changes.changed().await.is_ok() && !matches!(changed.try_send(()), Err(TrySendError::Closed(()))) {}
     };
     async move {

@@ -36,6 +36,8 @@ impl Consumer {
         self.seek(partition, offset)?;
         let state = self.partition_state(partition)?;
         state.position = Position::At { offset, epoch: leader_epoch };
+        // No leader is known to have the records before this position yet, so it is validated if the leader's epoch is
+        // newer.
         state.validated_epoch = types::NO_EPOCH;
         Ok(())
     }
@@ -52,12 +54,15 @@ impl Consumer {
         partitions.iter().try_for_each(|partition| self.move_to(partition, Position::ToReset(OffsetSpec::Latest)))
     }
 
+    /// Replaces a partition's position, and discards everything that belongs to the old one.
     fn move_to(&mut self, partition: &TopicPartition, position: Position) -> Result<(), ConsumerError> {
+        // A new serial number makes the consumer ignore the responses to earlier fetches and lookups.
         self.serial += 1;
         let serial = self.serial;
         let state = self.partition_state(partition)?;
         state.position = position;
         state.serial = serial;
+        // End the retry backoff, and do not count this move among the offsets that a reset has skipped.
         state.not_before = None;
         state.reset_from = None;
         self.pending_errors.discard(partition);
@@ -69,6 +74,7 @@ impl Consumer {
     pub async fn position(&mut self, partition: &TopicPartition) -> Result<Offset, ConsumerError> {
         let after = self.config.api_timeout;
         let found = std::future::poll_fn(|context| {
+            // This runs the lookups and registers the waker, but neither commits nor rebalances.
             self.drive_positions(context);
             match self.partition_state(partition).map(|state| state.offset()) {
                 Err(error) => Poll::Ready(Err(error)),
@@ -112,6 +118,7 @@ impl Consumer {
             IsolationLevel::ReadUncommitted => state.high_watermark,
             IsolationLevel::ReadCommitted => state.last_stable,
         };
+        // After a seek, the position can be beyond the last known end.
         Some((end? - state.offset()?).max(0))
     }
 
@@ -132,6 +139,7 @@ impl Consumer {
         self.ends(partitions, OffsetSpec::Latest).await
     }
 
+    /// Looks up the start or the end of each log, and fails if any partition fails.
     async fn ends(
         &self,
         partitions: impl IntoIterator<Item = TopicPartition>,
@@ -139,6 +147,7 @@ impl Consumer {
     ) -> Result<BTreeMap<TopicPartition, Offset>, ConsumerError> {
         let specs = partitions.into_iter().map(|partition| (partition, spec));
         let listed = self.admin.list_offsets(specs, self.config.isolation_level).await;
+        // The start and the end of a log always have an offset, so the fallback to 0 is only a safeguard.
         let ends = listed.into_iter().map(|(partition, outcome)| Ok((partition, outcome?.offset.unwrap_or(0))));
         ends.collect()
     }
@@ -192,8 +201,11 @@ impl Consumer {
         self.commit(self.positions())
     }
 
+    /// Queues a commit behind the earlier ones.
     pub(super) fn commit(&self, offsets: Offsets) -> Result<PendingCommit, CommitError> {
         let group = self.group.as_ref().ok_or(CommitError::NoGroup)?;
+        // The epoch changes whenever the member may have lost its partitions, and the queued commit then fails. It is
+        // `None` if the consumer is not a member.
         let ownership_epoch = group.committer.ownership_epoch();
         // An empty group accepts commits from any client, so a former member could overwrite the later offsets that
         // other members have committed.
@@ -201,10 +213,13 @@ impl Consumer {
             return Err(CommitError::Fenced(ErrorCode::UnknownMemberId));
         }
 
+        // Prefer the id of the topic that the records were read from, so that the offset cannot apply to a recreated
+        // topic with the same name. Otherwise use the id in the metadata, if there is one.
         let metadata = self.cluster.metadata();
         let ids = offsets.keys().filter_map(|partition| {
-            let read = self.states.get(partition).and_then(|state| state.topic_id_in(metadata.cluster_id.as_ref()));
-            Some((partition.clone(), read.or_else(|| Some(metadata.topic(&partition.topic)?.id))?))
+            let fetched_id =
+                self.states.get(partition).and_then(|state| state.topic_id_in(metadata.cluster_id.as_ref()));
+            Some((partition.clone(), fetched_id.or_else(|| Some(metadata.topic(&partition.topic)?.id))?))
         });
         let ids = ids.collect();
         group.commits.push(offsets, ids, ownership_epoch, self.config.api_timeout)

@@ -20,6 +20,8 @@ pub(super) struct PendingErrors {
 }
 
 impl PendingErrors {
+    /// Queues an error. It replaces an earlier error of its partition. An error without a partition is dropped if an
+    /// equal one is already queued.
     pub(super) fn add(&mut self, error: ConsumerError) {
         if let Some(partition) = error.partition().cloned() {
             self.by_partition.insert(partition, error);

@@ -21,8 +21,10 @@ impl Consumer {
     /// It is cancel safe: dropping the future loses no records. After an error, polling can continue unless
     /// [`ConsumerError::is_fatal`] is true.
     pub async fn poll(&mut self, timeout: Duration) -> Result<ConsumerRecords, ConsumerError> {
+        // While this guard exists, the time does not count towards `max.poll.interval.ms`.
         let _polling = self.group.as_ref().map(|group| group.shared.start_polling());
         let max_records = self.config.max_poll_records;
+        // Disable the fast path of `poll_records`, so that every poll handles the events and the automatic commit.
         self.returned_records = usize::MAX;
         let mut records = Vec::new();
         let polled = std::future::poll_fn(|context| self.poll_records(context, max_records, &mut records));
@@ -52,6 +54,7 @@ impl Consumer {
         // Fast path for streams: return buffered records without running the whole loop. Pending events disable it, so
         // that a rebalance is not delayed.
         let nothing_new = self.events.is_empty() && self.notices.is_empty();
+        // The whole loop also runs after every `max.poll.records` records, as it would for `poll`.
         if nothing_new && self.returned_records < self.config.max_poll_records {
             self.collect(max_records, records);
             if !records.is_empty() {
@@ -61,14 +64,18 @@ impl Consumer {
         }
 
         self.drive(context);
+        // `failed` is a fatal group error. It is cloned because every poll returns it until the next subscription.
         if let Some(error) = self.next_error().or_else(|| self.failed.clone()) {
             return Poll::Ready(Err(error));
         }
         self.collect(max_records, records);
         if records.is_empty() {
+            // `due` means that something has changed since the fetcher last checked for partitions to fetch.
             if self.fetcher.due {
                 // The response had no records to return, for example only a transaction marker. Fetch what follows.
                 self.fetch();
+                // Run the loop again, because the fetch may have left work, such as a reset, that no event would
+                // trigger.
                 context.waker().wake_by_ref();
             }
             return self.next_error().map_or(Poll::Pending, |error| Poll::Ready(Err(error)));
@@ -92,6 +99,8 @@ impl Consumer {
             records.reserve(self.last_poll_size.min(max_records));
         }
 
+        // `ready` has one entry for each partition's part of a response. `index` moves only past the entries that must
+        // stay buffered, because the others are removed.
         let mut index = 0;
         while records.len() < max_records {
             let Some(fetched) = self.fetcher.ready.get_mut(index) else { break };
@@ -119,6 +128,8 @@ impl Consumer {
                 }
             }
 
+            // The position can move without any record, past markers and aborted batches. If it has not moved, it keeps
+            // its epoch.
             if state.offset() != Some(fetched.next_offset()) {
                 state.position = Position::At { offset: fetched.next_offset(), epoch: fetched.leader_epoch() };
             }
@@ -140,8 +151,10 @@ impl Consumer {
             while let Some(notice) = self.notices.pop_front() {
                 self.handle_notice(notice);
             }
+            // Check changed metadata for new pattern matches and partition counts, which may start a rebalance.
             self.watch_topics();
             self.maybe_auto_commit();
+            // Repeat if a retry or the automatic commit became due meanwhile.
             if self.start_requests(context, self.auto_commit_time()) {
                 return;
             }
@@ -153,7 +166,8 @@ impl Consumer {
     pub(super) fn drive_positions(&mut self, context: &mut Context<'_>) {
         loop {
             self.receive_events(context);
-            if self.start_requests(context, None) {
+            let auto_commit_time = None;
+            if self.start_requests(context, auto_commit_time) {
                 return;
             }
         }
@@ -175,6 +189,7 @@ impl Consumer {
             self.handle_event(event);
             self.fetcher.due = true;
         }
+        // This channel also signals that the brokers have rejected the client's credentials.
         while let Poll::Ready(Some(())) = self.metadata_changed.poll_recv(context) {
             if let Some(error) = self.cluster.authentication_failure() {
                 self.pending_errors.add(error.into());
@@ -197,6 +212,7 @@ impl Consumer {
 
         let retry = Fetcher::next_retry(&self.states, now);
         let next = [latest, retry].into_iter().flatten().min().unwrap_or(now + IDLE_SLEEP);
+        // A timer that fires too early costs only a spare wakeup, so a later deadline does not reset it.
         if self.timer.deadline() > next || self.timer.is_elapsed() {
             self.timer.as_mut().reset(next);
         }
@@ -205,6 +221,8 @@ impl Consumer {
         is_timer_pending
     }
 
+    /// Applies the result of a background task. A group notice is only queued, because only a poll may change the
+    /// assignment.
     pub(super) fn handle_event(&mut self, event: Event) {
         match event {
             Event::Group(notice) => self.notices.push_back(notice),

@@ -99,7 +99,9 @@ impl PartitionState {
     /// Completes a reset, and counts the offsets that it skips.
     pub(super) fn reset_to(&mut self, offset: Offset, epoch: Option<i32>) {
         self.position = Position::At { offset, epoch };
+        // A reset to an earlier offset skips nothing.
         if let Some(from) = self.reset_from.take().filter(|from| *from < offset) {
+            // Several resets add up, and the entry keeps the first offset that was skipped.
             let (_, count) = self.skipped.get_or_insert((from, 0));
             *count = count.saturating_add(offset.abs_diff(from));
         }
@@ -110,20 +112,22 @@ impl PartitionState {
     /// Returns true if the topic was recreated, which also invalidates the offset. Returns false if the cluster has
     /// changed too, because the topic may then be a mirror with the same offsets.
     pub(super) fn observe_topic(&mut self, cluster_id: Option<&Arc<str>>, topic_id: Uuid) -> bool {
-        let known = std::mem::replace(&mut self.topic_id, topic_id);
-        if known == topic_id {
+        let previous_id = std::mem::replace(&mut self.topic_id, topic_id);
+        if previous_id == topic_id {
             return false;
         }
 
-        let known_cluster = std::mem::replace(&mut self.cluster_id, cluster_id.cloned());
-        if known.is_zero() {
+        let previous_cluster = std::mem::replace(&mut self.cluster_id, cluster_id.cloned());
+        // A zero id is unknown, as before the first fetch, so there is no earlier topic to compare with.
+        if previous_id.is_zero() {
             return false;
         }
         self.validated_epoch = NO_EPOCH;
         if let Position::At { epoch, .. } = &mut self.position {
             *epoch = None;
         }
-        !topic_id.is_zero() && known_cluster == self.cluster_id
+        // A new id of zero means that the metadata has no id, which does not prove that the topic was recreated.
+        !topic_id.is_zero() && previous_cluster == self.cluster_id
     }
 
     /// Returns the topic id of the last fetch, if that fetch was from the given cluster.
@@ -142,6 +146,8 @@ impl PartitionState {
     /// Returns the epoch of the last consumed record if the position must be validated against a leader of this epoch.
     pub(super) fn epoch_to_validate(&self, leader_epoch: LeaderEpoch) -> Option<LeaderEpoch> {
         match self.position {
+            // Only a leader that is newer than both the last record and the last validated leader can have truncated
+            // the log.
             Position::At { epoch, .. } => epoch.filter(|epoch| leader_epoch > self.validated_epoch.max(*epoch)),
             _ => None,
         }

@@ -37,6 +37,7 @@ fn versioned<M: Message>(message: &M) -> Bytes {
 }
 
 /// Decodes a message with a version prefix. A newer version is read as the latest known one.
+/// Returns `None` if the bytes are malformed.
 fn read_versioned<M: Message>(bytes: &Bytes) -> Option<M> {
     let (version, _) = bytes.split_first_chunk::<2>()?;
     let version = i16::from_be_bytes(*version);
@@ -44,6 +45,7 @@ fn read_versioned<M: Message>(bytes: &Bytes) -> Option<M> {
         return None;
     }
     let mut reader = Reader::new(bytes.slice(2..));
+    // Newer versions only append fields, so their beginning can be read.
     M::decode(&mut reader, version.min(*M::VERSIONS.end())).ok()
 }
 
@@ -99,6 +101,7 @@ pub(crate) fn assignment_from_bytes(bytes: &Bytes) -> Option<Vec<TopicPartition>
     Some(assigned.collect())
 }
 
+/// Groups the partition numbers by topic, with both in ascending order.
 fn by_topic(partitions: &[TopicPartition]) -> BTreeMap<Str, Vec<i32>> {
     let mut topics: BTreeMap<Str, Vec<i32>> = BTreeMap::new();
     for partition in partitions {
@@ -132,6 +135,7 @@ pub(crate) fn sticky_to_bytes(owned: &[TopicPartition], generation: i32) -> Byte
 pub(crate) fn sticky_from_bytes(bytes: &Bytes) -> Option<(Vec<TopicPartition>, i32)> {
     let mut rest = &bytes[..];
     let mut owned = Vec::new();
+    // The format is a count of topics, each with its name and its list of partitions, and then the generation.
     for _ in 0..rest.try_get_i32().ok()? {
         let length = usize::try_from(rest.try_get_i16().ok()?).ok()?;
         let (topic, after) = rest.split_at_checked(length)?;

@@ -27,6 +27,7 @@ pub(super) enum Phase {
     /// No rebalance is in progress.
     Stable,
     /// These partitions are being revoked, and their offsets are being committed.
+    /// `serial` identifies this revocation, so that the late commit result of an earlier one cannot complete it.
     Revoking { serial: u64, partitions: BTreeSet<TopicPartition>, next_step: NextStep },
     /// The consumer waits for its assignment.
     Joining,
@@ -35,6 +36,7 @@ pub(super) enum Phase {
 /// The step after a revocation.
 #[derive(Debug)]
 pub(super) enum NextStep {
+    /// Join the group. Only the classic protocol revokes partitions before it joins.
     Join,
     /// Apply the full assignment, and acknowledge it with the given number.
     Apply(BTreeSet<TopicPartition>, u64),
@@ -52,6 +54,7 @@ impl Consumer {
         self.config.assignment_strategies.iter().copied().all(AssignmentStrategy::is_cooperative)
     }
 
+    /// Whether the group uses the consumer protocol (KIP-848), in which the coordinator computes the assignment.
     fn is_assigned_by_coordinator(&self) -> bool {
         self.config.group_protocol == GroupProtocol::Consumer
     }
@@ -60,8 +63,10 @@ impl Consumer {
     pub(super) fn rebalance(&mut self) {
         if self.is_assigned_by_coordinator() {
             // The coordinator's next assignment determines what to revoke.
+            // The list of owned partitions is empty because only the classic protocol reads it.
             return self.request_join(Vec::new());
         }
+        // A rebalance is in progress. Another one starts when its assignment has been applied.
         if !matches!(self.phase, Phase::Stable) {
             self.rejoin = true;
             return;
@@ -69,11 +74,15 @@ impl Consumer {
 
         let wanted = self.subscription();
         let partitions = self.states.keys();
+        // An eager member revokes everything. A cooperative one revokes only the topics that it no longer subscribes
+        // to.
         let to_revoke = partitions.filter(|partition| !self.is_cooperative() || !wanted.contains(&*partition.topic));
         let to_revoke = to_revoke.cloned().collect();
         self.revoke(to_revoke, NextStep::Join);
     }
 
+    /// Starts a revocation: calls the listener and commits the offsets. `next_step` runs when the commit has finished,
+    /// or at once if there is nothing to commit.
     fn revoke(&mut self, partitions: BTreeSet<TopicPartition>, next_step: NextStep) {
         let offsets = self.offsets_to_commit(&partitions);
         self.serial += 1;
@@ -81,7 +90,9 @@ impl Consumer {
         let is_deferred =
             !partitions.is_empty() && self.listener.as_ref().is_some_and(|listener| listener.defers_revocation());
         self.phase = Phase::Revoking { serial, partitions, next_step };
+        // A commit that cannot be queued does not stop the revocation.
         let pending = if offsets.is_empty() { None } else { self.commit(offsets).ok() };
+        // The application ends this revocation with `complete_revocation`. The queued commit still runs.
         if is_deferred {
             return;
         }
@@ -126,6 +137,8 @@ impl Consumer {
     }
 
     /// Completes a revocation after its commit has finished.
+    /// `done` is the serial number of that revocation. A failed commit is only logged, because the group must get the
+    /// partitions anyway.
     fn finish_revocation(&mut self, done: u64, outcome: Result<(), CommitError>) {
         if let Err(error) = outcome {
             tracing::warn!(%error, "offset commit failed before partitions were revoked");
@@ -144,11 +157,14 @@ impl Consumer {
         }
     }
 
+    /// Joins the classic group with the partitions that this member has kept.
     fn join(&mut self) {
         self.phase = Phase::Joining;
         self.request_join(self.states.keys().cloned().collect());
     }
 
+    /// Sends the subscription to the membership task. `owned` lists the partitions that the member keeps during a
+    /// classic rebalance.
     fn request_join(&self, owned: Vec<TopicPartition>) {
         let pattern = match &self.subscribed {
             Subscribed::Pattern { for_coordinator, .. } => for_coordinator.clone(),
@@ -169,12 +185,15 @@ impl Consumer {
     }
 
     /// Applies an assignment. `has_revoked` means that other members wait for partitions that this member revoked.
+    /// `number` identifies the assignment in its acknowledgement.
     fn apply_assignment(&mut self, assigned: BTreeSet<TopicPartition>, number: u64, has_revoked: bool) {
         self.phase = Phase::Stable;
         self.fetcher.due = true;
         let added: Vec<TopicPartition> =
             assigned.into_iter().filter(|partition| !self.states.contains_key(partition)).collect();
         for partition in &added {
+            // A new serial number makes the consumer ignore late responses from an earlier assignment of this
+            // partition.
             self.serial += 1;
             self.states.insert(partition.clone(), PartitionState::new(Position::Unknown, self.serial));
         }
@@ -185,6 +204,8 @@ impl Consumer {
         if self.is_assigned_by_coordinator() {
             self.send_command(Command::Applied(number));
         } else if std::mem::take(&mut self.rejoin) || has_revoked {
+            // A cooperative member rejoins so that the group can assign the partitions that it has revoked. `rejoin` is
+            // set if the subscription or the metadata changed during this rebalance.
             self.rebalance();
         }
     }
@@ -196,12 +217,14 @@ impl Consumer {
 
     /// Handles a group notice.
     pub(super) fn handle_notice(&mut self, notice: Notice) {
+        // The notice belongs to a membership that has ended.
         if !self.is_subscribed() {
             return;
         }
         match notice {
             Notice::Revoked(serial, outcome) => self.finish_revocation(serial, outcome),
             Notice::Rebalance => {
+                // In any other phase, the consumer is already taking part in a rebalance.
                 if matches!(self.phase, Phase::Stable) {
                     self.rebalance();
                 }
@@ -216,6 +239,7 @@ impl Consumer {
                 tracing::info!(group = ?self.config.group_id, reason, "lost group membership; rejoining");
                 let is_joining = matches!(self.phase, Phase::Joining);
                 self.drop_lost_partitions();
+                // A join that is in progress retries by itself, so only its phase is restored.
                 match is_joining {
                     true => self.phase = Phase::Joining,
                     false => self.rebalance(),
@@ -246,6 +270,7 @@ impl Consumer {
             return;
         }
         self.metadata_seen = metadata.version;
+
         if let Subscribed::Pattern { regex, matched, .. } = &mut self.subscribed {
             let excluded = self.config.exclude_internal_topics;
             let matching = metadata.topics.iter().filter(|(name, topic)| {
@@ -267,9 +292,11 @@ impl Consumer {
             }
         }
 
+        // On the leader of a classic group, these are the partition counts that the assignment was computed from.
         let leader_counts = self.group.as_ref().and_then(|group| group.shared.leader_counts.lock().clone());
         let changed = leader_counts.is_some_and(|leader_counts| {
             // Keep the other members' topics in the metadata while this member is the leader.
+            // Twice the maximum age outlasts the next periodic refresh, after which this call is repeated.
             self.cluster.want_topics(leader_counts.keys(), Some(self.cluster.config().metadata_max_age * 2));
             leader_counts.iter().any(|(topic, count)| {
                 let info = metadata.topic(topic).filter(|info| info.error.is_none());
@@ -295,6 +322,7 @@ impl Consumer {
         self.commit(offsets)?.await
     }
 
+    /// Makes the membership task leave the group, and waits until its request has finished or timed out.
     pub(super) async fn leave_group(&mut self) {
         let Some(group) = &self.group else { return };
         let (done, left) = oneshot::channel();

@@ -44,6 +44,7 @@ type Partitions = BTreeMap<Uuid, Vec<i32>>;
 
 /// The membership task of the consumer protocol.
 pub(super) struct Reconciler {
+    /// The state that is shared with the consumer, and the channel for notices to it.
     membership: Membership,
     /// The state to report to the coordinator.
     state: MemberState,
@@ -59,22 +60,27 @@ pub(super) struct Reconciler {
     assignment_number: u64,
     /// The number of failed heartbeats since the last success.
     failures: u32,
+    /// Logs a warning once the heartbeats have failed for a long time.
     wait: LongWait,
 }
 
 /// The state that a member reports in its heartbeats.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct MemberState {
+    /// The subscription.
     spec: JoinSpec,
     owned: Partitions,
     /// The number of acknowledged assignments.
+    /// An increment makes the next heartbeat list the owned partitions, even if they have not changed.
     confirmed: u64,
 }
 
 /// A completed or failed heartbeat.
 struct Heartbeat {
+    /// The state that the heartbeat was built from.
     reported: MemberState,
     sent: Instant,
+    /// In the error, `Ok` has a request error, and `Err` has the code and message of a rejected coordinator lookup.
     outcome: Result<ConsumerGroupHeartbeatResponse, NoCoordinator>,
 }
 
@@ -105,6 +111,7 @@ impl Reconciler {
                     self.reset_membership();
                 }
                 Command::Leave(done) => {
+                    // The consumer is not a member, so there is nothing to leave.
                     // The caller may have stopped waiting.
                     let _ = done.send(());
                 }
@@ -118,7 +125,7 @@ impl Reconciler {
     async fn heartbeat_loop(&mut self, commands: &mut mpsc::UnboundedReceiver<Command>) -> Option<()> {
         let mut metadata = self.membership.cluster.metadata_changes();
         let mut heartbeat: Option<Boxed<'static, Heartbeat>> = None;
-        let mut next = Instant::now();
+        let mut next_heartbeat = Instant::now();
 
         loop {
             tokio::select! {
@@ -128,7 +135,7 @@ impl Reconciler {
                 completed = wait_for_heartbeat(&mut heartbeat) => {
                     heartbeat = None;
                     match self.handle_heartbeat(completed) {
-                        Some(at) => next = at,
+                        Some(at) => next_heartbeat = at,
                         None => return Some(()),
                     }
                 }
@@ -143,11 +150,14 @@ impl Reconciler {
                             return Some(());
                         }
                     }
+                    // The command has changed the state to report. Vltava's coordinator may be delaying the response to
+                    // the heartbeat in flight, which would hold up the next one.
                     if heartbeat.is_some() {
                         self.complete_delayed_heartbeat();
                     }
-                    next = Instant::now();
+                    next_heartbeat = Instant::now();
                 }
+                // The assignment has only topic ids, so new metadata may supply the missing names.
                 changed = metadata.changed(), if self.has_unresolved_topics() => {
                     changed.ok()?;
                     self.publish_assignment();
@@ -155,7 +165,7 @@ impl Reconciler {
                         self.membership.cluster.refresh();
                     }
                 }
-                () = tokio::time::sleep_until(next), if heartbeat.is_none() => {
+                () = tokio::time::sleep_until(next_heartbeat), if heartbeat.is_none() => {
                     if self.membership.poll_interval_exceeded() {
                         self.leave().await;
                         let reason = "the consumer was not polled within `max.poll.interval.ms`";
@@ -204,11 +214,14 @@ impl Reconciler {
                 }
                 code => (code, response.error_message.map(String::from)),
             },
+            // The request got no response. After a non-retriable request error or a rejected lookup, the code below
+            // decides.
             Err(Ok(error)) if error.is_retriable() => return Some(self.schedule_retry(&error)),
             Err(Ok(error)) => (error.code().unwrap_or(ErrorCode::UnknownServerError), Some(error.to_string())),
             Err(Err(rejection)) => rejection,
         };
 
+        // `generation_id` holds the member epoch in this protocol, which is positive once the member has joined.
         let is_member = self.membership.member().generation_id > JOIN_EPOCH;
         match code {
             ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId | ErrorCode::GroupIdNotFound if is_member => {
@@ -238,6 +251,7 @@ impl Reconciler {
     }
 
     /// Handles a successful response, which may have an assignment. Returns the time of the next heartbeat.
+    /// `reported` is the state that the heartbeat has sent, and `sent` is its start time.
     fn handle_success(
         &mut self,
         reported: MemberState,
@@ -246,6 +260,8 @@ impl Reconciler {
     ) -> Instant {
         let has_reported_owned = reported.reports_owned(self.known.as_ref());
         self.failures = 0;
+        // The committer reads the epoch and the id from here. The block releases the lock before the assignment is
+        // handled.
         {
             let mut member = self.membership.shared.member.lock();
             member.generation_id = response.member_epoch;
@@ -254,6 +270,7 @@ impl Reconciler {
             }
         }
 
+        // The response has an assignment only if the coordinator has one to announce. Otherwise the target stays.
         let is_assigned = response.assignment.is_some();
         if let Some(assignment) = response.assignment {
             self.target = by_topic(assignment);
@@ -326,17 +343,22 @@ impl Reconciler {
         }
         let is_static = member.group_instance_id.is_some();
         let request = ConsumerGroupHeartbeatRequest {
+            // A static member leaves only temporarily, so that it can return to its partitions after a restart.
             member_epoch: if is_static { STATIC_LEAVE_EPOCH } else { LEAVE_EPOCH },
             ..base_request(&member)
         };
         // Use the same connection as the heartbeat in flight, which could otherwise arrive later and rejoin.
+        // If the request fails, the coordinator removes the member at the session timeout. `i16::MAX` sets no limit on
+        // the version.
         let _ =
             tokio::time::timeout(LEAVE_TIMEOUT, self.membership.link().send(&request, i16::MAX, LEAVE_TIMEOUT)).await;
     }
 
     /// Clears the membership state and the owned partitions. The member id is kept.
     fn reset_membership(&mut self) {
+        // -1 means that the consumer is not a member.
         self.membership.shared.member.lock().generation_id = -1;
+        // The new count makes the queued commits of the ended membership fail.
         self.membership.shared.ended_memberships.fetch_add(1, Ordering::SeqCst);
         self.known = None;
         self.state.owned.clear();
@@ -355,16 +377,20 @@ async fn wait_for_heartbeat(heartbeat: &mut Option<Boxed<'static, Heartbeat>>) -
     }
 }
 
+/// Sends one heartbeat with the fields of `state` that differ from `known`, the state that the coordinator has.
+/// `map_err(Ok)` wraps a request error as a `NoCoordinator`.
 async fn send_heartbeat(
     membership: &Membership,
     state: &MemberState,
     known: Option<&MemberState>,
 ) -> Result<ConsumerGroupHeartbeatResponse, NoCoordinator> {
+    // Vltava's coordinator may delay the response, so a short `request.timeout.ms` does not apply.
     let timeout = membership.cluster.config().request_timeout.max(MIN_HEARTBEAT_TIMEOUT);
     let connection = membership.link().connect(Purpose::Coordination).await?;
     let version = connection.version::<ConsumerGroupHeartbeatRequest>(i16::MAX).map_err(Ok)?;
     let member = {
         let mut member = membership.shared.member.lock();
+        // In version 0, the coordinator generates the member id.
         if member.member_id.is_empty() && version >= PATTERNS_SINCE {
             member.member_id = Uuid::from_random(membership.cluster.random().next_16()).to_string();
         }
@@ -379,6 +405,7 @@ fn base_request(member: &ConsumerGroupMetadata) -> ConsumerGroupHeartbeatRequest
     ConsumerGroupHeartbeatRequest {
         group_id: (&member.group_id).into(),
         member_id: (&member.member_id).into(),
+        // A consumer that is not a member has -1, which in a heartbeat would mean that it leaves.
         member_epoch: member.generation_id.max(JOIN_EPOCH),
         instance_id: member.group_instance_id.as_ref().map(Into::into),
         ..ConsumerGroupHeartbeatRequest::default()
@@ -417,6 +444,7 @@ impl MemberState {
             request.topic_partitions = Some(owned.collect());
         }
 
+        // These settings never change, so only a heartbeat with the full state has them.
         if known.is_none() {
             let config = &membership.config;
             request.rebalance_timeout_ms = i32::try_from(config.max_poll_interval.as_millis()).unwrap_or(i32::MAX);
@@ -432,11 +460,14 @@ impl JoinSpec {
     fn for_version(&self, version: i16) -> (&[String], Option<&str>) {
         match &self.pattern {
             Some(pattern) if version >= PATTERNS_SINCE => (&[], Some(pattern.as_str())),
+            // Version 0 has no patterns, so it gets the topics that the client has matched itself.
             _ => (&self.topics, None),
         }
     }
 }
 
+/// Normalizes an assignment, so that equal assignments compare equal: the partitions are sorted, and topics without
+/// partitions are dropped.
 fn by_topic(assignment: Assignment) -> Partitions {
     let mut partitions = Partitions::new();
     for topic in assignment.topic_partitions {

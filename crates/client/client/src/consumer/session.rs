@@ -25,6 +25,7 @@ pub(super) struct FetchParams {
 pub(super) struct Session {
     id: i32,
     epoch: i32,
+    /// The partitions that the broker has in the session, as of the last request.
     known: BTreeMap<TopicPartition, FetchParams>,
 }
 
@@ -42,6 +43,7 @@ pub(super) struct SessionRequest {
 impl Session {
     /// Builds the next request, and makes `wanted` the session's partitions.
     pub(super) fn request(&mut self, wanted: BTreeMap<TopicPartition, FetchParams>) -> SessionRequest {
+        // A full fetch lists every partition. With an existing id, it replaces that session.
         if self.id == NO_SESSION || self.epoch == FIRST_EPOCH {
             self.known = wanted;
             let requested = self.known.iter().map(|(partition, requested)| (partition.clone(), *requested)).collect();
@@ -82,6 +84,7 @@ impl Session {
             }
             ErrorCode::None => {
                 self.id = id;
+                // The epoch wraps around to 1, because 0 would start a new session.
                 self.epoch = if self.epoch == i32::MAX { 1 } else { self.epoch + 1 };
             }
             // The session was evicted or its epoch is wrong. The next request is a full fetch.

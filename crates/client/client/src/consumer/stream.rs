@@ -28,6 +28,7 @@ impl<'a> RecordStream<'a> {
 
     /// Waits for the next record. It is cancel safe. After a cancellation, the consumer no longer counts as polling.
     pub async fn next(&mut self) -> Result<ConsumerRecord, ConsumerError> {
+        // Drop the guard that a cancelled `poll_next` may have left. The local guard ends with this future.
         self.waiting = None;
         let _waiting = self.consumer.group.as_ref().map(|group| group.shared.start_polling());
         loop {
@@ -37,8 +38,10 @@ impl<'a> RecordStream<'a> {
         }
     }
 
+    /// Polls the consumer for one record or error. Returns `None` only if a successful poll has yielded no record.
     fn poll_record(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<ConsumerRecord, ConsumerError>>> {
-        let polled = std::task::ready!(self.consumer.poll_records(context, 1, &mut self.next));
+        let max_records = 1;
+        let polled = std::task::ready!(self.consumer.poll_records(context, max_records, &mut self.next));
         Poll::Ready(polled.map(|()| self.next.pop()).transpose())
     }
 }
@@ -54,6 +57,7 @@ impl Stream for RecordStream<'_> {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = &mut *self;
+        // The guard must outlive this call if it returns `Pending`, so it is stored in the stream.
         if this.waiting.is_none() {
             this.waiting = this.consumer.group.as_ref().map(|group| group.shared.start_polling());
         }

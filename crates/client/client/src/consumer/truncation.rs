@@ -23,6 +23,7 @@ use crate::admin::{Each, EpochEnd};
 #[derive(Debug)]
 pub(super) struct Validation {
     pub(super) partition: TopicPartition,
+    /// The partition's serial number at the time of the request. A seek or a new assignment changes it.
     pub(super) serial: u64,
     /// The epoch of the last record that was read.
     pub(super) epoch: LeaderEpoch,
@@ -53,11 +54,14 @@ impl Consumer {
         }
     }
 
+    /// Compares each position with the offset at which its epoch ends in the leader's log. An end of `None` means that
+    /// the log has neither that epoch nor an earlier one.
     pub(super) fn handle_epoch_ends(
         &mut self,
         validations: Vec<Validation>,
         mut ends: Each<TopicPartition, Option<EpochEnd>>,
     ) {
+        // The argument 1 selects the initial backoff.
         let retry_at = Instant::now() + self.cluster.retry_backoff(1);
         for validation in validations {
             let Some(state) = self.states.get_mut(&validation.partition) else { continue };
@@ -68,18 +72,23 @@ impl Consumer {
                 continue;
             }
             match ends.remove(&validation.partition) {
+                // The leader has all records that the consumer has read.
                 Some(Ok(Some(end))) if end.offset >= offset => state.validated_epoch = validation.leader_epoch,
                 Some(Ok(end)) => self.handle_truncation(validation, offset, end),
+                // A retry cannot succeed, so the position is accepted without validation and the fetches continue.
                 Some(Err(error)) if error.code().is_some_and(|code| !code.is_retriable()) => {
                     tracing::debug!(partition = %validation.partition, %error, "the leader did not return the end offset of an epoch");
                     state.validated_epoch = validation.leader_epoch;
                 }
+                // The error is retriable or the result is missing. The next fetch after the backoff validates again.
                 _ => state.not_before = Some(retry_at),
             }
         }
     }
 
     /// Handles a leader's log that diverges at `end`, before the position.
+    /// The consumer resumes at `end`, or applies `auto.offset.reset` if that is unknown. With the policy `none`, the
+    /// application gets an error instead, which repeats until it seeks.
     fn handle_truncation(&mut self, validation: Validation, position: Offset, end: Option<EpochEnd>) {
         let retry_at = Instant::now() + self.cluster.retry_backoff(1);
         self.serial += 1;
@@ -91,8 +100,10 @@ impl Consumer {
             self.pending_errors.add(ConsumerError::Truncated { partition, position, end });
             return;
         };
+        // Only a reset can move the position forward. It needs the old position to count the offsets that it skips.
         state.reset_from = end.is_none().then_some(position);
         tracing::warn!(partition = %validation.partition, position, ?end, "log truncation detected: consumed records are no longer in the log");
+        // The new serial number makes the consumer ignore the responses for the old position.
         state.serial = self.serial;
         state.validated_epoch = validation.leader_epoch;
         state.position = match end {

@@ -59,6 +59,9 @@ impl AssignmentStrategy {
         match self {
             AssignmentStrategy::Range => range::assign(&members, counts),
             AssignmentStrategy::RoundRobin => round_robin::assign(&members, counts),
+            // The closure returns a member's previous partitions and their generation. A member of this eager assignor
+            // has revoked everything before it joins, so they come from its user data. Without valid user data it
+            // claims nothing, in the unknown generation -1.
             AssignmentStrategy::Sticky => sticky::assign(&members, counts, |member| {
                 let user_data = member.subscription.user_data.as_ref();
                 user_data.and_then(protocol::sticky_from_bytes).unwrap_or((Vec::new(), -1))
@@ -66,8 +69,10 @@ impl AssignmentStrategy {
             AssignmentStrategy::CooperativeSticky => {
                 let owned = |member: &Member| {
                     let subscription = &member.subscription;
-                    let user_data = subscription.user_data.as_ref().and_then(protocol::cooperative_from_bytes);
-                    (subscription.owned.clone(), user_data.unwrap_or(subscription.generation))
+                    // The user data has only the generation, which older subscription versions have no field for.
+                    let user_data_generation =
+                        subscription.user_data.as_ref().and_then(protocol::cooperative_from_bytes);
+                    (subscription.owned.clone(), user_data_generation.unwrap_or(subscription.generation))
                 };
                 let mut assigned = sticky::assign(&members, counts, owned);
                 withhold_owned(&members, &mut assigned);
@@ -85,6 +90,7 @@ impl AssignmentStrategy {
     pub(crate) fn user_data(self, owned: &[TopicPartition], generation: i32) -> Option<Bytes> {
         match self {
             AssignmentStrategy::Range | AssignmentStrategy::RoundRobin => None,
+            // The member has never had an assignment.
             AssignmentStrategy::Sticky if owned.is_empty() && generation < 0 => None,
             AssignmentStrategy::Sticky => Some(protocol::sticky_to_bytes(owned, generation)),
             AssignmentStrategy::CooperativeSticky => Some(protocol::cooperative_to_bytes(generation)),

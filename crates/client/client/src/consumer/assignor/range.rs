@@ -5,6 +5,8 @@ use types::TopicPartition;
 
 use super::{Assignments, Member, PartitionCounts, empty_assignments};
 
+/// Assigns each topic separately to its subscribers, in the order of `members`. `counts` has the number of partitions
+/// of each topic.
 pub(super) fn assign(members: &[&Member], counts: &PartitionCounts) -> Assignments {
     let mut assigned = empty_assignments(members);
     for (topic, &count) in counts {

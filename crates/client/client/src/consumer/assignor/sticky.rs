@@ -11,6 +11,8 @@ use types::TopicPartition;
 
 use super::{Assignments, Member, PartitionCounts};
 
+/// Runs the three steps. `counts` has the number of partitions of each topic, and `owned` returns a member's claim: its
+/// previous partitions and the generation in which it got them.
 pub(super) fn assign(
     members: &[&Member],
     counts: &PartitionCounts,
@@ -34,6 +36,8 @@ struct Balancer<'a> {
 }
 
 impl<'a> Balancer<'a> {
+    /// Step 1: gives each member the partitions for which it has the only valid claim. `claims` has one entry for each
+    /// member.
     fn from_claims(
         members: &[&Member],
         counts: &'a PartitionCounts,
@@ -46,6 +50,7 @@ impl<'a> Balancer<'a> {
                 (&**topic, indexes.collect())
             })
             .collect();
+
         // For each partition, the latest generation that claims it, and the claimants.
         let mut latest: BTreeMap<&TopicPartition, (i32, Vec<usize>)> = BTreeMap::new();
         for (index, (partitions, generation)) in claims.iter().enumerate() {
@@ -53,6 +58,7 @@ impl<'a> Balancer<'a> {
                 let claim = latest.entry(partition).or_insert((*generation, Vec::new()));
                 match generation.cmp(&claim.0) {
                     std::cmp::Ordering::Greater => *claim = (*generation, vec![index]),
+                    // A member that lists a partition twice must not conflict with itself.
                     std::cmp::Ordering::Equal if !claim.1.contains(&index) => claim.1.push(index),
                     _ => {}
                 }
@@ -62,6 +68,7 @@ impl<'a> Balancer<'a> {
         let mut owned = vec![BTreeSet::new(); members.len()];
         let mut previous_owners = BTreeMap::new();
         for (partition, (_, claimants)) in latest {
+            // With several claimants from the same generation, the partition stays unowned.
             let [index] = claimants[..] else { continue };
             let exists = counts.get(&partition.topic).is_some_and(|count| (partition.partition as usize) < *count);
             if exists && partition.partition >= 0 && members[index].subscribes_to(&partition.topic) {
@@ -72,9 +79,11 @@ impl<'a> Balancer<'a> {
         Balancer { subscribers, owned, previous_owners }
     }
 
+    /// Step 2: gives each partition without an owner to the least loaded subscriber of its topic.
     fn assign_unowned(&mut self, counts: &PartitionCounts) {
         let taken: BTreeSet<TopicPartition> = self.owned.iter().flatten().cloned().collect();
         let mut topics: Vec<_> = counts.iter().collect();
+        // The topics with the fewest subscribers leave the least choice, so they come first. The name breaks ties.
         topics.sort_by_key(|(topic, _)| (self.subscribers[&***topic].len(), (*topic).clone()));
         // The least loaded members come first. A partition without subscribers stays unassigned.
         let mut by_load: BTreeSet<(usize, usize)> = self.loads().collect();
@@ -95,6 +104,7 @@ impl<'a> Balancer<'a> {
         }
     }
 
+    /// The number of partitions and the index of each member.
     fn loads(&self) -> impl Iterator<Item = (usize, usize)> {
         self.owned.iter().enumerate().map(|(index, partitions)| (partitions.len(), index))
     }
@@ -109,10 +119,13 @@ impl<'a> Balancer<'a> {
     }
 
     /// Chooses the next move: from the most loaded member, preferably a partition that it did not own before.
+    /// Returns the partition and the indexes of its old and new owner, or `None` if the assignment is balanced.
     fn next_move(&self) -> Option<(TopicPartition, usize, usize)> {
-        let mut from: Vec<(usize, usize)> = self.loads().collect();
-        from.sort_by_key(|(load, index)| (std::cmp::Reverse(*load), *index));
-        for (load, index) in from {
+        let mut by_load_descending: Vec<(usize, usize)> = self.loads().collect();
+        by_load_descending.sort_by_key(|(load, index)| (std::cmp::Reverse(*load), *index));
+        for (load, index) in by_load_descending {
+            // The least loaded subscriber of the partition's topic, if it has at least two partitions fewer. With a
+            // difference of one, a move would only swap the loads.
             let target = |partition: &TopicPartition| {
                 let subscribers = self.subscribers.get(&*partition.topic)?;
                 let least = subscribers.iter().copied().min_by_key(|other| (self.owned[*other].len(), *other))?;
