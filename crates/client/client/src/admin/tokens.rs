@@ -20,6 +20,7 @@ use crate::join_all::Boxed;
 
 /// The value for a period that the caller has not set. Each request defines its own meaning for it.
 const NO_PERIOD_MS: i64 = -1;
+
 /// A delegation token.
 ///
 /// To authenticate with it, use SCRAM with `tokenauth="true"`, the token id as the username, and
