@@ -1,4 +1,7 @@
 //! What follows when a topic becomes diskless, tiered or classic, beyond the rules between its keys.
+//!
+//! A *tiered* topic has its closed segments in the object store. A *diskless* topic is a tiered one whose newest
+//! records are uploaded too. A *classic* topic is only on the disks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +20,7 @@ const REMOTE: &str = "remote.storage.enable";
 const LOCAL_RETENTION: &str = "local.retention.ms";
 /// The stored value of `remote.storage.enable` if only `diskless.enable` implies it. Every broker reads it as true.
 const IMPLIED: &str = "TRUE";
+/// The timestamps with which ListOffsets requests the log start offset, and the first offset on the disk.
 const EARLIEST: TimestampMs = -2;
 const EARLIEST_LOCAL: TimestampMs = -4;
 /// With this replica id, a follower also responds to ListOffsets.
@@ -25,6 +29,7 @@ const DEBUGGING_REPLICA_ID: NodeId = -2;
 const RETENTION_KEYS: [[&str; 2]; 2] =
     [[LOCAL_RETENTION, "retention.ms"], ["local.retention.bytes", "retention.bytes"]];
 
+/// The configs that are set on a topic itself.
 type Overrides = BTreeMap<String, String>;
 
 fn is_true(set: &Overrides, key: &str) -> bool {
@@ -32,16 +37,19 @@ fn is_true(set: &Overrides, key: &str) -> bool {
 }
 
 /// The values to store with a change of a topic's configuration.
+/// `before` and `after` are the topic's own configs, and `default` gives the broker's value of a key.
 pub fn implied(before: &Overrides, after: &Overrides, default: impl Fn(&str) -> Option<String>) -> Vec<(Str, Str)> {
     let mut implied = Vec::new();
     if is_true(after, DISKLESS) {
         implied.extend((!after.contains_key(REMOTE)).then(|| (REMOTE.into(), IMPLIED.into())));
     } else if is_true(before, DISKLESS) && is_true(after, REMOTE) {
+        // The topic stops being diskless and stays tiered, so an implied value becomes an explicit one.
         implied.push((REMOTE.into(), "true".into()));
         // The disks were sized for the tail, so the local retention of a diskless topic stays.
         let mut diskless = after.clone();
         diskless.insert(DISKLESS.to_owned(), "true".to_owned());
         let [kept, options] = [&diskless, after].map(|configs| TopicOptions::resolve(configs, &default));
+        // A topic that has stopped copying must keep everything on the disks, so it gets no local retention.
         if kept.local_retention_ms != options.local_retention_ms && !options.remote_log_copy_disable {
             implied.push((LOCAL_RETENTION.into(), kept.local_retention_ms.to_string().into()));
         }
@@ -68,6 +76,7 @@ pub enum AtStake {
 }
 
 /// `None` unless this change makes a topic classic, deletes its remote segments, and needs a check of the replicas.
+/// `change` applies the requested change to the topic's configs.
 pub fn ends_tiering(
     image: &ClusterImage,
     (node, settings): (NodeId, &Settings),
@@ -86,6 +95,7 @@ pub fn ends_tiering(
     let live = LiveConfig::of(image, node);
     let options = TopicOptions::resolve(&before, |key| live.layers(settings).value(key));
     let rules = TierRules::of(&options, RemoteOptions::default());
+    // If the local retention equals the total one, the operator expects every record on the disks.
     let keeps_all =
         (rules.local_retention_ms, rules.local_retention_bytes) == (options.retention_ms, options.retention_bytes);
     // A topic that has stopped copying must have such settings, whatever its local retention was.
@@ -102,8 +112,10 @@ impl Remote {
     /// Fails if a replica that can be elected has some keys of a compacted topic only in the store, or may still delete
     /// a local segment. Other replicas must fetch those keys before they join the ISR.
     pub async fn check_all_keys_local(&self, name: &Str) -> Result<(), String> {
+        // `announced` returns the published metadata offset and its image.
         let image = self.logs.cluster.announced().1;
         let Some(topic) = image.topic(name) else { return Ok(()) };
+
         let rejection = |problem: String| {
             format!(
                 "{problem}; run `vltava configs alter --topic {name} --set retention.ms=-1 --set retention.bytes=-1 \
@@ -111,6 +123,7 @@ impl Remote {
                  keep all keys, and try again. To lose these keys, set cleanup.policy=delete first"
             )
         };
+
         // First, so that no segment is deleted between the check of the offsets and the change.
         for broker in topic.partitions.values().flat_map(|partition| electable(partition)).collect::<BTreeSet<_>>() {
             let problem = match self.has_unlimited_local_retention(name, broker).await {
@@ -122,6 +135,7 @@ impl Remote {
                 "the compacted topic {name} may have keys that are only in the object store ({problem})"
             )));
         }
+
         for (&number, partition) in topic.partitions.iter() {
             let Err(problem) = self.check_replicas(name, number, partition, "keys").await else { continue };
             return Err(rejection(format!("partition {number} of the compacted topic {name} {problem}")));
@@ -145,6 +159,7 @@ impl Remote {
         Ok(())
     }
 
+    /// Whether both limits of the topic's local retention are off on a broker.
     /// Queries that broker, because its metadata can be behind, and its defaults can differ.
     async fn has_unlimited_local_retention(&self, topic: &Str, broker: NodeId) -> Result<bool, ErrorCode> {
         let resource = describe_configs_request::Resource {
@@ -154,6 +169,7 @@ impl Remote {
             ..Default::default()
         };
         let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+
         let response =
             Box::pin(self.client.brokers.ask(broker, &request)).await.map_err(|_| ErrorCode::BrokerNotAvailable)?;
         let described = response.results.first().ok_or(ErrorCode::UnknownServerError)?;
@@ -161,14 +177,18 @@ impl Remote {
         if !code.is_none() {
             return Err(code);
         }
+
         let value = |key: &str| -> Option<i64> {
             described.configs.iter().find(|config| config.name.as_str() == key)?.value.as_ref()?.trim().parse().ok()
         };
+        // A local limit of -2 stands for the total one, and a negative total means no limit.
         Ok(RETENTION_KEYS.into_iter().all(|[local, total]| {
             value(local).filter(|limit| *limit != -2).or_else(|| value(total)).is_some_and(|limit| limit < 0)
         }))
     }
 
+    /// Fails if an electable replica has records only in the store, or if that is unknown. The error continues a
+    /// sentence about the partition, in which `what` names the records.
     async fn check_replicas(
         &self,
         topic: &Str,
@@ -193,6 +213,8 @@ impl Remote {
             let partition = self.logs.partitions.topic(topic).and_then(|local| local.partition(number));
             return Ok(partition.ok_or(ErrorCode::NotLeaderOrFollower)?.log().has_remote_only_records());
         }
+        // The local start is read first. The log start offset only rises, so an expiry in between cannot look like
+        // remote records.
         let local_start = self.offset_at(broker, topic, number, EARLIEST_LOCAL).await?;
         Ok(self.offset_at(broker, topic, number, EARLIEST).await? < local_start)
     }

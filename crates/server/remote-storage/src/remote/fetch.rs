@@ -1,6 +1,9 @@
 //! Fetches of remote records. A fetch never waits here: it gets what is in the cache, and otherwise a task does the
 //! read, keeps the result and wakes the partition's waiters. So the other partitions of a fetch are not delayed, and a
 //! reader makes progress even if its chunks are evicted at once.
+//!
+//! A replica's *chain* is the remote part of its log: a sorted list of pieces, each a range of offsets in one remote
+//! segment. `covered_from` returns the first offset at or after its argument that no piece has.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
@@ -40,7 +43,9 @@ type Key = (PartitionKey, LeaderEpoch, Offset, bool);
 #[derive(Clone, Debug)]
 struct Batched {
     batches: Bytes,
+    /// The offset at which the next read continues.
     next_offset: Offset,
+    /// The producer id and the first offset of each aborted transaction.
     aborted: Vec<(i64, Offset)>,
 }
 
@@ -65,6 +70,7 @@ impl End {
 
 #[derive(Debug)]
 pub(super) struct Fetches {
+    /// The reads that a task does. The value is `None` until the read has finished.
     pending: Mutex<BTreeMap<Key, Option<Kept>>>,
     /// Where recent reads have ended, the latest first.
     ends: Mutex<VecDeque<End>>,
@@ -73,6 +79,7 @@ pub(super) struct Fetches {
 }
 
 impl Fetches {
+    /// `bytes` is the memory for the results of all reads that wait for the store.
     pub(super) fn new(bytes: usize) -> Fetches {
         let permits = Semaphore::new((bytes / MAX_KEPT_BYTES).max(2));
         Fetches { pending: Mutex::default(), ends: Mutex::default(), permits }
@@ -82,18 +89,23 @@ impl Fetches {
         self.pending.lock().len()
     }
 
+    /// Waits for the right to hold one result in memory. The semaphore is never closed, so this returns `Some`.
     pub(super) async fn permit(&self) -> Option<SemaphorePermit<'_>> {
         self.permits.acquire().await.ok()
     }
 }
 
 impl RemoteReads for Remote {
+    /// The offset below which this replica reads from the store. Only for a compacted topic can that be above the start
+    /// of the local log.
     fn remote_end(&self, partition: &Partition) -> Offset {
         let log = partition.log();
         if !log.options().compact || !log.has_remote_only_records() {
             return partition.local_start();
         }
         // While the disk had the whole log, its cleaner may have removed tombstones whose values the store still has.
+        // Below the purged offset, the local log may lack tombstones. So those offsets are read from the store, as far
+        // as it has them.
         let purged = log.purged_offset().unwrap_or(0);
         if purged <= partition.local_start() {
             return partition.local_start();
@@ -101,14 +113,18 @@ impl RemoteReads for Remote {
         self.tiered_end(partition).map_or(purged, |end| end.min(purged))
     }
 
+    /// Returns a finished read or cached batches. Otherwise it starts a task for the read, and returns `Pending`.
     fn read(self: Arc<Self>, partition: &Partition, request: &ReadRequest) -> Result<RemoteRead, ErrorCode> {
+        // Not even a batch header would fit into the response.
         let is_full = !request.at_least_one && (request.max_bytes as usize) < HEADER_LENGTH;
         if is_full || request.offset >= partition.readable_end(request.isolation) {
             return Ok(RemoteRead::Pending);
         }
+
         let key =
             (partition.key(), partition.leader_epoch(), request.offset, request.isolation == Isolation::Committed);
         let kept = match self.fetches.pending.lock().get(&key) {
+            // A task is still reading at this position.
             Some(None) => return Ok(RemoteRead::Pending),
             kept => kept.and_then(Option::as_ref).map(|kept| kept.0.clone()),
         };
@@ -116,7 +132,9 @@ impl RemoteReads for Remote {
             self.read_later(key, *request);
             return Ok(RemoteRead::Pending);
         };
+
         let read = result.and_then(|read| self.fit(read, request));
+        // A result that does not fit stays for the next fetch. Removing it ends its task.
         if !matches!(read, Ok(RemoteRead::Pending)) {
             self.fetches.pending.lock().remove(&key);
             self.stats.fetches.count(&read);
@@ -135,14 +153,19 @@ impl RemoteReads for Remote {
 }
 
 impl Remote {
+    /// Reads from the cache alone. Returns `None` if the read is throttled, needs a download, or fails.
     fn read_cached(self: &Arc<Self>, partition: &Partition, request: &ReadRequest) -> Option<Batched> {
         self.throttles.remote_fetch.allowance(self.logs.clock.monotonic()).ok()?;
-        match pin!(self.read_batches(partition, request, false)).poll(&mut Context::from_waker(Waker::noop())) {
+        // A read that does not wait for downloads can complete in one poll, so it needs no waker.
+        let waits = false;
+        match pin!(self.read_batches(partition, request, waits)).poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(read) => read.ok(),
             Poll::Pending => None,
         }
     }
 
+    /// Starts a task that reads from the store and keeps the result for a later fetch. It does nothing if that read is
+    /// pending already, or too many are.
     fn read_later(self: &Arc<Self>, key: Key, request: ReadRequest) {
         let mut pending = self.fetches.pending.lock();
         let is_admitted = pending.len() < MAX_PENDING_READS && !pending.contains_key(&key);
@@ -152,17 +175,21 @@ impl Remote {
         let remote = self.clone();
         self.tasks.spawn(async move {
             // After a timeout, the read fails for the same reason.
+            // The catalog lists the remote segments, so the read needs it.
             let _ = remote.catalog.loaded(key.0).await;
             let mut permit = remote.fetches.permit().await;
             while let Err(delay) = remote.throttles.remote_fetch.allowance(remote.logs.clock.monotonic()) {
                 tasks::sleep(delay).await;
             }
 
-            let read = remote.read_batches(&partition, &request, true).await;
+            let waits = true;
+            let read = remote.read_batches(&partition, &request, waits).await;
             if let Err(error) = &read {
+                // An error holds no records, so other reads can use the memory during the delay.
                 permit.take();
                 tasks::sleep(ERROR_DELAY).await;
                 remote.report(&partition, error);
+                // The replica's tiering task checks a missing or corrupt offset again, and reports it to the operator.
                 let tier = Tiered::of(&partition).state();
                 if error.is_loss() && tier.missing.lock().replace(request.offset).is_none() {
                     tier.changed.notify_one();
@@ -172,12 +199,14 @@ impl Remote {
             let (sender, taken) = oneshot::channel();
             remote.fetches.pending.lock().insert(key, Some((read.map_err(|error| error.code()), sender)));
             partition.waiters().wake();
+            // The fetch that takes the result drops `sender`. A result that no fetch takes expires.
             if tasks::timeout(RESULT_LIFETIME, taken).await.is_none() {
                 remote.fetches.pending.lock().remove(&key);
             }
         });
     }
 
+    /// Logs a read's error and records it as the broker's current problem, unless it is transient or logged elsewhere.
     pub(super) fn report(&self, partition: &Partition, error: &RemoteError) {
         static LINE: RateLimitedLog = RateLimitedLog::new();
         if error.needs_log_line() {
@@ -189,6 +218,8 @@ impl Remote {
         }
     }
 
+    /// Reads the batches for a request from the remote segments. Unless `waits` is set, data that is not in the cache
+    /// fails with `NotCached`.
     async fn read_batches(
         self: &Arc<Self>,
         partition: &Partition,
@@ -200,14 +231,17 @@ impl Remote {
         let mut end = partition.readable_end(request.isolation).min(self.remote_end(partition));
         let chain = self.chain(partition)?;
 
+        // A read that starts where an earlier one has ended is sequential, and downloads ahead according to its rate.
         let previous = self.fetches.ends.lock().iter().find(|end| end.position == (key, start)).copied();
         let recent_bytes = |now| previous.map_or(0, |previous| previous.recent_bytes(now));
+
         let covered = chain.covered_from(start);
         if request.isolation == Isolation::Committed
             && covered < partition.local_start()
             && let Some(last) = chain.within(start..covered).last()
         {
             // A transaction whose marker may be in the gap must not fail the records before it.
+            // So the read ends at the last stable offset of the last segment before the gap.
             let stable_end = self.layout(&Tiered::of(partition).id(), last, waits).await?.stable_end;
             end = if stable_end > start { end.min(stable_end) } else { end };
         }
@@ -229,7 +263,9 @@ impl Remote {
             false => Vec::new(),
         };
 
-        self.throttles.remote_fetch.record(batches.len(), false, self.logs.clock.monotonic());
+        // A consumer's bytes count in full. Only in-sync replicas have a cap on their debt to a throttle.
+        let is_in_sync = false;
+        self.throttles.remote_fetch.record(batches.len(), is_in_sync, self.logs.clock.monotonic());
         let at = tasks::now();
         let mut ends = self.fetches.ends.lock();
         ends.truncate(MAX_SEQUENTIAL_READERS - 1);
@@ -243,12 +279,14 @@ impl Remote {
         Batched { mut batches, next_offset, aborted }: Batched,
         request: &ReadRequest,
     ) -> Result<RemoteRead, ErrorCode> {
+        // The store has no batch at these offsets, so the caller continues after them.
         if batches.is_empty() {
             return Ok(RemoteRead::GapUntil(next_offset));
         }
         if batches.len() > request.max_bytes as usize {
             let mut length = 0;
             for size in Batches::stored(&batches).map_while(Result::ok).map(|batch| batch.size()) {
+                // With `at_least_one`, the first batch is sent even if it is too large.
                 if length + size > request.max_bytes as usize && (length > 0 || !request.at_least_one) {
                     break;
                 }
@@ -256,6 +294,7 @@ impl Remote {
             }
             batches.truncate(length);
         }
+        // Not even the first batch fits.
         if batches.is_empty() {
             return Ok(RemoteRead::Pending);
         }

@@ -6,6 +6,10 @@
 //! ```
 //!
 //! `tier` copies and deletes the segments.
+//!
+//! The *catalog* lists the segments in the store. A replica's *chain* selects one of them for each offset of its log.
+//! The *owner* is the one cluster that may write to the store, and its *incarnation* rises with each restore and each
+//! `vltava store claim`.
 
 mod cache;
 mod catalog;
@@ -61,6 +65,7 @@ pub enum RemoteError {
          cluster its own vltava.store.url, or stop this cluster if it was restored"
     )]
     Foreign(String),
+    /// The owner has this cluster's id, but another metadata log.
     #[error(
         "the object store belongs to another cluster with the same id, so this cluster neither writes nor deletes \
          there; if the disks were lost, run `vltava restore` on empty disks, and otherwise use another vltava.store.url"
@@ -124,6 +129,7 @@ impl RemoteError {
         match self {
             RemoteError::Corrupt { .. } => ErrorCode::CorruptMessage,
             RemoteError::Store(error) if error.kind() == bucket_client::ErrorKind::Corrupt => ErrorCode::CorruptMessage,
+            // Clients retry this error.
             _ => ErrorCode::KafkaStorageError,
         }
     }
@@ -174,7 +180,9 @@ pub struct Remote {
     pub stats: stats::Stats,
     cluster_id: Str,
     config: Option<StoreConfig>,
+    /// The state of the check that this cluster owns the store.
     ownership: owner::Ownership,
+    /// Limits the checks and listings of objects that run at once.
     checks: tokio::sync::Semaphore,
     cache: cache::Cache,
     fetches: fetch::Fetches,
@@ -190,6 +198,7 @@ impl Remote {
         tasks: TaskGroup,
         disk: &runtime::Disk,
     ) -> Arc<Remote> {
+        // A sixth of this memory holds the results that wait for their fetches, and the rest the downloaded chunks.
         let cache_bytes = logs.settings.get_long("vltava.store.cache.bytes") as usize;
         let remote = Arc::new(Remote {
             catalog: Default::default(),
@@ -209,21 +218,27 @@ impl Remote {
             tasks,
             cluster_id,
         });
+        // The partitions reach the store through this handle. It is weak, because `Remote` refers to the partitions
+        // too.
         let weak = Arc::downgrade(&remote);
         remote.logs.partitions.store().reads.get_or_init(|| weak as Weak<dyn RemoteReads>);
         remote
     }
 
     /// The remote segments that belong to a replica's log.
+    /// The result is cached until the catalog or the log changes. It fails with `Outdated` if the log is truncated
+    /// meanwhile.
     pub fn chain(&self, partition: &Partition) -> Result<Arc<Chain>, RemoteError> {
         let log = partition.log();
         let key = partition.key();
         let mut cached = Tiered::of(partition).state().chain.lock();
+        // The version rises with each change of the partition's segments. A partition without any has none.
         let version = self.catalog.with(key, |catalog| catalog.version)?.unwrap_or(0);
 
         // The epochs are read after the offsets, so they cover them.
         let truncations = log.truncation_count();
         let offsets = partition.log_start()..partition.log_end();
+        // Appends keep a chain valid, unless they start a leader epoch or make more of a segment belong to the log.
         let is_current = |chain: &Chain| {
             chain.fits(&offsets) && chain.history().last().map(|(epoch, _)| *epoch) == log.latest_epoch()
         };
@@ -255,15 +270,18 @@ impl Remote {
 
     /// The owner, if it has claimed the store and this replica has not compared its segments with the store since.
     pub(crate) fn unchecked_claim(&self, partition: &Partition) -> Option<tiering::Owner> {
+        // `checked_in` is the incarnation in which the replica made that comparison last.
         let checked_in = || Tiered::of(partition).state().checked_in.load(Ordering::Relaxed);
         self.last_owner().filter(|owner| owner.is_claimed && owner.incarnation != checked_in())
     }
 
     /// The condition for an error that concerns the whole broker and has a remedy of its own.
+    /// A condition is a named problem that the broker reports to operators.
     pub(crate) fn condition_for(&self, error: &RemoteError) -> Option<Condition> {
         match error {
             RemoteError::Catalog(_) => Some(STORE_CATALOG_UNAVAILABLE.because(error)),
             RemoteError::TooManySegments(limit) => {
+                // The remedy suggests twice the limit, and the memory budget that so many segments need.
                 let mut flags = format!("--set vltava.store.max.segments={}", (2 * limit).min(i32::MAX as usize));
                 let needed = (2 * limit * ((1 << 30) / SEGMENTS_PER_GIB)) as i64;
                 // The smallest budget allows more than this.
@@ -277,12 +295,14 @@ impl Remote {
     }
 
     /// This broker as the writer of catalog records.
+    /// `leader_epoch` is the epoch in which it leads the segments' partition.
     pub(crate) fn author(&self, leader_epoch: LeaderEpoch) -> Author {
         let LogManager { node, cluster, clock, .. } = &self.logs;
         Author { broker: *node, leader_epoch, metadata_offset: cluster.applying_offset(), now_ms: clock.now_ms() }
     }
 
     /// Runs work that waits for the disk or takes much CPU time.
+    /// It fails with `Outdated` if the task does not finish, as during a shutdown.
     pub async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Result<T, StorageError> + Send + 'static,

@@ -1,4 +1,7 @@
 //! The objects in the store: the names, downloads and deletion of segments.
+//!
+//! A segment has three objects: its batches (`.log`), its indexes, and a manifest that describes both. The catalog is
+//! the list of all segments in `__remote_log_metadata`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,6 +26,7 @@ const MAX_PERMITS: u32 = 4;
 pub(super) async fn download<T, F: Future<Output = Result<T, RemoteError>>>(
     once: impl Fn() -> F,
 ) -> Result<T, RemoteError> {
+    // The last attempt follows the loop, and returns any error.
     for _ in 1..DOWNLOADS {
         match once().await {
             Err(RemoteError::Corrupt { .. }) => {}
@@ -34,6 +38,8 @@ pub(super) async fn download<T, F: Future<Output = Result<T, RemoteError>>>(
 
 impl Remote {
     /// Checks that this broker finds a segment in its store.
+    /// It verifies the manifest and the indexes, but only the size of the batches. A missing object fails with
+    /// `WrongStore`.
     pub(crate) async fn check_stored(
         &self,
         partition: &PartitionId,
@@ -44,10 +50,12 @@ impl Remote {
             let _permit = self.checks.acquire_many((1 + segment.size / BYTES_PER_PERMIT).min(MAX_PERMITS)).await;
             let log = format!("{path}{LOG_SUFFIX}");
             let (indexes, size) = tokio::join!(download(|| self.read_indexes(&path, segment)), self.store.size(&log));
+            // The `.log` object must reach the end of the last chunk that the manifest lists.
             let chunks = indexes?.0.chunks;
             let expected = chunks.stored(chunks.count().saturating_sub(1)).end;
             if size? < expected { Err(RemoteError::corrupt(&log, "it is too short")) } else { Ok(()) }
         };
+        // The future is boxed to keep the callers' futures small.
         match Box::pin(checked).await {
             Err(RemoteError::Store(error)) if error.is_not_found() => Err(RemoteError::WrongStore(path.clone())),
             checked => checked,
@@ -56,6 +64,8 @@ impl Remote {
 
     /// The name of a segment's objects without the ending.
     pub fn path(&self, partition: &PartitionId, segment: &RemoteSegment) -> Result<String, RemoteError> {
+        // Only a segment of Aiven's tiered storage plug-in has a recorded key prefix. If its key is outside this
+        // broker's store, the segment counts as missing.
         let Some(prefix) = segment.prefix() else { return Ok(segment.path(partition)) };
         let key = format!("{prefix}{}", segment.path(partition));
         let name = self.config.as_ref().and_then(|config| config.aiven_name(&key)).map(str::to_owned);
@@ -91,6 +101,7 @@ impl Remote {
         segment: &Arc<RemoteSegment>,
     ) -> Result<StartState, RemoteError> {
         let path = self.path(partition, segment)?;
+        // The other sections are the offset index, the time index and the transaction index.
         let (_, [_, _, producers, epochs, _]) = Box::pin(download(|| self.read_indexes(&path, segment))).await?;
         Ok(StartState { offset: segment.end, epochs: epochs.to_vec(), producers: producers.to_vec() })
     }
@@ -107,9 +118,10 @@ impl Remote {
         Ok(paths.into_iter().map(str::to_owned).collect())
     }
 
-    /// The segments with those paths.
+    /// The segments of a partition that have all their objects in the store, even if the catalog does not list them.
     pub(crate) async fn list_segments(&self, partition: &PartitionId) -> Result<Vec<Arc<RemoteSegment>>, RemoteError> {
         let mut paths = self.list_paths(partition).await?;
+        // The catalog describes the segments that it knows, so only the others need a download of their manifests.
         let mut segments = self.catalog.segments(partition.key()).unwrap_or_default();
         segments.retain(|segment| paths.remove(segment.path(partition).as_str()));
         for paths in Vec::from_iter(paths).chunks(MAX_PARALLEL) {
@@ -138,6 +150,8 @@ impl Remote {
     }
 
     /// Deletes the first few of these segments, each of which comes with the event that starts its deletion.
+    /// The order is: record the start in the catalog, delete the objects, record the end. It returns the first failed
+    /// deletion.
     pub(crate) async fn delete_segments(
         &self,
         partition: &PartitionId,
@@ -146,17 +160,23 @@ impl Remote {
     ) -> Result<(), RemoteError> {
         let is_deleting =
             |segment: &RemoteSegment| matches!(self.catalog.state(partition.key(), segment), Ok(Some(State::Deleting)));
+
         segments.truncate(MAX_PARALLEL);
-        let new: Vec<_> = segments.iter().filter(|(segment, _)| !is_deleting(segment)).cloned().collect();
+        let not_started: Vec<_> = segments.iter().filter(|(segment, _)| !is_deleting(segment)).cloned().collect();
+        // Only the cluster that owns the store may delete there, and `owner` fails for any other.
         self.owner().await?;
-        self.record(partition, leader_epoch, &new).await?;
+        self.record(partition, leader_epoch, &not_started).await?;
+
+        // `CopyAborted` has no effect on a copy that has finished meanwhile, so that segment stays.
         segments.retain(|(segment, _)| is_deleting(segment));
+        // The write to the catalog may have taken long, so the owner is checked again.
         self.owner().await?;
         let deletions: Vec<_> = segments.iter().map(|(segment, _)| self.delete_objects(partition, segment)).collect();
         let results = tasks::join_all(deletions).await;
         for result in results.iter() {
             self.stats.deletions.count(result);
         }
+
         let deleted: Vec<_> = segments
             .iter()
             .zip(&results)

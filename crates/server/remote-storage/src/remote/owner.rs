@@ -7,6 +7,10 @@
 //! | the claim in the metadata log, and its copy in a file (`claim_file`) | which store the cluster uses, and in which incarnation |
 //!
 //! A lost one is written again from the other two. Only `vltava restore` and `vltava store claim` change the owner.
+//!
+//! The *incarnation* is a number that rises with each of those commands. A lineage identifies a metadata log by its
+//! *origin*, the checksum of its first batch, and by some of its topic ids. A *condition* is a problem that the broker
+//! reports to operators.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -43,6 +47,7 @@ pub(super) struct Ownership {
     /// Set once a controller has rejected the claim.
     next_offer: Mutex<Option<Instant>>,
     file: ClaimFile,
+    /// Holds the condition for `problem`.
     raiser: Raiser,
 }
 
@@ -90,17 +95,23 @@ impl Remote {
     /// Checks that the store belongs to this cluster. A cluster without a store claims an unused one.
     pub async fn owner(&self) -> Result<Owner, RemoteError> {
         let called = tasks::now();
+        // The lock is held during a check, so concurrent callers share its result.
         let mut last = self.ownership.check.lock().await;
         if let Some((_, result)) = last.as_ref().filter(|(checked, _)| called < *checked) {
             return result.clone();
         }
+
         let began = tasks::now();
+        // `download` repeats the check if an object arrives corrupt.
         let mut result = Box::pin(download(|| self.read_owner())).await;
         // If the URL is wrong, report that as the cause, whatever it points to.
         if let Some(claim) = self.claim().filter(|claim| result.is_err() && !self.is_named_in(claim)) {
             result = Err(RemoteError::WrongUrl(claim.location));
         }
+
         self.note_check(&result);
+        // A success counts from the start of its check. A failure is shared only with the callers that have waited for
+        // it.
         *last = Some((if result.is_ok() { began + OWNER_CHECK_LIFETIME } else { tasks::now() }, result.clone()));
         result
     }
@@ -111,6 +122,7 @@ impl Remote {
     }
 
     /// Does this cluster rehearse a restore?
+    /// Such a cluster only reads the store, which another cluster owns.
     pub(crate) fn is_read_only(&self) -> bool {
         self.claim().is_some_and(|claim| claim.is_read_only)
     }
@@ -128,10 +140,12 @@ impl Remote {
         self.logs.cluster.image().store_claim().filter(|claim| claim.cluster_id == self.cluster_id.as_str())
     }
 
+    /// Whether the claim is for the store that this broker is configured with.
     fn is_named_in(&self, claim: &StoreClaim) -> bool {
         claim.url == self.store.url() || claim.location == self.store.location()
     }
 
+    /// Updates the known owner, the metric and the condition with the result of a check.
     fn note_check(&self, result: &Result<Owner, RemoteError>) {
         let problem = match result {
             Ok(owner) => {
@@ -149,11 +163,13 @@ impl Remote {
         *self.ownership.problem.lock() = problem.cloned();
     }
 
+    /// The condition for a failed check, with the values that the command in its remedy needs.
     fn owner_condition(&self, error: &RemoteError) -> Condition {
         let location = self.store.location();
         let (kind, incarnation) = match (error, self.claim()) {
             (RemoteError::WrongUrl(_), Some(claim)) => return wrong_url(&claim, error),
             (RemoteError::Foreign(_) | RemoteError::Reformatted, _) => {
+                // The remedy suggests a URL of this cluster's own, made by appending the cluster id.
                 // A URL without a prefix ends with the bucket's name, which must stay.
                 let separator = if location.matches('/').count() > 2 { '-' } else { '/' };
                 return STORE_FOREIGN.because(error).with("url", format!("{location}{separator}{}", self.cluster_id));
@@ -166,10 +182,12 @@ impl Remote {
         kind.because(error).with("url", location).with("cluster", &self.cluster_id).with("incarnation", incarnation)
     }
 
+    /// Does one full check, and writes those of the three records that are missing.
     async fn read_owner(&self) -> Result<Owner, RemoteError> {
         let cluster = &self.logs.cluster;
         if self.last_owner().is_none() {
             // An image from before this broker's registration may lack the claim.
+            // Offset 0 is published once this node has caught up with the metadata log.
             cluster.reached(0).await;
             let has_caught_up = |image: &metadata::ClusterImage| {
                 image.broker(self.logs.node).is_some_and(|broker| broker.epoch == cluster.broker_epoch())
@@ -177,6 +195,7 @@ impl Remote {
             cluster.wait_for(has_caught_up).await;
         }
 
+        // A rehearsal of a restore leaves the store to its owner, so only the URL is checked.
         if let Some(claim) = self.claim().filter(|claim| claim.is_read_only) {
             self.store.forbid_changes();
             let owner = Owner::new(&self.cluster_id, claim.incarnation);
@@ -186,6 +205,7 @@ impl Remote {
         let content = match self.store.get(Owner::NAME, Owner::MAX_BYTES).await {
             Err(error) if error.is_not_found() => {
                 self.create(Owner::NAME, self.missing_owner().await?.encode()).await?;
+                // Another broker or cluster may have created the object first, so it is read back.
                 self.store.get(Owner::NAME, Owner::MAX_BYTES).await?
             }
             read => read?,
@@ -193,6 +213,7 @@ impl Remote {
         let owner = Owner::decode(&content).map_err(|error| RemoteError::corrupt(Owner::NAME, error))?;
 
         self.check_owner(&owner).await?;
+        // The lineage is checked only at the first check, and when the owner has changed.
         if self.last_owner().as_ref() != Some(&owner) {
             self.check_lineage(owner.incarnation).await?;
         }
@@ -201,11 +222,15 @@ impl Remote {
         self.check_owner(&owner).await.map(|()| owner)
     }
 
+    /// Fails unless the owner object agrees with this cluster's claim.
     async fn check_owner(&self, owner: &Owner) -> Result<(), RemoteError> {
         let is_own = owner.cluster_id == self.cluster_id.as_str();
         let own_incarnation = match self.claim() {
+            // The cluster has not recorded a claim yet.
             None if is_own => return Ok(()),
+            // The store was taken from this cluster if it has used it before, and is foreign otherwise.
             None => self.find_own_incarnation().await?.ok_or_else(|| RemoteError::Foreign(owner.cluster_id.clone()))?,
+            // `vltava store claim` has started a new incarnation for this cluster, possibly at a new URL.
             Some(claim) if is_own && owner.is_claimed && owner.incarnation > claim.incarnation => return Ok(()),
             Some(claim) if !self.is_named_in(&claim) => return Err(RemoteError::WrongUrl(claim.location)),
             Some(claim) if is_own && owner.incarnation == claim.incarnation => return Ok(()),
@@ -232,19 +257,25 @@ impl Remote {
         if let Some(claim) = claim.as_ref().filter(|claim| !self.is_named_in(claim)) {
             return Err(RemoteError::WrongUrl(claim.location.clone()));
         }
+        // The incarnation in which this cluster has used the store, if that is known.
         let own = claim.as_ref().map(|claim| claim.incarnation).or(self.last_owner().map(|owner| owner.incarnation));
         let latest = incarnations(&self.store).await?.pop().unwrap_or(0);
         let Some(lineage) = self.read_lineage(latest).await? else {
             return self.owner_of_empty_store(claim.as_ref(), own, latest).await;
         };
+
         let own = if own.is_some() { own } else { self.find_own_incarnation().await? };
+        // The name of the store's last cluster, for an error message.
         let other = lineage.cluster_id.clone().unwrap_or_else(|| format!("of incarnation {latest}"));
         // Without an origin, only the topics identify the metadata log.
         let has_topics = lineage.topics.iter().any(|id| self.logs.cluster.image().topic_by_id(*id).is_some());
+
         match own {
+            // The store's last incarnation is not the one in which this cluster has used it.
             Some(own_incarnation) if own_incarnation != latest => {
                 Err(RemoteError::Taken { owner: other, own_incarnation })
             }
+            // The lineage names another cluster, or nothing connects it with this one.
             _ if lineage.names_other_than(&self.cluster_id) || own.is_none() && !has_topics => {
                 Err(RemoteError::Foreign(other))
             }
@@ -252,6 +283,8 @@ impl Remote {
         }
     }
 
+    /// What to write as the owner of a store that has neither an owner nor a lineage. It fails with `Lost` if the
+    /// cluster may have had objects there. `own` is this cluster's incarnation, and `latest` the store's highest.
     async fn owner_of_empty_store(
         &self,
         claim: Option<&StoreClaim>,
@@ -259,11 +292,13 @@ impl Remote {
         latest: u64,
     ) -> Result<Owner, RemoteError> {
         let lost = RemoteError::Lost { own_incarnation: own.unwrap_or(0) };
+        // This process has seen an owner, so the objects have vanished while it was running.
         if self.last_owner().is_some() {
             return Err(lost);
         }
         let needed = self.needed_segment().await?;
         match (claim, needed) {
+            // The cluster has never used a store.
             (None, None) => Ok(Owner::new(&self.cluster_id, latest)),
             // The segments are from Apache Kafka, or a mistyped URL looks like a new store.
             (None, Some((partition, segment))) => match self.check_stored(&partition, &segment).await {
@@ -273,6 +308,8 @@ impl Remote {
             // After a restart, the same bucket is empty, and the disks have every record.
             (Some(claim), None) if self.may_refill(claim) => {
                 tracing::warn!("the object store was emptied; the disks have all records, so they are uploaded again");
+                // As after `vltava store claim --accept-loss`, the brokers drop the lost segments from the catalog and
+                // upload again.
                 let owner = Owner::new(&self.cluster_id, latest.max(claim.incarnation) + 1);
                 Ok(Owner { is_claimed: true, accepts_loss: true, ..owner })
             }
@@ -283,6 +320,8 @@ impl Remote {
     /// Is this certainly the claim's bucket on the same server, and have the disks had every record?
     fn may_refill(&self, claim: &StoreClaim) -> bool {
         let Some(config) = &self.config else { return false };
+        // The claim records only the configured endpoint. If something else can select the server, an equal endpoint
+        // proves nothing.
         let is_server_implicit = config.options.keys().any(|key| key.contains("endpoint") || key.contains("base_url"))
             || match config.provider {
                 // The account selects the server.
@@ -293,6 +332,7 @@ impl Remote {
         // An empty directory proves nothing, because it may be a mount point.
         let is_same = !is_server_implicit && claim.endpoint == self.store.endpoint() && !claim.url.starts_with("file:");
         // A restored cluster starts with empty disks and an empty catalog.
+        // Its first own producer id is above 0, so 0 means that this cluster was never restored.
         is_same && crate::producer_ids::first_own_producer_id(&self.logs.cluster.image()) == 0
     }
 
@@ -301,6 +341,8 @@ impl Remote {
         if self.logs.cluster.image().topic(CATALOG_TOPIC).is_none() {
             return Ok(None);
         }
+        // The catalog lists the remote segments of all partitions. The newest one of each is the last that retention
+        // deletes.
         self.catalog.wait_for(|| self.catalog.is_loaded()).await?;
         let mut newest = Vec::new();
         self.catalog.each(|_, partition: &PartitionCatalog| {
@@ -308,11 +350,13 @@ impl Remote {
                 partition.finished().max_by_key(|segment| segment.end).map(|segment| (partition.id.clone(), segment)),
             );
         });
+
         let image = self.logs.cluster.image();
         Ok(newest.into_iter().find(|(id, segment)| {
             let is_tiered = image
                 .topic_by_id(id.topic_id)
                 .is_some_and(|topic| is_enabled(&image, &topic.name, "remote.storage.enable"));
+            // Without a local replica, the log start offset is unknown, so the segment counts as needed.
             is_tiered && self.replica(id.key()).is_none_or(|replica| replica.log_start() < segment.end)
         }))
     }
@@ -335,16 +379,22 @@ impl Remote {
             Ok(Some(stored)) => stored,
             Ok(None) => {
                 self.create(&name, own.encode()).await?;
+                // Another broker may have created it first, so it is read back.
                 self.read_lineage(incarnation).await?.ok_or(RemoteError::Outdated)?
             }
+            // The claim proves that the incarnation is this cluster's, so a corrupt lineage is replaced.
             Err(RemoteError::Corrupt { .. }) if self.claim().is_some_and(|claim| claim.incarnation == incarnation) => {
                 return Ok(self.store.put(&name, own.encode()).await?);
             }
             Err(error) => return Err(error),
         };
+
+        // A cluster that was formatted again with the same id has another origin and none of the topics.
         if !stored.admits(own.origin, |id| cluster.image().topic_by_id(id).is_some()) {
             return Err(RemoteError::Reformatted);
         }
+
+        // A restore writes a lineage without an origin, and earlier releases wrote none with a cluster id.
         own.origin = own.origin.or(stored.origin);
         if (own.origin, &own.cluster_id) != (stored.origin, &stored.cluster_id) {
             self.store.put(&name, own.encode()).await?;
@@ -352,6 +402,7 @@ impl Remote {
         Ok(())
     }
 
+    /// Creates an object. It also succeeds if the object exists, whatever its content.
     async fn create(&self, name: &str, content: bytes::Bytes) -> Result<(), RemoteError> {
         match self.store.create(name, content).await {
             Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error.into()),
@@ -365,13 +416,16 @@ impl Remote {
         let recorded = self.recorded_claim().filter(|claim| claim.incarnation >= owner.incarnation);
         let is_recorded = recorded.is_some();
         let on_disk = self.claim_on_disk().filter(|claim| claim.incarnation >= owner.incarnation);
+        // The file needs no write if it is the only record, or equals the one in the metadata log.
         if on_disk.is_some() && (!is_recorded || on_disk == recorded) {
             return Ok(());
         }
+
         let claim = recorded.unwrap_or_else(|| claim_of(&self.store, &self.cluster_id, owner.incarnation));
         let file = self.ownership.file.clone();
         match self.blocking(move || Ok(file.write(claim))).await? {
             Err(error) if !is_recorded => Err(RemoteError::ClaimFile(error.to_string())),
+            // With the claim in the metadata log, a failed write of its copy does no harm.
             _ => Ok(()),
         }
     }
@@ -385,11 +439,14 @@ impl Remote {
         }
         let command = Command::RememberStore(Box::new(claim_of(&self.store, &self.cluster_id, owner.incarnation)));
         match Box::pin(self.client.controller.ask_within(RECORD_TIMEOUT, command)).await {
+            // The controller has stored the claim in a no-op record. Wait until this broker's image has it.
             Ok(Answer::NoOp(Ok(()))) => {
                 let recorded = tasks::timeout(RECORD_TIMEOUT, self.logs.cluster.wait_for(|_| is_recorded())).await;
                 recorded.ok_or(RemoteError::NotRecorded(ErrorCode::RequestTimedOut))
             }
+            // The request has failed, and no controller has rejected the claim so far.
             Err(code) if next_offer.is_none() => Err(RemoteError::NotRecorded(code)),
+            // The controller does not support claims. The offer is repeated later.
             _ => {
                 if next_offer.is_none() {
                     tracing::info!(

@@ -1,5 +1,8 @@
 //! Offsets by timestamp in remote segments. The catalog has each segment's highest timestamp, so a search usually
 //! downloads one index and one chunk.
+//!
+//! A `Found` is the offset, the timestamp and the leader epoch of a record. The *chain* is the remote part of the log,
+//! and a *piece* is the range of offsets that it takes from one segment.
 
 use std::cmp::Reverse;
 use std::ops::{ControlFlow, Range};
@@ -29,15 +32,19 @@ fn rank(found: &Found) -> (TimestampMs, Reverse<Offset>) {
 }
 
 impl Remote {
+    /// Finds the first record at or after `timestamp`, or without one the record with the highest timestamp. `local` is
+    /// the result in the local segments. All errors but corruption are retried until the timeout.
     pub(super) async fn search_with_retries(
         self: &Arc<Self>,
         partition: &Partition,
         timestamp: Option<TimestampMs>,
         local: Option<Found>,
     ) -> Result<Option<Found>, ErrorCode> {
+        // The timeout is a dynamic config, so it is read for each search.
         let live = LiveConfig::of(&self.logs.cluster.image(), self.logs.node);
         let timeout_ms = live.layers(&self.logs.settings).value("remote.list.offsets.request.timeout.ms");
         let timeout = tasks::millis(timeout_ms.and_then(|value| value.trim().parse::<i64>().ok()).unwrap_or(0));
+
         let search = async {
             loop {
                 match self
@@ -53,6 +60,7 @@ impl Remote {
         tasks::timeout(timeout, search).await.unwrap_or(Err(ErrorCode::RequestTimedOut))
     }
 
+    /// One attempt of `search_with_retries`.
     async fn search_once(
         self: &Arc<Self>,
         partition: &Partition,
@@ -62,12 +70,14 @@ impl Remote {
         let end = self.remote_end(partition);
         let chain = self.chain(partition)?;
         let start = chain.log().start;
+        // The record could be in a gap between the remote segments, so a gap fails the search.
         let covered = chain.covered_from(chain.log().start);
         if covered < end {
             return Err(RemoteError::Gap(covered));
         }
 
         let mut pieces: Vec<&Piece> = chain.within(start..end).iter().collect();
+        // Remote records precede the local ones, so the first remote match wins.
         if let Some(min_timestamp) = timestamp {
             pieces.retain(|piece| piece.segment.max_timestamp >= min_timestamp);
             for piece in pieces {
@@ -85,9 +95,11 @@ impl Remote {
         let mut newest = local;
         for piece in pieces {
             let bound = piece.segment.max_timestamp;
+            // Neither this piece nor a later one can rank higher.
             if newest.is_some_and(|newest| rank(&newest) > (bound, Reverse(piece.start))) {
                 break;
             }
+            // The time index leads to the record with the bound. Only if that is gone is the whole piece scanned.
             let found =
                 match self.scan(partition, &chain, piece, Query { min_timestamp: bound, wants_newest: false }).await? {
                     None => self.scan(partition, &chain, piece, Query { min_timestamp: 0, wants_newest: true }).await?,
@@ -98,6 +110,7 @@ impl Remote {
         Ok(newest)
     }
 
+    /// Runs a query on the records of one piece.
     async fn scan(
         self: &Arc<Self>,
         partition: &Partition,
@@ -105,15 +118,20 @@ impl Remote {
         piece: &Piece,
         mut query: Query,
     ) -> Result<Option<Found>, RemoteError> {
+        // The permit limits the memory that remote reads hold.
         let _permit = self.fetches.permit().await;
+        // The time index gives the offset at which the scan starts. It is downloaded if the cache lacks it.
+        let waits = true;
         let near =
-            self.layout(&Tiered::of(partition).id(), piece, true).await?.index.offset_before(query.min_timestamp);
+            self.layout(&Tiered::of(partition).id(), piece, waits).await?.index.offset_before(query.min_timestamp);
         let offsets = near.max(piece.start)..piece.end;
-        let access = Access { waits: true, reads_ahead: query.wants_newest };
+        let access = Access { waits, reads_ahead: query.wants_newest };
         let mut cursor = Cursor::new(self, partition, chain, offsets.clone(), access);
+
         let mut found = None;
         while !cursor.offsets.is_empty() && (found.is_none() || query.wants_newest) {
             let batches = cursor.read(MAX_KEPT_BYTES).await?;
+            // Decompression can take much memory, so `run_large` lets only one thread do such work at a time.
             let scanned = tasks::block_in_place(|| self.client.work.run_large(|| query.scan(&batches, &offsets)));
             found = scanned.map_err(StorageError::from)?.or(found);
         }
@@ -122,6 +140,8 @@ impl Remote {
 }
 
 impl Query {
+    /// Returns the first matching record within `offsets`, or the newest with `wants_newest`. Each match raises
+    /// `min_timestamp`, so that only newer records match afterwards, also in later calls.
     fn scan(&mut self, batches: &[u8], offsets: &Range<Offset>) -> Result<Option<Found>, BatchError> {
         let mut found = None;
         for batch in Batches::stored(batches) {
@@ -134,6 +154,7 @@ impl Query {
             }
 
             let limit = DecompressionLimit::for_stored(batch.size());
+            // A message of format 0 or 1 is converted to a batch of format 2.
             let upgraded = batch.upgraded(limit)?;
             let batch = upgraded.as_deref().map_or(Ok(batch), BatchView::parse)?;
             walk_records(&batch, limit, |_, record, _| {

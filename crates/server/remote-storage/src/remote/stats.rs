@@ -20,6 +20,7 @@ const PROBLEM_LIFETIME: Duration = Duration::from_secs(7);
 #[derive(Debug, Default)]
 pub struct Stats {
     pub copies: Requests,
+    /// The start states that followers have loaded in order to skip remote records.
     pub starts: Requests,
     pub(crate) compactions: Requests,
     pub(super) fetches: Requests,
@@ -27,6 +28,7 @@ pub struct Stats {
     pub(crate) evicted_bytes: AtomicU64,
     /// Another cluster owns the store.
     pub(super) is_foreign: AtomicBool,
+    /// The last error, with the time at which it is over.
     problem: Mutex<Option<(Duration, RemoteError)>>,
 }
 
@@ -53,6 +55,7 @@ impl Remote {
     /// The last recent error that needs an operator, apart from those that the store reports itself.
     pub fn problem(&self) -> Option<RemoteError> {
         let recent = self.stats.problem.lock().clone().filter(|(until, _)| self.logs.clock.monotonic() < *until);
+        // A problem with the store's owner, such as a store that belongs to another cluster, comes first.
         self.ownership.problem.lock().clone().or(recent.map(|(_, problem)| problem))
     }
 
@@ -70,12 +73,14 @@ impl Remote {
         self.ownership.problem.lock().is_none() && self.store.failure().is_none() && !are_uploads_failing
     }
 
+    /// Records an error for `problem`. The check of the store's owner keeps its errors itself.
     pub(crate) fn note_problem(&self, error: &RemoteError) {
         if !error.is_about_owner() {
             *self.stats.problem.lock() = Some((self.logs.clock.monotonic() + PROBLEM_LIFETIME, error.clone()));
         }
     }
 
+    /// Writes the metrics to the page. `partitions` are the broker's replicas.
     pub fn print(&self, partitions: &[Arc<Partition>], page: &mut Page) {
         let stats = &self.stats;
         for (kind, requests) in [("copy", &stats.copies), ("fetch", &stats.fetches), ("delete", &stats.deletions)] {
@@ -87,6 +92,7 @@ impl Remote {
         page.counter(&format!("{PREFIX}fetchbytes_total"), &[], self.throttles.remote_fetch.total());
         page.counter("vltava_remote_evicted_bytes_total", &[], stats.evicted_bytes.load(Ordering::Relaxed));
 
+        // Only leaders count, so that a sum over the brokers has each partition once.
         let mut topics = BTreeMap::<&str, [u64; 6]>::new();
         for partition in partitions.iter().filter(|partition| partition.log().is_tiered() && partition.is_leader()) {
             let sums = topics.entry(partition.topic_name()).or_default();
@@ -94,6 +100,8 @@ impl Remote {
                 *sum += value;
             }
         }
+
+        // In the order of the values of `gauges`.
         let names = [
             "logmetadatacount",
             "logsizebytes",
@@ -102,6 +110,7 @@ impl Remote {
             "deletelagsegments",
             "deletelagbytes",
         ];
+        // Each gauge has a total, and a value for each topic.
         for (index, name) in names.map(|name| format!("{PREFIX}{name}")).iter().enumerate() {
             page.gauge(name, &[], topics.values().map(|sums| sums[index]).sum::<u64>() as f64);
             for (topic, sums) in topics.iter() {
@@ -110,6 +119,7 @@ impl Remote {
         }
 
         let mut segments = 0;
+        // The catalog lists all remote segments. `each` returns how many partitions of its topic are still being read.
         let loading = self.catalog.each(|_, partition| segments += partition.all().len());
         page.gauge("vltava_remote_catalog_segments", &[], segments as f64);
         page.gauge("vltava_remote_catalog_loading_partitions", &[], loading as f64);
@@ -120,9 +130,12 @@ impl Remote {
     }
 
     /// The count and the bytes of the segments that are remote, that await their copy, and that await their deletion.
+    /// Returns `None` while the remote segments are unknown.
     fn gauges(&self, partition: &Partition) -> Option<[u64; 6]> {
+        // The chain is the remote part of the log. The closed segments after its end await their copy.
         let chain = self.chain(partition).ok()?;
         let (pending, pending_bytes) = partition.log().closed_from(chain.covered_from(partition.local_start()));
+        // Garbage is what the log does not use, such as segments below the log start offset or replaced by compaction.
         let garbage = self.catalog.with(partition.key(), |catalog| catalog.garbage(&chain)).ok()?.unwrap_or_default();
         let garbage_bytes = garbage.iter().map(|(segment, _)| u64::from(segment.size)).sum();
         Some([

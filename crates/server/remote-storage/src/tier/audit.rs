@@ -2,6 +2,8 @@
 //! nothing reads before a restore needs them.
 //!
 //! A lost segment that the disk still has is copied again (`copy`). One that only the store had is reported (`missing`).
+//!
+//! The *chain* is the remote part of the log, and a *piece* is the range of offsets that it takes from one segment.
 
 use std::time::Duration;
 
@@ -21,11 +23,13 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Each audit costs one LIST request for each thousand objects.
 fn interval() -> Duration {
+    // A simulation uses a short time, so that short runs reach it.
     Duration::from_secs(if tasks::is_simulated() { 90 } else { 3_600 })
 }
 
 pub(super) struct Audit {
     due: Instant,
+    /// Holds the condition `backup-incomplete`, which reports lost segments to operators.
     raiser: Raiser,
 }
 
@@ -35,12 +39,14 @@ impl Audit {
         Audit { due: tasks::now() + interval(), raiser: remote.logs.conditions.raiser() }
     }
 
+    /// Makes the next audit due at once.
     pub(super) fn hasten(&mut self) {
         self.due = tasks::now();
     }
 }
 
 impl Leader<'_> {
+    /// Looks for lost segments if an audit is due. It always returns false, which means that no further work waits.
     pub(super) async fn audit(&mut self) -> Result<bool, RemoteError> {
         if !self.partition.log().is_tiered() {
             self.audit.raiser.clear();
@@ -61,9 +67,12 @@ impl Leader<'_> {
         if !lost.is_empty() {
             // A wrong or an empty store has a condition of its own.
             remote.owner().await?;
+            // The segments may have been deleted on purpose. Only those that the up-to-date catalog lists as finished
+            // are lost.
             remote.catch_up(self.id.key()).await?;
             let state = |segment| remote.catalog.state(self.id.key(), segment);
             lost.retain(|piece| matches!(state(&piece.segment), Ok(Some(State::Finished))));
+            // This fails if a later leader exists, whose deletions could explain the result.
             self.check()?;
         }
 
@@ -71,6 +80,7 @@ impl Leader<'_> {
         let local_start = self.partition.local_start();
         let (only_remote, on_disk): (Vec<_>, Vec<_>) = lost.into_iter().partition(|piece| piece.start < local_start);
         if let Some(piece) = only_remote.first() {
+            // The replica's task reads this offset again, and reports it while that fails.
             tiered.state().missing.lock().get_or_insert(piece.start);
         }
         self.audit.raiser.set(on_disk.first().map(|piece| {
@@ -79,10 +89,13 @@ impl Leader<'_> {
             condition.partition(self.partition.topic_name(), self.partition.number())
         }));
 
+        // A repair needs copying to be enabled. A local segment must not replace one that compaction has rewritten in
+        // the store, whose tombstones may be gone.
         let is_copying = self.tiering() == Tiering::Copying;
         let repairable = on_disk.iter().find(|piece| is_copying && piece.start >= chain.rewritten_end());
         let pause = match repairable {
             Some(piece) => {
+                // The next `copy` uploads the segment with this offset again.
                 *tiered.state().unreadable.lock() = Some(piece.start);
                 REPAIR_INTERVAL
             }

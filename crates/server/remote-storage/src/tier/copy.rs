@@ -1,5 +1,8 @@
 //! The leader copies closed segments below the last stable offset, oldest first. It checks every batch on the way,
 //! and every gap before it begins (`gaps`), because the copy will be the only one.
+//!
+//! The *chain* is the remote part of the log, and the *catalog* lists all segments in the store. A *draft* describes a
+//! segment before its upload. Where segments overlap, the higher *generation* wins, and a plain copy has generation 0.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,6 +22,8 @@ use crate::remote::RemoteError;
 pub(super) const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A WAL object stays until all its records are tiered, and with it the deleted records of other partitions.
+/// A WAL object holds the newest records of many diskless partitions. This is how long such records may wait for the
+/// roll of their segment, which a simulation shortens.
 fn max_time_in_wal() -> Duration {
     Duration::from_secs(if tasks::is_simulated() { 90 } else { 3_600 })
 }
@@ -28,6 +33,7 @@ impl Leader<'_> {
     pub(super) async fn copy(&mut self) -> Result<bool, RemoteError> {
         let log = self.partition.log().clone();
         let rules = *Tiered::of(self.partition).state().rules.lock();
+        // A running compaction or move between log directories would replace the local segments during the copy.
         if rules.tiering != Tiering::Copying || (log.options().compact && log.is_in_maintenance()) {
             return Ok(false);
         }
@@ -36,12 +42,14 @@ impl Leader<'_> {
         let local_start = self.partition.local_start();
         let tiered_end = chain.covered_from(local_start);
         let unreadable = self.take_unreadable(&chain);
+        // `closed_end` is the base offset of the active segment, so the store has every closed one.
         if unreadable.is_none() && tiered_end >= log.closed_end() {
             return Ok(false);
         }
 
         // Below its purged offset, a log that was compacted on the disk is consistent only as a whole. Another
         // replica's segments could have values whose tombstones this log has lost, so they are replaced.
+        // The purged offset is the one below which the local cleaner may have removed tombstones.
         let next =
             if tiered_end < log.purged_offset()? { self.copied_end.clamp(local_start, tiered_end) } else { tiered_end };
         let next = unreadable.unwrap_or(next);
@@ -50,11 +58,14 @@ impl Leader<'_> {
         let age_ms = self.remote.logs.clock.now_ms().saturating_sub(local.newest_ms);
         let is_stable = !local.is_active && local.offsets.end <= self.partition.log().last_stable_offset();
         let is_corrupt = self.partition.corrupt_segments().contains_key(&local.offsets.start);
+        // A replica whose disk runs short has requested the upload, so the topic's copy lag (`is_due`) does not apply.
         let is_needed = local.offsets.start < Tiered::of(self.partition).state().upload_before.load(Ordering::Relaxed);
         if !is_stable || is_corrupt || !(is_needed || rules.remote.is_due(age_ms, local.newer_bytes)) {
             return Ok(false);
         }
 
+        // This fails while the segment has a gap that no replica has explained. The future is boxed to keep this one
+        // small.
         let start = self.gap_check.upload_start(self.remote, self.partition, &chain, local.offsets.clone(), next);
         let start = Box::pin(start).await?;
         let draft = match self.failed_copy.take() {
@@ -65,12 +76,15 @@ impl Leader<'_> {
         let copied = self.upload_local(&draft).await;
         self.remote.stats.copies.count(&copied);
         match copied {
+            // A repair of an earlier segment must not move `copied_end` back.
             Ok(()) if unreadable.is_some() => {}
             Ok(()) => self.copied_end = draft.segment.end,
             Err(_) => self.failed_copy = Some(draft),
         }
         copied?;
 
+        // The copy goes into the broker's next receipt, the list of its uploads with which a restore detects missing
+        // objects.
         Diskless::of(self.partition).note_stored(self.epoch, self.remote.tiered_end(self.partition));
         self.remote.logs.partitions.store().uploads.stored.notify_one();
         Ok(true)
@@ -80,22 +94,25 @@ impl Leader<'_> {
     ///
     /// A mirrored one has no WAL objects, so only its closed segments are in the backup. Its first segment rolls at
     /// once, because a restore would otherwise return it empty.
+    /// It always returns false, which means that no further work waits.
     pub(super) async fn roll_if_old(&mut self) -> Result<bool, RemoteError> {
         let log = self.partition.log().clone();
         let base = log.closed_end();
+        // The clock restarts with each new active segment.
         self.in_wal_since.take_if(|(first, _)| *first != base);
         let has_records = self.partition.log_end() > base;
-        let is_copy = has_records && self.is_diskless_copy();
-        if is_copy || has_records && Diskless::of(self.partition).is_on() {
+        let is_mirrored = has_records && self.is_diskless_copy();
+        if is_mirrored || has_records && Diskless::of(self.partition).is_on() {
             self.in_wal_since.get_or_insert((base, tasks::now()));
         }
-        let is_first = is_copy && base <= self.partition.log_start();
+        let is_first = is_mirrored && base <= self.partition.log_start();
         if is_first || self.in_wal_since.is_some_and(|(_, since)| tasks::now() >= since + max_time_in_wal()) {
             self.remote.blocking(move || log.roll().map(drop)).await?;
         }
         Ok(false)
     }
 
+    /// Whether the topic has `diskless.enable`, but is still a mirror's read-only copy of another cluster's topic.
     fn is_diskless_copy(&self) -> bool {
         let image = self.remote.logs.cluster.image();
         let Some(topic) = image.topic(self.partition.topic_name()) else { return false };
@@ -103,6 +120,7 @@ impl Leader<'_> {
     }
 
     /// An offset to copy again. A local segment must not replace a compacted one, whose tombstones may be gone.
+    /// Returns `None` if no remote segment was found missing or corrupt, or if the repair is not allowed now.
     fn take_unreadable(&mut self, chain: &Chain) -> Option<Offset> {
         let offset = Tiered::of(self.partition).state().unreadable.lock().take()?;
         if tasks::now() < self.next_repair || self.partition.log().segment_range(offset)?.start < chain.rewritten_end()
@@ -115,6 +133,8 @@ impl Leader<'_> {
         Some(offset)
     }
 
+    /// Whether a failed copy can be repeated under its id: it still describes the local segment from `start` on, and
+    /// the catalog lists it as unfinished.
     fn can_repeat(&self, draft: &Draft, local: &LocalSegment, start: Offset) -> bool {
         let segment = &draft.segment;
         // A repair or a compaction changes the size.
@@ -128,6 +148,8 @@ impl Leader<'_> {
             && matches!(self.state(draft), Ok(Some(State::Copying)))
     }
 
+    /// Describes the copy of a local segment from `start` on. `replaces` means that the store has segments at these
+    /// offsets, which the copy must shadow with a higher generation.
     async fn draft(
         &self,
         chain: &Chain,
@@ -135,6 +157,7 @@ impl Leader<'_> {
         start: Offset,
         replaces: bool,
     ) -> Result<Draft, RemoteError> {
+        // A replacement is exempt from the limit, because the segments that it shadows are deleted.
         if !replaces {
             self.remote.check_catalog_limit()?;
         }
@@ -145,7 +168,8 @@ impl Leader<'_> {
             return Err(RemoteError::Outdated);
         }
 
-        let generation = if replaces { self.next_generation(Uuid::ZERO)? } else { 0 };
+        let no_exception = Uuid::ZERO;
+        let generation = if replaces { self.next_generation(no_exception)? } else { 0 };
         draft.segment =
             Arc::new(RemoteSegment { id: self.new_id(), generation, ..RemoteSegment::clone(&draft.segment) });
         Ok(draft)

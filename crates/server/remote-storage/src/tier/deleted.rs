@@ -2,6 +2,8 @@
 //! partition of the catalog.
 //!
 //! A topic can also be missing from the metadata because this broker is behind, so its deletion needs proof.
+//!
+//! The catalog is the list of remote segments in `__remote_log_metadata`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,10 +24,12 @@ const MAX_BACKOFF: Duration = Duration::from_secs(8);
 pub(super) async fn run(remote: Arc<Remote>, interval: Duration) {
     let cluster = &remote.logs.cluster;
     let started_ms = remote.logs.clock.now_ms();
+    // The topics with remote segments that this process has found in the metadata.
     let mut seen = BTreeSet::new();
     let mut retry = remote.logs.conditions.retry(Backoff::new(MIN_PAUSE, MAX_BACKOFF));
 
     loop {
+        // A cluster that rehearses a restore is read-only, and must delete nothing.
         cluster.wait_for(|image| image.topic(CATALOG_TOPIC).is_some() && !remote.is_read_only()).await;
         // The offset first: the image is then at least as new.
         let offset = cluster.published_offset();
@@ -41,6 +45,8 @@ pub(super) async fn run(remote: Arc<Remote>, interval: Duration) {
                 seen.insert(topic_id);
             }
 
+            // A missing topic was deleted if this broker has seen it, or has read the metadata log past its creation
+            // (`created_by`). Apache Kafka's records lack that offset, so the age of the last copy decides for them.
             let is_old = partition.copied_ms < started_ms - MAX_CLOCK_SKEW_MS;
             let has_existed = was_seen || partition.created_by.map_or(is_old, |created_by| created_by <= offset);
             let is_led_here =
@@ -63,21 +69,26 @@ pub(super) async fn run(remote: Arc<Remote>, interval: Duration) {
         }
 
         if let Some(error) = failure {
+            // This raises the condition that reports the failure to operators, and returns the backoff.
             tasks::sleep(retry.passing(STORE_CLEANUP_FAILING.because(error))).await;
             continue;
         }
         retry.succeeded();
         tasks::sleep(MIN_PAUSE).await;
+        // Look again when the metadata changes, or after the interval.
         tasks::timeout(interval, cluster.reached(offset + 1)).await;
     }
 }
 
+/// Deletes a partition's segments through the catalog, and then all other objects in its directory.
 async fn delete(remote: &Remote, partition: &PartitionId) -> Result<(), RemoteError> {
     let all = || {
         remote.catalog.with(partition.key(), |catalog| {
             catalog.all().map(|segment| (segment.clone(), Event::DeleteStarted)).collect()
         })
     };
+    // Each call deletes a few segments, and the catalog forgets the partition with its last one. A deleted topic has no
+    // leader epoch.
     while let Some(segments) = all()? {
         remote.delete_segments(partition, NO_EPOCH, segments).await?;
     }

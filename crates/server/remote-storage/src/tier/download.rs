@@ -1,5 +1,8 @@
 //! A replica of a compacted topic with unlimited local retention downloads the records that it lacks. The topic is then
 //! readable without the store, and can become classic again.
+//!
+//! A classic topic is one without remote storage. The *chain* is the remote part of the log, and a *piece* is the range
+//! of offsets that it takes from one segment.
 
 use std::sync::Arc;
 
@@ -11,10 +14,12 @@ use types::Offset;
 use super::clean::{SEQUENTIAL, read};
 use crate::remote::{Cursor, Remote, RemoteError};
 
+/// Whether the replica must download records that only the store has.
 pub(super) fn is_due(partition: &Partition) -> bool {
     needs_whole_log(partition) && partition.log().has_remote_only_records()
 }
 
+/// Whether the topic is tiered and compacted, with unlimited local retention.
 pub(super) fn needs_whole_log(partition: &Partition) -> bool {
     let rules = *Tiered::of(partition).state().rules.lock();
     let is_unlimited = rules.local_retention_ms < 0 && rules.local_retention_bytes < 0;
@@ -24,14 +29,19 @@ pub(super) fn needs_whole_log(partition: &Partition) -> bool {
 /// Returns true if the disk has the whole log now.
 pub(super) async fn run(remote: &Arc<Remote>, partition: &Arc<Partition>) -> Result<bool, RemoteError> {
     let log = partition.log().clone();
+    // Local segments below the purged offset may lack the tombstones of the values that a download brings back. Local
+    // retention deletes those segments first.
     if !is_due(partition) || partition.local_start() < log.purged_offset()? {
         return Ok(false);
     }
+    // This stops the local cleaner, which compacts only below the tiered end.
     log.set_tiered_end(0);
     // A follower's catalog may still list segments that a compaction has replaced.
     remote.catch_up(partition.key()).await?;
     let chain = remote.chain(partition)?;
-    prepend(remote, partition, &chain, (chain.log().start, None), is_due).await
+    // The log start offset needs no producer snapshot.
+    let no_producers = None;
+    prepend(remote, partition, &chain, (chain.log().start, no_producers), is_due).await
 }
 
 /// Puts the records from `start` on in front of the local ones. That is the log start offset, or the start of a piece
@@ -44,6 +54,7 @@ pub(super) async fn prepend(
     is_wanted: fn(&Partition) -> bool,
 ) -> Result<bool, RemoteError> {
     let log = partition.log().clone();
+    // The prefix collects the downloaded segments on the disk. It ends at the first local segment.
     let mut prefix = log.begin_prefix();
     if let Some(snapshot) = producers {
         prefix.set_producers(snapshot);
@@ -54,6 +65,7 @@ pub(super) async fn prepend(
         return Err(RemoteError::Gap(chain.covered_from(offsets.start)));
     }
 
+    // Each piece becomes one local segment.
     for piece in chain.within(offsets.clone()) {
         // The log start offset can be inside a batch.
         let base = if piece.start == chain.log().start { piece.segment.start } else { piece.start };
@@ -66,6 +78,7 @@ pub(super) async fn prepend(
                 return Ok(false);
             }
         }
+        // These aborted transactions form the segment's transaction index.
         let aborted = remote.aborted_in(&Tiered::of(partition).id(), piece, offsets.end).await?;
         tasks::block_in_place(|| prefix.end_segment(aborted))?;
     }
@@ -74,10 +87,12 @@ pub(super) async fn prepend(
     let prepend = move || {
         // The cleaner must see the new values before it removes any tombstone. It records the end of a run after
         // releasing its lock, so once more afterwards.
+        // `reset` moves the cleaner's checkpoint back to the log start offset.
         let reset = || directory.set_cleaned_to(&log, log.log_start_offset());
         Ok(log.prepend(prefix, reset)? && reset().map(|()| true)?)
     };
 
+    // False means that the log was busy or has changed, and has not taken the prefix.
     if !remote.blocking(prepend).await? {
         return Err(RemoteError::Outdated);
     }

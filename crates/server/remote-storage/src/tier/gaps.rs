@@ -1,5 +1,9 @@
 //! An upload is permanent, so the gaps that a segment has inherited are examined first. Each one waits until the other
 //! replicas have explained or confirmed it, or until an operator has accepted it with a marker file.
+//!
+//! A gap is a range of offsets without a batch. A log has two limits: the gaps below `known` have a known cause, such
+//! as compaction. Those below `inherited` come from a broker that does not record its gaps, and may be lost records.
+//! The *chain* is the remote part of the log.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,6 +23,7 @@ use crate::remote::{Access, Cursor, Remote, RemoteError};
 pub(super) struct GapCheck {
     /// The arguments and the log's truncation count for which the other fields hold.
     subject: Option<(Range<Offset>, Offset, u64)>,
+    /// The offset at which the upload starts, given the gaps that were found so far.
     upload_start: Offset,
     /// The gaps before this offset may be uploaded.
     examined_end: Offset,
@@ -41,6 +46,7 @@ impl GapCheck {
             *self = GapCheck { subject, upload_start: offsets.start, examined_end: offsets.start };
         }
         // Compaction explains all gaps, and its segments are uploaded whole.
+        // A canary is a deliberate bug that only tests turn on.
         if log.options().compact || canary::planted("upload-trusts-inherited-gaps") {
             return Ok(offsets.start);
         }
@@ -48,6 +54,7 @@ impl GapCheck {
         let mut limits = gap_limits(remote, partition).await?;
         loop {
             let mut start = self.examined_end.max(partition.log_start());
+            // From `needed` on, the gaps with a known cause need no examination.
             if start >= needed {
                 start = start.max(limits.known);
             }
@@ -66,6 +73,8 @@ impl GapCheck {
                 Step::Gap(gap, reason) => (gap, reason),
                 Step::Corrupt(reason) => return Err(repair(partition, start, Gaps::Allowed, &reason)),
             };
+
+            // The store has the offsets before `needed` already, so the upload starts after this gap.
             if gap.start < needed {
                 self.upload_start = gap.end.min(needed);
                 self.examined_end = self.upload_start;
@@ -89,7 +98,9 @@ enum Step {
     Corrupt(String),
 }
 
+/// Reads the start of the range, and tells a gap from corruption.
 fn next_step(log: &Log, range: Range<Offset>) -> Result<Step, StorageError> {
+    // With `Gaps::Rejected`, the check reports every gap as corruption, so `gap_at` must tell the two apart.
     let checked = log.check_batches(range.clone(), READ_BYTES, Gaps::Rejected)?;
     let Some(reason) = checked.corruption else { return Ok(Step::Batches(checked.next_offset)) };
     Ok(match log.gap_at(range)? {
@@ -116,6 +127,8 @@ pub(super) async fn has_gap(
 }
 
 /// Succeeds if no copy of the log has records in the gap, or if the gap has a cause. Returns the log's limits.
+/// `reason` describes the gap. It fails with `UnconfirmedGap` while the gap is in doubt, and starts a repair if another
+/// replica has its records.
 async fn confirm(
     remote: &Arc<Remote>,
     partition: &Partition,
@@ -124,6 +137,7 @@ async fn confirm(
     reason: &str,
 ) -> Result<GapLimits, RemoteError> {
     let log = partition.log().clone();
+    // An operator may have accepted the gap with a marker file since the last attempt.
     remote.blocking(move || log.adopt_gap_markers()).await?;
     let limits = gap_limits(remote, partition).await?;
     if limits.judge(gap.end, partition.log_start()) == GapVerdict::Explained {
@@ -135,11 +149,14 @@ async fn confirm(
     // Another replica's cause for the gap does not allow an upload to hide records that the store has there.
     let is_in_chain = !chain.within(gap.clone()).is_empty();
     let doubt = match finding {
+        // Another replica knows the cause, which this log records too. Limits only rise, so `inherited: 0` changes
+        // nothing.
         Finding::Explained(known) if !is_in_chain => {
             let log = partition.log().clone();
             remote.blocking(move || log.allow_gaps(GapLimits { known, inherited: 0 })).await?;
             return Ok(GapLimits { known, ..limits });
         }
+        // Another replica has the records, so the repair must treat every gap of the segment as a loss.
         Finding::Loss => return Err(repair(partition, gap.start, Gaps::Rejected, reason)),
         Finding::Explained(_) | Finding::Confirmed => {
             if !is_stored(remote, partition, chain, gap.clone()).await? {
@@ -169,12 +186,15 @@ async fn is_stored(
     let mut cursor = Cursor::new(remote, partition, chain, offsets, Access { waits: true, reads_ahead: false });
     match read(&mut cursor).await {
         Ok(batches) => Ok(!batches.is_empty()),
+        // A missing or corrupt object has no records that an upload could hide.
         Err(error) if error.is_loss() => Ok(false),
         Err(error) => Err(error),
     }
 }
 
 /// Starts the repair of the segment with this offset. Returns the error that ends its upload.
+/// That is `Outdated`, which the replica's task retries without reporting it. `gaps` says whether the repair accepts
+/// gaps within the log's limits.
 pub(super) fn repair(partition: &Partition, offset: Offset, gaps: Gaps, reason: &str) -> RemoteError {
     if let Some(segment) = partition.log().segment_range(offset) {
         partition.note_corruption(segment.start, gaps, &reason);
@@ -182,6 +202,7 @@ pub(super) fn repair(partition: &Partition, offset: Offset, gaps: Gaps, reason: 
     RemoteError::Outdated
 }
 
+/// The offsets below which this log may have gaps.
 pub(super) async fn gap_limits(remote: &Remote, partition: &Partition) -> Result<GapLimits, RemoteError> {
     let log = partition.log().clone();
     let directory = remote.logs.directories.at(partition.directory()).cloned();

@@ -8,6 +8,10 @@
 //! The whole copy may be on a follower, so any replica uploads a replacement. That has a higher generation than the
 //! segments that it shadows, which the leader then deletes. It enters the catalog only when it is complete, because the
 //! leader aborts the unfinished copies of others.
+//!
+//! The *chain* is the remote part of the log, and a *piece* is the range of offsets that it takes from one segment. The
+//! *catalog* lists all segments in the store. *Inherited* offsets come from a broker that does not record its gaps, so
+//! a gap there may be a loss.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -38,6 +42,8 @@ pub(super) async fn fill(manager: &Manager, partition: &Partition, check: &mut G
         return Ok(false);
     }
     let chain = remote.chain(partition)?;
+    // Below `compared_end`, the store lacks no local batch. Below `thorough_end`, a comparison also searches the local
+    // log for gaps.
     let Tier { compared_end, thorough_end, .. } = Tiered::of(partition).state();
     let thorough_before = thorough_end.load(Ordering::Relaxed);
     let start = compared_end.load(Ordering::Relaxed).max(partition.local_start());
@@ -48,6 +54,7 @@ pub(super) async fn fill(manager: &Manager, partition: &Partition, check: &mut G
             Ok(Some(hole)) => return replace(manager, partition, &chain, piece, hole, check).await,
             // The check before the local deletion has a missing or corrupt object copied again.
             Err(error) if !error.is_loss() => return Err(error),
+            // A thorough comparison was requested meanwhile, so this result must not move `compared_end`.
             _ if thorough_end.load(Ordering::Relaxed) != thorough_before => return Ok(true),
             Ok(None) | Err(_) => compared_end.store(piece.end, Ordering::Relaxed),
         }
@@ -76,6 +83,7 @@ pub(super) async fn check_whole(
     }
 
     let Some(hole) = find(remote, partition, chain, piece, start).await? else { return Ok(()) };
+    // Moving `compared_end` back makes `fill` find the hole.
     if tier.compared_end.fetch_min(hole, Ordering::Relaxed) > hole {
         tier.changed.notify_one();
     }
@@ -94,11 +102,14 @@ pub(super) enum Comparison {
 
 /// Compares the whole log of a follower whose leader has only later records on its disk, and starts at `log_start`.
 pub(super) async fn compare(remote: &Arc<Remote>, partition: &Partition, log_start: Offset) -> Comparison {
+    // A cluster that rehearses a restore could not upload a replacement.
     if !is_compared(partition) || remote.is_read_only() {
         return Comparison::Stored;
     }
     let needed = log_start.max(partition.local_start());
+    // The first offset that the store is not known to have. It keeps its progress if the comparison fails or times out.
     let mut unknown = needed;
+    // The result is `None` after an error.
     let differs = async {
         remote.catalog.loaded(partition.key()).await.ok()?;
         require_thorough(remote, partition, partition.log_end()).await.ok()?;
@@ -130,24 +141,30 @@ async fn require_thorough(remote: &Remote, partition: &Partition, end: Offset) -
     let tier = Tiered::of(partition).state();
     let limits = gaps::gap_limits(remote, partition).await?;
     let end = end.min(limits.inherited);
+    // Only inherited offsets on the disk can have a gap without a known cause.
     if end > limits.known.max(partition.local_start()) {
         let before = tier.thorough_end.fetch_max(end, Ordering::Relaxed);
         if before < end {
+            // What was compared only by its size is compared again.
             tier.compared_end.fetch_min(before, Ordering::Relaxed);
         }
     }
     Ok(())
 }
 
+/// Whether this log is compared with the store at all.
 /// Each copy of a compacted log has gaps of its own, and filling them could bring a deleted key back.
 fn is_compared(partition: &Partition) -> bool {
     let log = partition.log();
+    // A canary is a deliberate bug that only tests turn on.
     log.is_tiered() && log.size() > 0 && !log.options().compact && !canary::planted("remote-hole-stays")
 }
 
 /// The offset from which neither the local log nor the store was ever compacted.
 async fn uncompacted_start(remote: &Remote, partition: &Partition, chain: &Chain) -> Result<Offset, RemoteError> {
     let log = partition.log().clone();
+    // Below the purged offset, the local cleaner may have removed tombstones. Below `known`, gaps have a known cause,
+    // such as compaction.
     let purged = remote.blocking(move || log.purged_offset()).await?;
     Ok(gaps::gap_limits(remote, partition).await?.known.max(purged).max(chain.rewritten_end()))
 }
@@ -165,6 +182,7 @@ async fn find(
         return Ok(None);
     }
 
+    // The sizes allow a difference, so the piece is downloaded, and each of its gaps is looked up in the local log.
     let mut expected = offsets.start;
     let mut cursor = Cursor::new(remote, partition, chain, offsets.clone(), SEQUENTIAL);
     while !cursor.offsets.is_empty() {
@@ -183,6 +201,7 @@ async fn find(
             }
         }
     }
+    // The piece can also lack batches after its last one.
     first_local_batch(remote, partition, expected..offsets.end).await
 }
 
@@ -194,12 +213,15 @@ async fn may_differ(
     offsets: Range<Offset>,
 ) -> Result<bool, RemoteError> {
     let id = Tiered::of(partition).id();
+    // These are byte positions in the remote segment.
     let start = remote.bytes_before(&id, piece, offsets.start).await?;
     let end = remote.bytes_before(&id, piece, offsets.end).await?;
     let thorough = offsets.start..offsets.end.min(Tiered::of(partition).state().thorough_end.load(Ordering::Relaxed));
     let log = partition.log().clone();
+
     match remote.blocking(move || log.bytes_between(offsets)).await {
         Ok(local_bytes) if local_bytes != u64::from(end.saturating_sub(start)) => Ok(true),
+        // Equal sizes prove nothing if the local log has a gap too.
         Ok(_) => gaps::has_gap(remote, partition, thorough).await,
         Err(RemoteError::Log(StorageError::Corrupt { .. })) => Ok(true),
         Err(error) => Err(error),
@@ -217,6 +239,7 @@ async fn first_local_batch(
         let range = offsets.clone();
         match remote.blocking(move || log.gap_at(range)).await? {
             Some(gap) if !gap.is_empty() => offsets.start = gap.end,
+            // The range starts with a batch, or the log is corrupt there.
             _ => return Ok(Some(offsets.start)),
         }
     }
@@ -234,6 +257,7 @@ async fn replace(
 ) -> Result<bool, RemoteError> {
     let remote = &manager.remote;
     let truncations = partition.log().truncation_count();
+    // A truncation or a change of the topic's settings ends the upload. While copying is disabled, the hole stays.
     let may_upload = || match Tiered::of(partition).state().rules.lock().tiering {
         _ if partition.log().truncation_count() != truncations || !is_compared(partition) => Err(RemoteError::Outdated),
         Tiering::Copying => Ok(()),
@@ -243,6 +267,7 @@ async fn replace(
 
     let log = partition.log().clone();
     let Some(local) = remote.blocking(move || log.local_segment(hole)).await? else { return Ok(false) };
+    // Only closed segments are uploaded, so the next round does it.
     if local.is_active {
         let log = partition.log().clone();
         return remote.blocking(move || log.roll().map(|_| true)).await;
@@ -256,7 +281,10 @@ async fn replace(
     // Records that compaction has left on the disk must not replace those that it has left in the store.
     let is_uncompacted = local.offsets.start >= uncompacted_start(remote, partition, chain).await?;
     let start = if is_uncompacted { local.offsets.start } else { hole };
+
+    // This fails while the local segment has a gap that no replica has explained.
     let start = check.upload_start(remote, partition, chain, start..local.offsets.end, hole).await?;
+    // The author is only informative here, because `register` writes the catalog's records with its own.
     let mut draft = Draft::of_local(remote, partition, chain, &local, start, Author::default()).await?;
     let shadowed = chain.within(start..local.offsets.end).iter().map(|piece| piece.segment.generation);
     let generation = shadowed.max().unwrap_or(0) + 1;
@@ -271,6 +299,7 @@ async fn replace(
 }
 
 /// The catalog does not list a failed attempt, so the next one writes the same objects, also after a restart.
+/// The id is therefore a hash of the replaced segment's id, this broker, and the replacement's offsets and size.
 fn replacement_id(remote: &Remote, replaced: &RemoteSegment, replacement: &RemoteSegment) -> Uuid {
     let parts = [remote.logs.node as u64, replacement.start as u64, replacement.end as u64, replacement.size.into()];
     // The prime of the 128-bit FNV hash.
@@ -279,6 +308,7 @@ fn replacement_id(remote: &Remote, replaced: &RemoteSegment, replacement: &Remot
     Uuid::from_random(hash.to_be_bytes())
 }
 
+/// Writes a replacement's objects, and then adds it to the catalog. An error of `may_upload` ends the upload.
 async fn upload(
     manager: &Manager,
     partition: &Partition,
@@ -288,6 +318,7 @@ async fn upload(
     let remote = &manager.remote;
     let id = Tiered::of(partition).id();
     let memory = SegmentWriter::reserve(manager, draft).await;
+    // This fails unless the cluster owns the store.
     remote.owner().await?;
 
     let mut writer = SegmentWriter::new(remote, &id, draft, memory);

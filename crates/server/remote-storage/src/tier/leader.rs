@@ -3,6 +3,9 @@
 //! ```text
 //!  COPY_SEGMENT_STARTED ─▶ .log ─▶ .indexes ─▶ .rsm-manifest ─▶ COPY_SEGMENT_FINISHED
 //! ```
+//!
+//! The two events are records of the *catalog*, which lists the segments in the store. A *draft* describes a segment
+//! before its upload. Where segments overlap, the higher *generation* wins, and a plain copy has generation 0.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -39,11 +42,13 @@ pub(super) struct Leader<'m> {
     used_generation: AtomicU64,
     /// The catalog's reset count when it was last compared with the store.
     pub(super) reconciled_at: Option<u64>,
+    /// The earliest times at which the leader lists the store for a gap, copies a lost segment again, and compacts.
     pub(super) next_gap_search: Instant,
     pub(super) next_repair: Instant,
     pub(super) next_compaction: Instant,
     /// The base offset of the active segment, and since when it has had records that no remote segment has.
     pub(super) in_wal_since: Option<(Offset, Instant)>,
+    /// The periodic search for segments that the store has lost.
     pub(super) audit: Audit,
 }
 
@@ -59,6 +64,8 @@ impl<'m> Leader<'m> {
         let remote = &manager.remote;
         let id = Tiered::of(partition).id();
         let now = tasks::now();
+        // The leader epoch is the upper half of a generation, so this leader's generations are above those of all
+        // earlier ones.
         Leader {
             manager,
             remote,
@@ -89,6 +96,7 @@ impl<'m> Leader<'m> {
         if is_deposed || self.partition.check_leader(self.epoch).is_err() { Err(RemoteError::Outdated) } else { Ok(()) }
     }
 
+    /// The remote segments that form this leader's log. It fails if a later leader exists.
     pub(super) fn chain(&self) -> Result<Arc<Chain>, RemoteError> {
         let chain = self.remote.chain(self.partition)?;
         self.check().map(|()| chain)
@@ -99,6 +107,7 @@ impl<'m> Leader<'m> {
     }
 
     /// A generation that shadows all segments but this one, also those that the catalog has forgotten.
+    /// `except` is the id of that segment, or zero for none.
     pub(super) fn next_generation(&self, except: Uuid) -> Result<u64, RemoteError> {
         let highest = self.remote.catalog.with(self.id.key(), |catalog| {
             catalog.all().filter(|segment| segment.id != except).map(|segment| segment.generation).max()
@@ -106,6 +115,7 @@ impl<'m> Leader<'m> {
         Ok(highest.flatten().unwrap_or(0).max(self.used_generation.load(Ordering::Relaxed)) + 1)
     }
 
+    /// The draft's state in the catalog; `None` if the catalog does not list it.
     pub(super) fn state(&self, draft: &Draft) -> Result<Option<State>, RemoteError> {
         self.remote.catalog.state(self.id.key(), &draft.segment)
     }
@@ -114,15 +124,19 @@ impl<'m> Leader<'m> {
         self.remote.record(&self.id, self.epoch, &[(draft.segment.clone(), event)]).await
     }
 
+    /// Waits for upload memory, and records the start of the copy in the catalog.
     pub(super) async fn begin_upload<'u>(&'u self, draft: &'u Draft) -> Result<Upload<'u>, RemoteError> {
         let segment = &draft.segment;
         let memory = SegmentWriter::reserve(self.manager, draft).await;
+        // This fails unless the cluster owns the store.
         self.remote.owner().await?;
         self.check()?;
+        // The repetition of a failed copy is in the catalog already.
         if self.state(draft)?.is_none() {
             self.record(draft, Event::CopyStarted).await?;
         }
         // The catalog now has every earlier record, which it may have lacked when the draft was made.
+        // A replacement must still be above every other segment.
         if segment.generation > 0 && self.next_generation(segment.id)? > segment.generation {
             return Err(RemoteError::Outdated);
         }
@@ -130,6 +144,8 @@ impl<'m> Leader<'m> {
         Ok(Upload { leader: self, draft, writer: SegmentWriter::new(self.remote, &self.id, draft, memory) })
     }
 
+    /// Fails if the upload must end: copying was disabled, the catalog does not list the copy as running, or a later
+    /// leader exists.
     fn check_copying(&self, draft: &Draft) -> Result<(), RemoteError> {
         let is_copying = self.tiering() == Tiering::Copying && self.state(draft)? == Some(State::Copying);
         if is_copying { self.check() } else { Err(RemoteError::Outdated) }
@@ -143,6 +159,7 @@ impl Upload<'_> {
         writer.write(batches, || leader.check_copying(draft)).await
     }
 
+    /// Completes the objects, and records the end of the copy in the catalog.
     pub(super) async fn finish(self) -> Result<(), RemoteError> {
         let Upload { leader, draft, writer } = self;
         let remote = leader.remote;
@@ -150,6 +167,7 @@ impl Upload<'_> {
             writer.finish(|| leader.check_copying(draft)).await?;
             leader.record(draft, Event::CopyFinished).await
         };
+        // An error is returned only after the check below, because a failed upload can leave objects too.
         let finished = finished.await;
         if matches!(leader.state(draft)?, None | Some(State::Deleting)) {
             // A successor has deleted the segment, perhaps before its objects existed.

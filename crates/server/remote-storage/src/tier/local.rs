@@ -3,6 +3,10 @@
 //!
 //! A compacted topic is also compacted on each disk, below the tiered offset. With unlimited local retention, a replica
 //! downloads what it lacks of it (`download`).
+//!
+//! The *catalog* lists the segments in the store. The *chain* is the selection of them that forms the remote part of
+//! this log, and a *piece* is the range of offsets that it takes from one segment. Below the *purged offset*, the local
+//! cleaner may have removed tombstones.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -32,6 +36,7 @@ pub(super) async fn retain(remote: &Arc<Remote>, partition: &Arc<Partition>) -> 
     let truncations = log.truncation_count();
     let start = partition.local_start();
     let chain = remote.chain(partition)?;
+    // The local cleaner compacts only below the tiered end. It stops altogether while a download is due.
     log.set_tiered_end(if wants_all { 0 } else { chain.covered_from(start) });
     // A download brings these segments back together with the values of the tombstones that they lack.
     let outdated_end = if wants_all { log.purged_offset()? } else { 0 };
@@ -40,6 +45,7 @@ pub(super) async fn retain(remote: &Arc<Remote>, partition: &Arc<Partition>) -> 
     let directories = remote.logs.directories.clone();
     let plan = move || {
         let end = deletable_end(&log, &rules, &planned, start..outdated_end, now_ms);
+        // This removes the segments below the log start offset.
         directories.retain(&log, now_ms);
         end
     };
@@ -47,6 +53,7 @@ pub(super) async fn retain(remote: &Arc<Remote>, partition: &Arc<Partition>) -> 
     let log_start = partition.log_start();
     let end = remote.blocking(plan).await?;
     if partition.log_start() != log_start {
+        // Wake the consumers and followers, so that they see the new log start offset.
         partition.announce_log_start();
     }
     if end <= start {
@@ -62,6 +69,7 @@ pub(super) async fn retain(remote: &Arc<Remote>, partition: &Arc<Partition>) -> 
 #[derive(Clone)]
 pub(super) struct Removable {
     pub(super) rules: TierRules,
+    /// The log's truncation count. A later truncation cancels the deletion.
     pub(super) truncations: u64,
     pub(super) chain: Arc<Chain>,
     pub(super) offsets: Range<Offset>,
@@ -82,6 +90,7 @@ pub(super) async fn check(
     partition: &Partition,
     Removable { chain, offsets, .. }: &Removable,
 ) -> (Offset, Result<(), RemoteError>) {
+    // The objects count only in a store that this cluster owns.
     if let Err(error) = remote.owner().await {
         return (offsets.start, Err(error));
     }
@@ -97,8 +106,10 @@ pub(super) async fn check(
                 failed => failed,
             };
 
+            // The leader copies an `unreadable` segment again. `WrongStore` means that an object is missing.
             let is_unreadable = matches!(checked, Err(RemoteError::WrongStore(_) | RemoteError::Corrupt { .. }));
             *tiered.state().unreadable.lock() = is_unreadable.then_some(start);
+            // Eviction, which frees a full disk, cannot pass a segment that the store lacks in whole or in part.
             let is_lost = checked.as_ref().is_err_and(RemoteError::is_loss);
             tiered.state().blocks_eviction.store(is_lost, Ordering::Relaxed);
             if checked.is_err() {
@@ -125,18 +136,26 @@ pub(super) async fn delete(
             let tiered = Tiered::of(&partition);
             let current = partition.log().options().compact.then(|| tiered.state().rules.lock());
             if current.as_ref().is_some_and(|current| **current != rules) {
+                // For local retention, true makes the next round plan again with the new rules. An eviction fails
+                // instead.
                 return Ok(matches!(reason, Reason::Expired));
             }
             partition.log().delete_local_before(offsets.end, truncations)
         };
+
+        // Update the recorded end of the log, because its segments have changed. Parked fetches may have to read from
+        // the store now.
         partition.log().record_end();
         partition.waiters().wake();
         let Some(removal) = removal? else { return Ok(false) };
         match reason {
             Reason::Expired => {
+                // If tiering ends, this shows that local retention has caused the local start.
                 Tiered::of(&partition).state().expired_end.store(partition.local_start(), Ordering::Relaxed);
+                // The files go after a delay that lets readers finish.
                 directories.later(removal);
             }
+            // An eviction needs the space at once.
             Reason::Evicted => removal.run()?,
         }
         Ok(true)
@@ -146,9 +165,11 @@ pub(super) async fn delete(
 
 /// The offset up to which the local segments from `start` on may leave the disk.
 pub(super) fn removable_end(log: &Log, chain: &Chain, start: Offset) -> Result<Offset, StorageError> {
+    // A canary is a deliberate bug that only tests turn on.
     let tiered_end =
         if canary::planted("local-deletion-ignores-catalog") { Offset::MAX } else { chain.covered_from(start) };
-    // Until then, this replica would have to copy its whole log as the leader.
+    // Nothing may go before the store has the log up to the purged offset. Until then, this replica would have to
+    // copy its whole log as the leader.
     Ok(if tiered_end < log.purged_offset()? { start } else { tiered_end.min(log.high_watermark()) })
 }
 
@@ -162,6 +183,7 @@ fn deletable_end(
     now_ms: TimestampMs,
 ) -> Result<Offset, StorageError> {
     let limit = removable_end(log, chain, start)?;
+    // `end` is the next segment to look at. `deletable` stays behind it while emptied segments wait for a later one.
     let mut end = start;
     let mut deletable = start;
     let mut segments_left = MAX_SEGMENTS;
@@ -171,6 +193,7 @@ fn deletable_end(
         // Old timestamps must not roll a busy segment again and again, and future ones must not fill the disk.
         let goes_by_file = segment.is_active || segment.newest_ms > now_ms;
         let age_ms = now_ms.saturating_sub(segment.modified_ms.filter(|_| goes_by_file).unwrap_or(segment.newest_ms));
+        // A negative limit means none, and fails both tests.
         let is_expired = (0..age_ms).contains(&rules.local_retention_ms)
             || u64::try_from(rules.local_retention_bytes).is_ok_and(|bytes| segment.newer_bytes >= bytes.max(1));
         if !is_expired && segment.size > 0 && end >= outdated_end {

@@ -13,6 +13,9 @@
 //! | leader of a partition of the catalog | deletes the segments of deleted topics (`deleted`) |
 //!
 //! One further task frees a disk that runs short (`evict`, `overdue`).
+//!
+//! The *catalog* lists the segments in the store, in the topic `__remote_log_metadata`. A *condition* is a problem that
+//! the broker reports to operators.
 
 mod audit;
 mod clean;
@@ -59,6 +62,7 @@ struct Manager {
     interval: Duration,
     /// The memory for uploads, in KiB.
     upload_memory: Semaphore,
+    /// The total of `upload_memory`.
     upload_kibibytes: u32,
     /// Held by the one compaction that may run.
     cleaner: Semaphore,
@@ -89,18 +93,24 @@ impl Manager {
     /// Keeps one task running for each replica that is tiered or has remote segments.
     async fn supervise(self: Arc<Self>) {
         let logs = &self.remote.logs;
+        // The sender keeps a replica's task alive.
         let mut running: BTreeMap<PartitionKey, (Weak<Partition>, oneshot::Sender<()>)> = BTreeMap::new();
         loop {
             let offset = logs.cluster.published_offset();
             let mut before = std::mem::take(&mut running);
             for partition in logs.partitions.all() {
                 let key = partition.key();
+                // The replica is or was tiered in this process, or the catalog has segments of it.
                 if Tiered::of(&partition).has_state() || matches!(self.remote.catalog.with(key, |_| ()), Ok(Some(()))) {
+                    // A replica that was removed and created again needs a new task.
                     let known = before.remove(&key).filter(|(managed, ..)| managed.as_ptr() == Arc::as_ptr(&partition));
                     running.insert(key, known.unwrap_or_else(|| (Arc::downgrade(&partition), self.spawn(partition))));
                 }
             }
+            // This ends the tasks of the replicas that are gone.
             drop(before);
+            // The pause limits the passes over all replicas. The next one follows a change of the metadata, or a
+            // replica that has become tiered.
             tasks::sleep(MIN_PAUSE / 4).await;
             tokio::select! {
                 biased;
@@ -125,14 +135,18 @@ impl Manager {
         sender
     }
 
+    /// Runs the rounds of one replica, and never returns.
     async fn run(&self, partition: &Arc<Partition>) {
         let mut leader = None;
         let mut hole_check = GapCheck::default();
         let conditions = &self.remote.logs.conditions;
         let mut retry = conditions.retry(Backoff::new(MIN_PAUSE, MAX_BACKOFF));
+        // Holds the condition for a missing object.
         let lost = conditions.raiser();
         let waiter = Waiter::default();
 
+        // The values whose change can make work due. Only the segments that end below the last stable offset can be
+        // copied.
         let marks = || {
             let log = partition.log();
             let stable = partition.log().last_stable_offset();
@@ -145,14 +159,17 @@ impl Manager {
             let has_changed = async {
                 while marks() == before {
                     let entered = partition.waiters().enter(&waiter);
+                    // The second comparison finds a change that has preceded the registration of the waiter.
                     if marks() == before {
                         waiter.changed().await;
                     }
                     drop(entered);
+                    // A busy partition wakes its waiters at every append, so the checks are spaced out.
                     tasks::sleep(MIN_PAUSE).await;
                 }
             };
 
+            // The futures of the steps are large. They are boxed, so that an idle task does not hold their memory.
             let result = Box::pin(self.round(partition, &mut leader, &mut hole_check)).await;
             let has_loss = Box::pin(missing::check(&self.remote, partition, &lost)).await;
             let interval = if has_loss { self.interval.min(MAX_BACKOFF) } else { self.interval };
@@ -173,6 +190,8 @@ impl Manager {
                         self.remote.note_problem(&error);
                     }
                     let stalled = TIERING_STALLED.because(&error).partition(partition.topic_name(), partition.number());
+                    // Each arm returns the backoff. `lasting` reports its condition at once, `passing` if the failures
+                    // continue, and `expected` reports none.
                     let delay = match (self.remote.condition_for(&error), &error) {
                         (Some(condition), RemoteError::TooManySegments(_)) => retry.lasting(condition),
                         (Some(condition), _) => retry.passing(condition),
@@ -181,6 +200,8 @@ impl Manager {
                                 GAP_UNCONFIRMED.because(&error).path(partition.log().path().join(marker).display());
                             retry.passing(waiting.partition(partition.topic_name(), partition.number()))
                         }
+                        // A gap and a problem with the store's owner have conditions of their own, and `Outdated` needs
+                        // only another attempt.
                         (None, RemoteError::Gap(_) | RemoteError::Outdated) => retry.expected(),
                         (None, error) if error.is_about_owner() => retry.expected(),
                         (None, _) => retry.passing(stalled),
@@ -192,6 +213,7 @@ impl Manager {
     }
 
     /// Does one step of each kind of work that is due. Returns true if there may be more.
+    /// `leader` keeps the leader's state between rounds, and is `None` on a follower.
     async fn round<'m>(
         &'m self,
         partition: &'m Arc<Partition>,
@@ -201,11 +223,13 @@ impl Manager {
         if partition.log().is_tiered() {
             let _permit = self.creator.acquire().await;
             self.remote.create_catalog().await?;
+        // A topic that is no longer tiered has work only while it has remote segments to delete.
         } else if !matches!(self.remote.catalog.with(partition.key(), |_| ()), Ok(Some(()))) {
             return Ok(false);
         }
 
         self.remote.catalog.loaded(partition.key()).await?;
+        // A cluster that rehearses a restore changes nothing in the store.
         if self.remote.is_read_only() {
             return Ok(false);
         }
@@ -214,12 +238,17 @@ impl Manager {
         if leader.as_ref().map(|leading| leading.epoch) != epoch {
             // The image that elects this broker may also change the topic's settings, which the publisher applies
             // later.
+            // The publisher is the task that applies the metadata to this broker. This waits until it has finished that
+            // image.
             self.remote.logs.cluster.reached(self.remote.logs.cluster.applying_offset()).await;
             *leader = epoch.map(|epoch| Leader::new(self, partition, epoch));
             // The last leader may have crashed before its receipt.
+            // A receipt lists a broker's uploads, so that a restore can detect missing objects. This has the next one
+            // written.
             self.remote.logs.partitions.store().uploads.stored.notify_one();
         }
 
+        // All other work pauses while a mirror's failback truncates the log.
         if rewind::is_due(partition) {
             return Box::pin(rewind::run(&self.remote, partition, leader.as_ref())).await;
         }
@@ -227,6 +256,8 @@ impl Manager {
         let mut steps = vec![Box::pin(holes::fill(self, partition, hole_check)).await];
         steps.push(Box::pin(local::retain(&self.remote, partition)).await);
         if let Some(leader) = leader {
+            // After `vltava store claim`, the catalog may list lost segments. The leader's other steps must not rely on
+            // those.
             Box::pin(leader.check_claim()).await?;
             steps.push(Box::pin(leader.reconcile()).await);
             steps.push(Box::pin(leader.close_gap()).await);

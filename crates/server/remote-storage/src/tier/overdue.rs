@@ -25,11 +25,11 @@ pub(super) async fn expire(
         return Ok(());
     }
 
-    let own = remote.clone();
+    let shared_remote = remote.clone();
     let directory = directory.clone();
     let work = move || {
         for partition in replicas {
-            if let Err(error) = expire_one(&own, &directory, &partition) {
+            if let Err(error) = expire_one(&shared_remote, &directory, &partition) {
                 tracing::debug!(%partition, %error, "cannot apply retention without the object store");
             }
         }
@@ -38,6 +38,7 @@ pub(super) async fn expire(
     remote.blocking(work).await
 }
 
+/// Deletes one leader's expired records, and logs that as an automatic repair.
 fn expire_one(remote: &Remote, directory: &LogDirectory, partition: &Partition) -> Result<(), RemoteError> {
     let log = partition.log();
     let now_ms = remote.logs.clock.now_ms();
@@ -47,6 +48,7 @@ fn expire_one(remote: &Remote, directory: &LogDirectory, partition: &Partition) 
         return Ok(());
     }
 
+    // Wake the fetches, checkpoint the new log start offset, and then remove the segments below it.
     partition.announce_log_start();
     directory.store_log_starts(std::slice::from_ref(log))?;
     remote.logs.directories.retain(log, now_ms);
@@ -58,9 +60,11 @@ fn expire_one(remote: &Remote, directory: &LogDirectory, partition: &Partition) 
 }
 
 /// The end of the closed local segments that `retention.ms` or `retention.bytes` no longer keep.
+/// `chain` is the remote part of the log. Returns the start of the local log if nothing may be deleted.
 fn expired_end(log: &Log, chain: &Chain, now_ms: TimestampMs) -> Result<Offset, StorageError> {
     let options = log.options();
     let start = log.local_start_offset();
+    // A negative limit means none.
     let oldest_ms = if options.retention_ms < 0 { TimestampMs::MIN } else { now_ms - options.retention_ms };
     let allowed = u64::try_from(options.retention_bytes).unwrap_or(u64::MAX);
 

@@ -2,6 +2,10 @@
 //! but lists deleted segments, and their replacements as unfinished or not at all. The leader finds these in the store.
 //!
 //! After `vltava store claim`, the leader also removes the segments from the catalog that the store has lost.
+//!
+//! The *catalog* is the list of remote segments in that topic. The *chain* is the selection of them that forms this
+//! log, and a *piece* is the range of offsets that it takes from one segment. `check` fails if a later leader exists,
+//! and `owner` fails unless this cluster owns the store.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -20,11 +24,13 @@ use crate::remote::{RemoteError, claim_report};
 const MAX_SEGMENTS_IN_BATCH: usize = 256;
 
 impl Leader<'_> {
+    /// Whether this leader has compared the catalog with the store since the catalog last may have lost records.
     fn is_reconciled(&self) -> bool {
         self.reconciled_at == Some(self.remote.catalog.reset_count())
     }
 
     /// Lists the store once in each leader epoch, and again after the catalog has lost records.
+    /// It always returns false, which means that no further work waits.
     pub(super) async fn reconcile(&mut self) -> Result<bool, RemoteError> {
         if self.is_reconciled() || !self.partition.log().is_tiered() {
             return Ok(false);
@@ -41,15 +47,20 @@ impl Leader<'_> {
             missing.retain(|piece| !paths.contains(&piece.segment.path(&self.id)));
         }
         if !missing.is_empty() {
+            // This broker's catalog may only be behind a regular deletion.
             remote.catch_up(key).await?;
             missing.retain(|piece| matches!(remote.catalog.state(key, &piece.segment), Ok(Some(State::Finished))));
         }
         if !missing.is_empty() {
             remote.owner().await?;
             let mut stored = remote.list_segments(&self.id).await?;
+            // Only a segment with a generation above 0 can be a replacement, and only one that reaches into the chain
+            // matters.
             stored.retain(|segment| segment.generation > 0 && segment.end > chain.pieces()[0].start);
             self.check()?;
             remote.register(&self.id, &stored).await?;
+            // The replica's task reads this offset again, and reports it if no replacement has it. An audit repairs
+            // what the disk still has.
             let lost = missing.iter().rfind(|piece| piece.start < self.partition.local_start());
             *Tiered::of(self.partition).state().missing.lock() = lost.map(|piece| piece.start);
             self.audit.hasten();
@@ -59,6 +70,8 @@ impl Leader<'_> {
         Ok(false)
     }
 
+    /// Drops the lost segments from the catalog after `vltava store claim`. The incarnation is the number of that
+    /// claim.
     /// Runs once for each claim. An empty object records that, so that a later loss is not accepted too.
     pub(super) async fn check_claim(&mut self) -> Result<(), RemoteError> {
         let remote = self.remote;
@@ -67,6 +80,7 @@ impl Leader<'_> {
             return Ok(());
         }
         let marker = claim_report::marker(&self.id, owner.incarnation);
+        // The marker is empty, so the size limit is 0.
         match remote.store.get(&marker, 0).await {
             Err(error) if error.is_not_found() => {
                 self.drop_lost_segments(&owner).await?;
@@ -74,21 +88,26 @@ impl Leader<'_> {
             }
             read => drop(read?),
         }
+
+        // The catalog can be trusted again, so wake the task that backs up the log start and tiered offsets.
         Tiered::of(self.partition).state().checked_in.store(owner.incarnation, Ordering::Relaxed);
         remote.logs.partitions.store().uploads.log_start_moved.notify_one();
         Ok(())
     }
 
+    /// Starts the deletion of the segments that the catalog lists and the store lacks.
     /// Those that are still on the disk are then copied again, and `close_gap` moves the log start past the others.
     async fn drop_lost_segments(&mut self, owner: &Owner) -> Result<(), RemoteError> {
         let remote = self.remote;
         remote.catch_up(self.id.key()).await?;
+        // First add the replacements that the catalog has missed, so that their records do not count as lost.
         self.reconciled_at = None;
         self.reconcile().await?;
 
         let segments = remote.catalog.segments(self.id.key()).ok_or(RemoteError::Loading)?;
         let paths = remote.list_paths(&self.id).await?;
         let mut lost = Vec::new();
+        // Without `--accept-loss`, only the segments that the disk still has are given up.
         for segment in
             segments.into_iter().filter(|segment| owner.accepts_loss || segment.start >= self.partition.local_start())
         {
@@ -115,6 +134,7 @@ impl Leader<'_> {
             tracing::warn!(partition = %self.partition, segments = lost.len(), "gave up remote segments that the store has lost");
         }
 
+        // `close_gap` may run at once.
         self.next_gap_search = tasks::now();
         Ok(())
     }
@@ -128,6 +148,7 @@ impl Leader<'_> {
         let mut offsets: Vec<Range<Offset>> = Vec::new();
         for piece in chain.within(chain.log().start..local_start).iter().filter(|piece| ids.contains(&piece.segment.id))
         {
+            // Adjacent ranges are joined.
             let start = offsets.pop_if(|last| last.end == piece.start).map_or(piece.start, |last| last.start);
             offsets.push(start..piece.end.min(local_start));
         }
@@ -143,6 +164,8 @@ impl Leader<'_> {
     }
 
     /// Do other segments or the disk have the records of a replacement that the catalog lists as unfinished?
+    /// Only then may it be deleted. Before the comparison with the store, it may be a finished one whose record was
+    /// lost.
     pub(super) fn can_abort(&self, chain: &Chain, segment: &RemoteSegment) -> bool {
         let covered = chain.covered_from(segment.start.max(chain.log().start));
         self.is_reconciled() && covered >= segment.end.min(self.partition.local_start())

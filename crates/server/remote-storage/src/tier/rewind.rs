@@ -7,6 +7,10 @@
 //! The mirror's coordinator starts each step when the one before is complete, and each can be repeated. Segments with
 //! truncated records must leave the store, because a rebuild prefers the highest leader epoch and the mirror's later
 //! batches can have lower ones.
+//!
+//! A failback makes a topic the mirror of its former copy, so it loses the records that the new source lacks. A
+//! `Rewind` has the end of the records that both sides have (`common_end`), and where the log must end (`target`). The
+//! *catalog* lists the remote segments, and the *chain* is the selection of them that forms this log.
 
 use std::sync::Arc;
 
@@ -19,6 +23,7 @@ use super::download;
 use super::leader::Leader;
 use crate::remote::{Remote, RemoteError};
 
+/// Whether a failback is going to truncate this tiered log, or has just done so.
 pub(super) fn is_due(partition: &Partition) -> bool {
     partition.log().is_tiered() && Mirrored::of(partition).with(|state| state.truncates()) == Some(true)
 }
@@ -31,12 +36,14 @@ pub(super) async fn run(
 ) -> Result<bool, RemoteError> {
     let mirrored = Mirrored::of(partition);
     let epoch = leader.map_or_else(|| partition.leader_epoch(), |leader| leader.epoch);
+    // The flag is true if the step is done in this leader epoch already.
     let Some((step, false)) = mirrored.with(|state| state.store_step(partition.number(), epoch)).flatten() else {
         return Ok(false);
     };
     let has_more = match (step, leader) {
         (StoreStep::Download(rewind), _) => download_next(remote, partition, rewind).await?,
         (StoreStep::Delete(offset), Some(leader)) => leader.delete_from(offset).await?,
+        // Only the leader deletes, so a follower has finished this step.
         (StoreStep::Delete(_), None) => false,
     };
     if !has_more {
@@ -45,6 +52,7 @@ pub(super) async fn run(
     Ok(has_more)
 }
 
+/// Downloads the remote records that the truncation needs on the disk.
 /// Returns false if the disk has all that is needed. A download can show that a transaction starts still earlier.
 async fn download_next(remote: &Arc<Remote>, partition: &Arc<Partition>, rewind: Rewind) -> Result<bool, RemoteError> {
     if !partition.log().has_remote_only_records() {
@@ -56,12 +64,14 @@ async fn download_next(remote: &Arc<Remote>, partition: &Arc<Partition>, rewind:
     if needed.max(chain.log().start) >= partition.local_start() {
         return Ok(false);
     }
+
     // Only the end of a whole segment has a producer snapshot.
     let start = match chain.pieces().iter().rfind(|piece| piece.end <= needed && piece.is_whole()) {
         Some(before) => {
             let state = remote.start_state(&Tiered::of(partition).id(), &before.segment).await?;
             (state.offset, Some(state.producers))
         }
+        // The log start offset needs no producer snapshot.
         None => (chain.log().start, None),
     };
     download::prepend(remote, partition, &chain, start, is_due).await
@@ -69,6 +79,7 @@ async fn download_next(remote: &Arc<Remote>, partition: &Arc<Partition>, rewind:
 
 /// The replica saves the truncated records and the transactions that lose their markers. It must also keep the records
 /// of each segment that is deleted.
+/// So this returns the first offset that must be on the disk.
 async fn first_needed(
     remote: &Remote,
     partition: &Partition,
@@ -78,9 +89,11 @@ async fn first_needed(
     let mut needed = common_end;
     if (partition.local_start()..partition.log_end()).contains(&common_end) {
         let log = partition.log().clone();
+        // A transaction that is open at the start of that segment has begun earlier, at the last stable offset.
         let state = remote.blocking(move || log.start_state(common_end)).await?;
         needed = state.last_stable_offset().filter(|offset| *offset < state.offset).unwrap_or(common_end);
     }
+    // A segment that spans the target is deleted whole, with its records before the target.
     let deleted = chain.pieces().iter().find(|piece| piece.start < target && piece.segment.end > target);
     Ok(deleted.map_or(needed, |segment| segment.start.min(needed)))
 }
@@ -89,10 +102,13 @@ impl Leader<'_> {
     /// Deletes the next segments that end after this offset. Returns false if there are none.
     async fn delete_from(&self, offset: Offset) -> Result<bool, RemoteError> {
         let remote = self.remote;
+        // This fails unless the cluster owns the store, and `check` fails if a later leader exists.
         remote.owner().await?;
         remote.catch_up(self.id.key()).await?;
         self.check()?;
 
+        // The name of this empty object tells a rebuild to ignore what earlier leaders have stored beyond the offset.
+        // It is written once, after the catalog has all affected segments.
         let name = Cut { leader_epoch: self.epoch, offset }.name(&self.id);
         match remote.store.get(&name, 0).await {
             Err(error) if error.is_not_found() => {
@@ -121,6 +137,7 @@ impl Leader<'_> {
         // A deleted segment may have had earlier records too. They are copied again when their local one is closed.
         let log = self.partition.log().clone();
         remote.blocking(move || log.roll().map(drop)).await?;
+        // Wake the task that backs up the log start and tiered offsets.
         remote.logs.partitions.store().uploads.log_start_moved.notify_one();
         Ok(false)
     }

@@ -19,6 +19,7 @@ use wire::{list_offsets_request, list_offsets_response};
 use super::holes::{self, Comparison};
 use crate::remote::Remote;
 
+/// The timestamps with which ListOffsets requests the log start offset, and the last offset in the store.
 const EARLIEST: TimestampMs = -2;
 const LATEST_TIERED: TimestampMs = -5;
 /// A follower tries this long to compare its log before it saves a copy instead. An operator must remove that copy, so
@@ -26,14 +27,17 @@ const LATEST_TIERED: TimestampMs = -5;
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Adds the leader's state at the segment that awaits its upload to a response.
+/// The state is the leader epochs and the producer snapshot at that segment's base offset.
 pub fn add_state(
     remote: Option<&Remote>,
     partition: &Partition,
     epoch: LeaderEpoch,
     mut response: list_offsets_response::Partition,
 ) -> Result<list_offsets_response::Partition, ErrorCode> {
+    // Without a store, or while its segments are unknown, the follower starts at the first local offset.
     let tiered_end = remote.and_then(|remote| remote.tiered_end(partition)).unwrap_or_else(|| partition.local_start());
     let state = tasks::block_in_place(|| partition.log().start_state(tiered_end.min(partition.high_watermark())));
+    // Checked after the read, so that the state is that of this leader epoch.
     partition.check_leader(epoch)?;
     let state = state.map_err(|error| error.code())?;
     response.set_start_offset(state.offset);
@@ -42,6 +46,7 @@ pub fn add_state(
     Ok(response)
 }
 
+/// The state that `add_state` has added; `None` in the response of an Apache Kafka leader.
 fn state_in(response: &list_offsets_response::Partition) -> Option<StartState> {
     Some(StartState {
         offset: response.start_offset()?,
@@ -54,12 +59,16 @@ fn state_in(response: &list_offsets_response::Partition) -> Option<StartState> {
 pub(super) async fn run(remote: &Arc<Remote>, partition: &Partition) {
     let mut guard = SkipGuard::default();
     loop {
+        // The fetcher signals this after OFFSET_MOVED_TO_TIERED_STORAGE, and takes the result from `start` at a later
+        // attempt.
         Tiered::of(partition).state().moved.notified().await;
         if Tiered::of(partition).state().start.lock().is_none() && !partition.is_leader() {
+            // The futures are boxed, so that an idle task does not hold their memory.
             let start = Box::pin(fetch(remote, partition)).await;
             if let Ok((_, log_start, _)) = start
                 && !Box::pin(guard.allows(remote, partition, log_start)).await
             {
+                // Wake the replica's tiering task, which uploads the records that the store lacks.
                 Tiered::of(partition).state().changed.notify_one();
                 continue;
             }
@@ -79,17 +88,22 @@ struct SkipGuard {
 }
 
 impl SkipGuard {
+    /// Returns true if the store has the log's records, or a copy of the uncertain ones was saved. `log_start` is the
+    /// leader's.
     async fn allows(&mut self, remote: &Arc<Remote>, partition: &Partition, log_start: Offset) -> bool {
         let log_end = partition.log_end();
+        // A log that has changed starts its wait again.
         if self.unknown_since.is_some_and(|(end, _)| end != log_end) {
             *self = SkipGuard::default();
         }
         let from = match holes::compare(remote, partition, log_start).await {
             Comparison::Stored => return true,
             Comparison::Differs => return false,
+            // A canary is a deliberate bug that only tests turn on.
             Comparison::UnknownFrom(_) if canary::planted("skip-drops-uncompared-records") => return true,
             Comparison::UnknownFrom(offset) => offset,
         };
+
         let (_, since) = *self.unknown_since.get_or_insert((log_end, tasks::now()));
         if self.lacks_room || tasks::now() < since + PATIENCE {
             return false;
@@ -98,6 +112,7 @@ impl SkipGuard {
         let Some(directory) = remote.logs.directories.at(partition.directory()).cloned() else { return false };
         let log = partition.log().clone();
         match remote.blocking(move || directory.keep_copy(&log, from, Truncation::Unconfirmed)).await {
+            // No bytes were left out, so the copy is complete.
             Ok((copy, 0)) => {
                 tracing::warn!(%partition, from, log_end, copy = %copy.display(),
                     "cannot check that the object store has these records; saved them in a copy before skipping ahead");
@@ -119,6 +134,7 @@ impl SkipGuard {
     }
 }
 
+/// Returns the leader's epoch, its log start offset, and the state with which this follower continues.
 async fn fetch(remote: &Remote, partition: &Partition) -> Result<(LeaderEpoch, Offset, StartState), ErrorCode> {
     let (leader, epoch) = partition.current_leader();
     let list = |timestamp| {
@@ -131,10 +147,14 @@ async fn fetch(remote: &Remote, partition: &Partition) -> Result<(LeaderEpoch, O
         wanted.set_wants_start_state(timestamp == EARLIEST);
         remote.list_offset(leader, remote.logs.node, partition.topic_name(), wanted)
     };
+
     let earliest = list(EARLIEST).await?;
     if let Some(state) = state_in(&earliest) {
         return Ok((epoch, earliest.offset, state));
     }
+
+    // An Apache Kafka leader names only its last tiered offset and that record's epoch, which identify the remote
+    // segment.
     let last = list(LATEST_TIERED).await?;
     let segments = remote.catalog.segments(partition.key()).unwrap_or_default();
     let segment = segments

@@ -1,4 +1,7 @@
 //! Writes the objects of one remote segment: `.log`, `.indexes`, and last the manifest. The callers keep the catalog.
+//!
+//! The manifest describes the other two objects, so a segment without it is ignored. The catalog lists the segments in
+//! the store.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -17,7 +20,9 @@ use crate::remote::{Remote, RemoteError};
 /// Everything in a segment's objects but the batches.
 pub(super) struct Draft {
     pub(super) segment: Arc<RemoteSegment>,
+    /// The broker that the manifest names as its writer.
     pub(super) author: Author,
+    /// The leader epochs and the producer snapshot at the segment's end.
     pub(super) end: StartState,
     pub(super) aborted: AbortedList,
 }
@@ -39,6 +44,8 @@ impl Draft {
             move || {
                 // A power failure must not leave the store with records that the log lacks.
                 log.sync_up_to(offsets.end)?;
+                // The list is not limited to a range of offsets, so it takes every aborted transaction whose marker is
+                // in the segment.
                 let mut aborted = AbortedList::new(0..Offset::MAX);
                 log.collect_aborted(offsets.clone(), &mut aborted)?;
                 Ok((log.start_state(offsets.end)?, aborted, log.bytes_between(offsets)?))
@@ -67,6 +74,8 @@ pub(super) async fn read_local(
 ) -> Result<(Vec<u8>, Offset), RemoteError> {
     let log = partition.log().clone();
     let start = offsets.start;
+    // The callers have examined the gaps, so those within the log's limits are accepted. Corruption starts a repair of
+    // the local segment.
     match remote.blocking(move || log.read_verified(offsets, READ_BYTES, Gaps::Allowed)).await? {
         Verified::Intact { records, next_offset } => Ok((records, next_offset)),
         Verified::Corrupt { reason, .. } => Err(gaps::repair(partition, start, Gaps::Allowed, &reason)),
@@ -86,9 +95,11 @@ pub(super) struct SegmentWriter<'w> {
 
 impl<'w> SegmentWriter<'w> {
     /// Waits for the memory that the upload needs.
+    /// That is the buffer of the upload and one read. The semaphore is never closed, so this returns `Some`.
     pub(super) async fn reserve(manager: &'w Manager, draft: &Draft) -> Option<SemaphorePermit<'w>> {
         let kibibytes =
             (((draft.segment.size as usize).min(bucket_client::UPLOAD_MEMORY_BYTES) + READ_BYTES) / 1024) as u32;
+        // A request for more than the total would never be granted.
         manager.upload_memory.acquire_many(kibibytes.min(manager.upload_kibibytes)).await.ok()
     }
 
@@ -121,7 +132,9 @@ impl<'w> SegmentWriter<'w> {
             check()?;
             tasks::sleep(delay).await;
         }
-        throttle.record(batches.len(), false, clock.monotonic());
+        // The bytes count in full. Only in-sync replicas have a cap on their debt to a throttle.
+        let is_in_sync = false;
+        throttle.record(batches.len(), is_in_sync, clock.monotonic());
         check()?;
 
         self.index.add(&batches).map_err(StorageError::from)?;
@@ -133,6 +146,7 @@ impl<'w> SegmentWriter<'w> {
     pub(super) async fn finish(self, check: impl Fn() -> Result<(), RemoteError>) -> Result<(), RemoteError> {
         let SegmentWriter { remote, partition, draft, log, index, checksums, memory } = self;
         check()?;
+        // The local segment has changed since the draft was made, as by a repair or a compaction.
         if checksums.size() != u64::from(draft.segment.size) {
             return Err(RemoteError::Outdated);
         }
@@ -143,6 +157,7 @@ impl<'w> SegmentWriter<'w> {
         log.finish().await?;
         remote.store.put(&format!("{path}{INDEXES_SUFFIX}"), indexes).await?;
         drop(memory);
+        // The manifest makes the segment visible to a restore, so the cluster must still own the store.
         remote.owner().await?;
         check()?;
         remote.store.put(&format!("{path}{MANIFEST_SUFFIX}"), manifest).await?;

@@ -2,6 +2,11 @@
 //! partitions. Nothing is uploaded while it is unchanged.
 //!
 //! Brokers write the metadata, because their first upload for a topic must follow a snapshot that has the topic.
+//!
+//! A *mark* has a leader's epoch, log start offset and tiered offset. A *diskless* topic uploads its newest records
+//! too. The objects belong to an *incarnation*, a number that rises with each restore or claim of the bucket.
+//! `Wal::incarnation` fails unless the cluster has owned the bucket within the given time. `note_backup` adds an object
+//! to this broker's *receipt*, with which a restore detects missing objects.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,6 +54,7 @@ impl Wal {
     }
 
     /// Repeats a part of the backup until it succeeds.
+    /// Meanwhile it holds the condition `backup-behind` for `part`, which operators see if it lasts.
     pub(super) async fn until_written<F: Future<Output = Result<(), Failure>>>(
         &self,
         part: &str,
@@ -80,6 +86,7 @@ impl Wal {
 
     /// Writes the metadata again, although it is unchanged.
     pub(super) async fn renew_metadata(&self) {
+        // The next image differs from an empty one. The two notifications end both waits of `keep_metadata_backed_up`.
         *self.backed_up.image.lock().await = Arc::default();
         self.uploads().needs_backup.notify_one();
         self.backed_up.image_is_lost.notify_one();
@@ -97,6 +104,8 @@ impl Wal {
         self.uploads().log_start_moved.notify_one();
     }
 
+    /// Backs up the metadata after it has changed: at most once in the interval, or at once for a new diskless
+    /// partition.
     pub(super) async fn keep_metadata_backed_up(self: Arc<Self>) {
         let cluster = &self.logs.cluster;
         let interval = self.interval("vltava.backup.metadata.interval.ms");
@@ -115,11 +124,14 @@ impl Wal {
         }
     }
 
+    /// Uploads a snapshot of the metadata if one is due, and then lets the waiting diskless partitions start their
+    /// uploads.
     async fn back_up_metadata(&self) -> Result<(), Failure> {
         let mut uploaded = self.backed_up.image.lock().await;
         let (offset, image) = self.logs.cluster.announced();
         let mut waiting = self.logs.partitions.all();
         waiting.retain(|replica| Diskless::of(replica).awaits_backup() && is_diskless(&image, replica.key()));
+        // One broker writes the regular backups. Any other writes one only for its own waiting partitions.
         let is_due = self.has_backup() && first_active_broker(&image) == Some(self.logs.node) && *uploaded != image;
         if waiting.is_empty() && !is_due {
             return Ok(());
@@ -127,12 +139,15 @@ impl Wal {
 
         let directory = objects::metadata(self.incarnation(OWNER_LEASE).await?);
         self.mark_deleted_topics(&uploaded, &image).await?;
+        // A canary is a deliberate bug that only tests turn on.
         if self.has_backup() && !canary::planted("uploads-before-metadata") {
             let now_ms = self.logs.clock.now_ms();
             let snapshot = image.clone();
             let encode = move || {
+                // The backup has no voters, because a restored cluster has its own quorum.
                 let checkpoint =
                     MetadataSnapshot { quorum: Vec::new(), records: snapshot.to_records(), last_contained_ms: now_ms };
+                // The first argument is the leader epoch of the snapshot's batches.
                 checkpoint.encode(0, snapshot.metadata_version().level(), now_ms).map_err(Failure::Local)
             };
             self.put_backup(&objects::version(&directory, offset), self.blocking(encode).await?).await?;
@@ -144,9 +159,11 @@ impl Wal {
             diskless.update(|state, _| state.note_backed_up());
             diskless.resume_uploads();
         }
+        // Keep only the two newest snapshots.
         Ok(objects::prune(&self.store, &directory).await?)
     }
 
+    /// Backs up the groups' offsets in each interval, and sooner when share groups get other partitions.
     pub(super) async fn keep_offsets_backed_up(self: Arc<Self>) {
         let mut share_partitions = 0;
         loop {
@@ -163,6 +180,8 @@ impl Wal {
             tasks::timeout(interval, uploads.log_start_moved.notified()).await;
             // A partition becomes tiered before the image that says so is published.
             self.logs.cluster.reached(self.logs.cluster.applying_offset()).await;
+            // These tasks wait to delete remote segments. They are taken before the write, so that it has their log
+            // start offsets.
             let waiting = std::mem::take(&mut *uploads.awaiting_marks.lock());
             self.until_written("marks", || self.back_up_marks()).await;
             waiting.into_iter().for_each(|sender| _ = sender.send(()));
@@ -170,9 +189,12 @@ impl Wal {
         }
     }
 
+    /// Uploads the offsets of each partition of `__consumer_offsets` that this broker leads, if they have changed. A
+    /// group's offsets wait up to `hold` for the uploads that they depend on. If a group still waits then, the others
+    /// are written and the call fails, so that it is repeated.
     async fn back_up_offsets(&self, hold: Duration) -> Result<(), Failure> {
         let mut uploaded = self.backed_up.offsets.lock().await;
-        let mut waiting = None;
+        let mut held_back = None;
         let topic = self.logs.partitions.topic(CONSUMER_OFFSETS).filter(|_| self.has_backup());
         for partition in topic.map(|topic| topic.partitions()).unwrap_or_default() {
             let number = partition.number();
@@ -182,6 +204,7 @@ impl Wal {
                 continue;
             }
 
+            // Both this and `offset_records` return `None` unless the partition's coordinator is loaded.
             let Some(shares) = Box::pin(self.share_records(number)).await? else { continue };
             let current = (epoch, end, shares.clone());
             if uploaded.get(&number) == Some(&current) {
@@ -199,20 +222,25 @@ impl Wal {
             let directory = objects::offsets(self.incarnation(OWNER_LEASE).await?, number);
             self.put_backup(&objects::version(&directory, epoch.into()), content).await?;
             self.note_backup(|backups| _ = backups.offsets.insert(number, epoch));
+            // A backup with held offsets is not remembered, so it is written again. Each leader epoch has one object,
+            // so only a new epoch can leave an old one to delete.
             if held.is_some() {
-                waiting = held;
+                held_back = held;
             } else if uploaded.insert(number, current).is_none_or(|before| before.0 != epoch) {
                 objects::prune(&self.store, &directory).await?;
             }
         }
-        waiting.map_or(Ok(()), Err)
+        held_back.map_or(Ok(()), Err)
     }
 
+    /// The mark of a partition that this broker leads. `None` also while its remote segments are unknown.
     fn mark_of(&self, partition: &Arc<Partition>) -> Option<Mark> {
         let (leader_epoch, epoch_start) = partition.as_leader(|leader| (leader.epoch(), leader.start()))?;
         let log_start = partition.log_start();
         let tiered_end = self.remote.stored_tiered_end(partition)?;
+        // Checked last, so that the offsets are those of this epoch.
         partition.check_leader(leader_epoch).ok()?;
+        // The diskless state learns here that tiering has stored the records which it has left to it.
         Diskless::of(partition).update(|state, _| state.note_tiered_end(tiered_end));
         Some(Mark { leader_epoch, epoch_start, log_start, tiered_end })
     }
@@ -220,11 +248,13 @@ impl Wal {
     /// A broker keeps the marks of partitions that it led before, because their new leaders may have written none.
     async fn back_up_marks(&self) -> Result<(), Failure> {
         let mut uploaded = self.backed_up.marks.lock().await;
+        // Any earlier check of the owner suffices for the name. Only a write needs a recent one.
         let name = objects::marks(self.incarnation(Duration::MAX).await?, self.logs.node);
         let stored = match uploaded.clone().filter(|(uploaded_name, _)| *uploaded_name == name) {
             Some((_, marks)) => marks,
             None => objects::read_marks(&self.store, &name).await?.unwrap_or_default(),
         };
+
         let mut marks = stored.clone();
         let image = self.logs.cluster.announced().1;
         for partition in self.logs.partitions.all().iter().filter(|replica| replica.log().is_tiered()) {
@@ -242,9 +272,11 @@ impl Wal {
 
     /// Brings the bucket up to date before a controlled shutdown.
     pub async fn flush(&self) {
+        // A cluster that rehearses a restore writes nothing.
         if self.remote.is_read_only() {
             return;
         }
+        // Only the records up to the present log ends are awaited.
         let mut behind: Vec<_> =
             self.logs.partitions.all().into_iter().map(|replica| (replica.log_end(), replica)).collect();
         let records = async {
@@ -255,6 +287,7 @@ impl Wal {
                 if behind.is_empty() {
                     return;
                 }
+                // The uploader then uses its short interval, even if no producer waits for it.
                 self.uploads().is_urgent.store(true, std::sync::atomic::Ordering::SeqCst);
                 self.uploads().changed.notify_one();
                 tasks::sleep(Duration::from_millis(10)).await;
@@ -262,6 +295,7 @@ impl Wal {
         };
         let all = async {
             let ((), metadata, marks, offsets) = tokio::join!(biased; records, self.back_up_metadata(), self.back_up_marks(), self.back_up_offsets(FLUSH_HOLD_TIMEOUT));
+            // The receipt comes last, because it lists the other uploads.
             metadata.and(marks).and(offsets).and(self.write_receipt().await)
         };
         if !matches!(tasks::timeout(FLUSH_TIMEOUT, all).await, Some(Ok(()))) {

@@ -2,6 +2,9 @@
 //!
 //! The claim starts a new incarnation. The running brokers find it within seconds, record it in the metadata log, and
 //! upload again what their disks hold.
+//!
+//! The *incarnation* is a number that rises with each restore or claim. Its *lineage* is an object that identifies its
+//! cluster and that cluster's metadata log.
 
 use bucket_client::{Store, StoreError};
 use tiering::{Lineage, Owner};
@@ -97,12 +100,15 @@ impl Claim {
         claim.take(store).await
     }
 
+    /// Checks the claim, sets the objects of later incarnations aside, and writes the new owner.
     async fn take(&self, store: &Store) -> Result<Claimed, ClaimError> {
         let owners = Owners::read(store).await?;
         let lineage = takeover::read_lineage(store, self.incarnation).await?;
+        // Without a lineage of its own, nothing shows that this cluster has used the store.
         let lineage = lineage.filter(|lineage| !lineage.names_other_than(&self.cluster_id));
 
         let last = owners.as_ref().map(|owner| &owner.last);
+        // The last owner, if it is known to be another cluster.
         let other = last.filter(|owner| !owner.cluster_id.is_empty() && owner.cluster_id != self.cluster_id);
         if let Some(other) = other.filter(|_| !self.take_over) {
             if lineage.is_none() && other.cluster_id != NO_CLUSTER {
@@ -113,6 +119,7 @@ impl Claim {
             }
         }
 
+        // The incarnations between this cluster's and the new one are abandoned.
         let incarnation = owners.as_ref().map_or(0, |owners| owners.highest).max(self.incarnation).saturating_add(1);
         let mut abandoned = incarnations(store).await?;
         abandoned.retain(|number| (self.incarnation + 1..incarnation).contains(number));
@@ -122,6 +129,7 @@ impl Claim {
 
         let mut diverged = self.find_accepted(store, &abandoned).await?;
         if other.is_some() && self.take_over {
+            // The running cluster finds that it is not the owner, and stops writing within the wait.
             store.put(Owner::NAME, Owner::new(NO_CLUSTER, incarnation).encode()).await?;
             tasks::sleep(TAKEOVER_WAIT).await;
             // That cluster may have written until now. It stays stopped, and its own claim can continue it.
@@ -130,15 +138,19 @@ impl Claim {
         diverged.set_aside(store).await?;
 
         // A cluster with another metadata log is not admitted by the copy.
+        // Without a lineage to copy, an empty one admits any metadata log. The brokers complete it.
         let lineage = lineage.unwrap_or_else(|| Lineage::new(None, std::iter::empty()));
         store.put(&Lineage::name(incarnation), lineage.of_cluster(&self.cluster_id).encode()).await?;
         self.copy_offsets(store, incarnation).await?;
 
+        // The owner comes last, because the brokers act on it at once.
         let owner = Owner::new(&self.cluster_id, incarnation);
         store.put(Owner::NAME, Owner { is_claimed: true, accepts_loss: self.accept_loss, ..owner }.encode()).await?;
         Ok(Claimed { incarnation, abandoned, lost: diverged.lost_offsets() })
     }
 
+    /// Finds what the abandoned incarnations have written. It fails if that includes records whose loss was not
+    /// accepted.
     async fn find_accepted(&self, store: &Store, abandoned: &[u64]) -> Result<Diverged, ClaimError> {
         let diverged = Diverged::find(store, abandoned).await?;
         let lost = diverged.lost_offsets();
@@ -146,9 +158,11 @@ impl Claim {
     }
 
     /// A restore reads the groups' offsets of the last incarnation, whose brokers may not have written all of them yet.
+    /// So they are copied from this cluster's previous incarnation.
     async fn copy_offsets(&self, store: &Store, incarnation: u64) -> Result<(), StoreError> {
         let from = format!("vltava/{}/", self.incarnation);
         for directory in objects::backup_directories(store, self.incarnation).await? {
+            // The brokers write a new backup of the metadata when they find the claim.
             if directory == objects::metadata(self.incarnation) {
                 continue;
             }
@@ -168,6 +182,7 @@ pub async fn owning_cluster(store: &Store) -> Result<Option<String>, StoreError>
 
 /// Ends `store-records-lost` for a topic, and lets the brokers delete its kept WAL objects. Returns the number of
 /// losses.
+/// Each loss has one marker object, which a rebuild or a restore has written for a partition with missing records.
 pub async fn dismiss_loss(store: &Store, topic_id: Uuid) -> Result<usize, StoreError> {
     let listed = store.list(&format!("{KEEP}/{topic_id}")).await?;
     for object in &listed {

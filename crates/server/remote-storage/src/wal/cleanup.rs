@@ -2,6 +2,9 @@
 //! and its backups, which have its credentials.
 //!
 //! A topic that the metadata lacks may also be newer than the backup. So a marker object records each deletion.
+//!
+//! The *incarnation* is a number that rises with each restore or claim of the bucket. `Wal::incarnation` fails unless
+//! the cluster has owned the bucket within the given time, so it precedes each deletion.
 
 use std::sync::atomic::Ordering;
 
@@ -12,8 +15,10 @@ use super::sweeper::delete_all;
 use super::{Failure, OWNER_LEASE, Wal, is_tiered};
 
 impl Wal {
+    /// Writes a marker for each tiered topic that `before` has and `image` lacks.
     /// Precedes the backup of an image.
     pub(super) async fn mark_deleted_topics(&self, before: &ClusterImage, image: &ClusterImage) -> Result<(), Failure> {
+        // Every topic has a partition 0.
         let is_deleted = |id| image.topic_by_id(id).is_none() && is_tiered(before, (id, 0));
         let deleted = before.topics().filter(|topic| is_deleted(topic.id));
         let markers: Vec<String> = deleted.map(|topic| format!("{DELETED}/{}-{}", topic.name, topic.id)).collect();
@@ -25,12 +30,14 @@ impl Wal {
         Ok(())
     }
 
+    /// Deletes the marked topics and the earlier backups, if there may be any.
     pub(super) async fn clean_up(&self) -> Result<(), Failure> {
         if !self.needs_cleanup.swap(false, Ordering::Relaxed) {
             return Ok(());
         }
         let topics = self.delete_marked_topics().await;
         let result = topics.and(self.delete_earlier_backups().await);
+        // Try again later unless everything is done.
         self.needs_cleanup.fetch_or(!matches!(result, Ok(true)), Ordering::Relaxed);
         result.map(drop)
     }
@@ -38,6 +45,7 @@ impl Wal {
     async fn delete_marked_topics(&self) -> Result<(), Failure> {
         self.incarnation(OWNER_LEASE).await?;
         for marker in self.store.list(DELETED).await? {
+            // The marker's name ends with the name of the topic's directory.
             let directory = marker.name.rsplit('/').next().unwrap_or_default();
             // A restore from an older backup brings a topic back.
             if objects::topic_id_in(directory).is_some_and(|id| self.logs.cluster.image().topic_by_id(id).is_none()) {
@@ -48,6 +56,7 @@ impl Wal {
         Ok(())
     }
 
+    /// Deletes the backups of earlier incarnations.
     /// Returns false while they are needed, because this cluster has written no backup of its own.
     async fn delete_earlier_backups(&self) -> Result<bool, Failure> {
         let incarnation = self.incarnation(OWNER_LEASE).await?;
@@ -55,6 +64,7 @@ impl Wal {
             return Ok(true);
         }
         let directory = objects::metadata(incarnation);
+        // Version 0 is the snapshot that the restore has written.
         if objects::newest(&self.store, &directory)
             .await?
             .is_none_or(|newest| newest == objects::version(&directory, 0))

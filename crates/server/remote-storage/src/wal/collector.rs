@@ -2,6 +2,10 @@
 //!
 //! One thread chooses the slices, and later moves the partitions' cursors past them. In between, several threads copy
 //! the slices and check their batches. A cursor passes only intact records, so the bucket never gets a gap.
+//!
+//! A WAL object has the newest records of many diskless partitions. A *section* is consecutive batches of one partition
+//! with one leader epoch. A partition's *cursor* is its next offset to upload. A *run* is an unbroken series of uploads
+//! in one leader epoch, and dereferences to that epoch.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -28,6 +32,7 @@ const SLICE_BYTES: usize = 1 << 20;
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// A section of an object, still without its reference.
+/// The reference is its position in the object.
 pub(super) struct Part {
     pub(super) partition: Arc<Partition>,
     pub(super) run: Run,
@@ -79,6 +84,7 @@ struct Slice {
 /// Checked batches that have one leader epoch.
 struct Span {
     epoch: LeaderEpoch,
+    /// The offset after the last batch.
     next: Offset,
     records: Bytes,
 }
@@ -104,11 +110,14 @@ impl Collector {
         Collector { wal, object_bytes, threads }
     }
 
+    /// Reads the sections of the next object.
     /// Waits for the disk. A partition that has more records goes to the back of the queue.
     pub(super) fn collect(&self) -> Vec<Part> {
         let uploads = self.wal.uploads();
         let clock = &self.wal.logs.clock;
         let began = clock.monotonic();
+        // `is_urgent` means that a high watermark waits for an upload. Appends from here on count towards the next
+        // object.
         let was_urgent = uploads.is_urgent.swap(false, Ordering::SeqCst);
         uploads.waiting_bytes.store(0, Ordering::Relaxed);
 
@@ -129,12 +138,15 @@ impl Collector {
                 let cause = format!("cannot read {partition} ({error}); move its leadership to another replica");
                 self.wal.watched.read_errors.lock().insert(partition.key(), cause);
             }
+            // This queues the partition again if it has more to upload.
             Diskless::of(&partition).resume_uploads();
         }
 
+        // A full object may have left urgent records behind.
         uploads.is_urgent.fetch_or(is_full && was_urgent, Ordering::SeqCst);
         // The backlog of an unreadable log must not start one object after another.
         if is_full && !parts.is_empty() {
+            // With too many sections for one object, the next one counts as full, and starts at once.
             let waiting = if plan.left == 0 { self.queued_bytes() } else { self.object_bytes };
             uploads.waiting_bytes.store(waiting, Ordering::Relaxed);
         }
@@ -145,6 +157,7 @@ impl Collector {
             replicas.sort_unstable();
             replicas
         });
+        // The metric leaves out the reading, which runs in parallel.
         self.wal.counts.serial_nanos.add(clock.monotonic().saturating_sub(began + reading).as_nanos() as u64);
         parts
     }
@@ -158,6 +171,7 @@ impl Collector {
 
         for _ in 0..queued {
             let next = queue.lock().pop_front();
+            // The queue has weak references, so a removed replica is skipped.
             let Some(partition) = next.and_then(|next| next.upgrade()) else { continue };
             // A topic that became diskless a second time can be queued twice. Both plans would start at one cursor.
             if !planned.insert(Arc::as_ptr(&partition)) {
@@ -173,6 +187,7 @@ impl Collector {
         sources
     }
 
+    /// Adds slices from the partition's cursor on to the plan, until its log ends or the object is full.
     fn plan_partition(&self, partition: &Arc<Partition>, plan: &mut Plan) -> Planned {
         // After a failed read it gets one batch, so that it takes no space from the others.
         let has_failed = self.wal.watched.read_errors.lock().remove(&partition.key()).is_some();
@@ -192,9 +207,14 @@ impl Collector {
         let mut offset = first;
         while offset < end && !plan.is_full() {
             let max_bytes = if has_failed { 1 } else { plan.left.min(SLICE_BYTES) as u32 };
-            let read = partition.log().read(offset, max_bytes, true, Isolation::LogEnd);
+            // The read returns at least one batch, whether it is committed or not.
+            let at_least_one = true;
+            let read = partition.log().read(offset, max_bytes, at_least_one, Isolation::LogEnd);
+            // `note_damage` starts a repair if the error means corruption.
             let read = match read.inspect_err(|error| partition.note_damage(error)) {
                 Ok(read) => read,
+                // `advance` does not move the cursor here. It only shows that the run still lasts, so that the error is
+                // not from a truncation.
                 Err(error) if offset == first && advance(partition, &run, first) => return Err(error.into()),
                 // The run has ended, or the next object begins with this error.
                 Err(_) => break,
@@ -211,12 +231,14 @@ impl Collector {
     }
 
     /// Where the partition's uploads continue.
+    /// Returns `None` on a follower, while the uploads wait for the metadata backup, and if the run has ended.
     fn first_offset(&self, partition: &Arc<Partition>) -> Result<Option<(Run, Offset)>, Error> {
         let diskless = Diskless::of(partition);
         let Some(NextUpload { run, cursor: mut first, awaits_tiering }) = diskless.with(|state, _| state.take_upload())
         else {
             return Ok(None);
         };
+        // The records below `awaits_tiering` reach the bucket only as closed segments, so their segment is rolled.
         if partition.log().closed_end() < awaits_tiering {
             partition.log().roll()?;
         }
@@ -234,11 +256,13 @@ impl Collector {
         if first >= partition.log().closed_end().max(partition.local_start()) {
             return Ok(Some((run, first)));
         }
+        // The cursor is below the active segment, so skip what remote segments have, and what has left the disk.
         let tiered_end = self.wal.remote.stored_tiered_end(partition).unwrap_or(0);
         let next = diskless.with(|state, log| state.skip_upload(&run, tiered_end, log));
         Ok(next.map(|next| (run, next)))
     }
 
+    /// Reads the slices, with an equal number for each thread.
     /// This thread reads every slice that no other has begun, so it never waits for a thread to start.
     fn read_all(&self, slices: &Arc<Vec<Slice>>) {
         let bytes: usize = slices.iter().map(|slice| slice.file.length as usize).sum();
@@ -247,6 +271,7 @@ impl Collector {
         for thread in 1..threads {
             // A thread that starts late must not keep the records in memory.
             let slices = Arc::downgrade(slices);
+            // Dropping the handle lets the task run on. Its results stay in the slices.
             drop(self.wal.background.blocking(move || {
                 let Some(slices) = slices.upgrade() else { return };
                 for slice in slices.iter().skip(thread * each).take(each) {
@@ -260,6 +285,7 @@ impl Collector {
     }
 
     /// What a full object has left behind. A backlog is uploaded at once, and a small rest waits for more records.
+    /// The count stops at the size of an object.
     fn queued_bytes(&self) -> usize {
         let queued: Vec<_> = self.wal.uploads().queue.lock().iter().filter_map(|queued| queued.upgrade()).collect();
         let mut bytes = 0;
@@ -293,10 +319,14 @@ fn add_parts(
         }
         let spans = match slice.spans() {
             Ok(spans) if !spans.is_empty() => spans,
+            // `advance` does not move the cursor here. It only shows that the run still lasts, so that the error is not
+            // from a truncation.
             Err(error) if advance(partition, &source.run, first) => return Err(error.to_string().into()),
             _ => break,
         };
         for span in spans {
+            // A span extends the last section if it has the same epoch. A new section names the epoch before it, which
+            // shows a rebuild what it continues.
             let continues = parts[first_part..].last().is_some_and(|part| part.section.batch_epoch == span.epoch);
             let previous_epoch = if continues { None } else { Some(partition.epoch_before(first)?) };
             let fits = continues || parts.len() < MAX_SECTIONS;
@@ -327,6 +357,7 @@ fn advance(partition: &Partition, run: &Run, next: Offset) -> bool {
     Diskless::of(partition).with(|state, _| Some(state.advance_upload(run, next))) == Some(true)
 }
 
+/// Checks the batches' CRCs, and groups consecutive batches by their leader epoch.
 fn split_by_epoch(records: &Bytes) -> Result<Vec<Span>, Error> {
     let mut spans = Vec::<Span>::new();
     let mut end = 0;
@@ -335,6 +366,7 @@ fn split_by_epoch(records: &Bytes) -> Result<Vec<Span>, Error> {
         batch.check_crc()?;
 
         let epoch = batch.leader_epoch();
+        // A batch with the last span's epoch replaces that span by a longer one.
         let start = end - spans.pop_if(|span| span.epoch == epoch).map_or(0, |span| span.records.len());
         end += batch.bytes().len();
         spans.push(Span { epoch, next: batch.next_offset(), records: records.slice(start..end) });
@@ -345,6 +377,7 @@ fn split_by_epoch(records: &Bytes) -> Result<Vec<Span>, Error> {
 /// About the bytes that no upload has read yet, up to `max_bytes`.
 fn unread_bytes(partition: &Partition, max_bytes: u32) -> u32 {
     match Diskless::of(partition).with(|state, _| state.cursor()) {
+        // A read ends with its segment, so a cursor before the active segment counts as a full backlog.
         Some(cursor) if cursor < partition.log().closed_end() => max_bytes,
         Some(cursor) => partition.read_own(cursor, max_bytes).ok().flatten().map_or(0, |slice| slice.length),
         None => 0,

@@ -2,6 +2,10 @@
 //!
 //! A restore raises every leader epoch by more than a step, so a partition's first epoch in a restored cluster
 //! separates that cluster's records, and those of its successors, from the earlier ones.
+//!
+//! An *incarnation* is a number that rises with each restore or claim of the bucket. A *section* is one partition's
+//! batches in a WAL object. A *mark* has the epoch and the offsets of a partition's leader, and a *receipt* lists what
+//! one broker has uploaded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -40,10 +44,12 @@ pub(super) fn encode_first_epochs(records: &[MetadataRecord]) -> Bytes {
 
 /// Did this incarnation begin with a restore, and not with a claim?
 pub(super) async fn is_restore(store: &Store, incarnation: u64) -> Result<bool, StoreError> {
+    // Only a restore writes the first epochs, and a receipt without a broker.
     Ok(if_readable(store.size(&objects::epochs(incarnation)).await)?.is_some()
         || if_readable(store.size(&receipts::name(incarnation, NO_NODE)).await)?.is_some())
 }
 
+/// Visits the sections of an incarnation's WAL objects. It skips the objects that are missing or corrupt.
 async fn for_each_section(store: &Store, incarnation: u64, mut visit: impl FnMut(Section)) -> Result<(), StoreError> {
     for some in objects::list_wal(store, vec![objects::wal(incarnation)]).await?.chunks(MAX_REQUESTS_IN_FLIGHT) {
         for directory in objects::read_directories(store, some).await {
@@ -67,12 +73,14 @@ pub(super) struct Diverged {
 }
 
 impl Diverged {
+    /// Collects the records that these incarnations have added.
     /// `incarnations` are in ascending order.
     pub(super) async fn find(store: &Store, incarnations: &[u64]) -> Result<Diverged, StoreError> {
         let mut found = Diverged { incarnations: incarnations.to_vec(), ..Diverged::default() };
         let Some(&last) = incarnations.last() else { return Ok(found) };
         let receipts = Receipts::read(store, last).await?;
 
+        // The ids of the clusters that began with a restore. Their later claims continue them.
         let mut restored = BTreeSet::new();
         for &incarnation in incarnations {
             let cluster_id = takeover::read_lineage(store, incarnation).await?.and_then(|lineage| lineage.cluster_id);
@@ -84,6 +92,7 @@ impl Diverged {
             found.read_wal(store, incarnation).await?;
         }
 
+        // The remote segments are in one directory for each topic, named `<topic>-<topic id>`.
         for directory in retried(|| store.list_directories("")).await? {
             let Some(id) = objects::topic_id_in(&directory) else { continue };
             let topic = directory.strip_suffix(&format!("-{id}")).unwrap_or_default();
@@ -97,6 +106,7 @@ impl Diverged {
         Ok(found)
     }
 
+    /// Lowers `first_epochs` to the epochs at which this incarnation has started.
     /// Uses every object that has an epoch, because any can be lost, and release 0.1.0 wrote no `epochs`.
     async fn read_epochs(&mut self, store: &Store, incarnation: u64, receipts: &Receipts) -> Result<(), StoreError> {
         let mut epochs = Vec::new();
@@ -121,6 +131,7 @@ impl Diverged {
 
         for (key, epoch) in epochs {
             let first = self.first_epochs.entry(key).or_insert(LeaderEpoch::MAX);
+            // A restore starts each partition at a multiple of the step, so any later epoch rounds down to that start.
             *first = (epoch - epoch % RESTORED_EPOCH_STEP).min(*first);
         }
         Ok(())
@@ -145,6 +156,9 @@ impl Diverged {
         let image = takeover::read_image(store, earlier).await?.unwrap_or_default();
         let later =
             Vec::from_iter(receipts.all.iter().filter(|(incarnation, ..)| self.incarnations.contains(incarnation)));
+        // Whether the earlier incarnation's records, which reach `end`, go beyond what the later ones took over. That
+        // is up to their first own record, or else to their stored end. Of a topic that they never had, they took
+        // nothing.
         let is_lacking = |key: Key, end: Offset| {
             let own_start = self.offsets.get(&(key, WRITTEN)).map(|offset| offset.start);
             let stored_end =
@@ -152,6 +166,7 @@ impl Diverged {
             let is_newer = !self.first_epochs.contains_key(&key) && image.topic_by_id(key.0).is_some();
             own_start.or_else(stored_end).or(is_newer.then_some(0)).is_some_and(|start| end > start)
         };
+
         let mut logs = receipts
             .all
             .iter()
@@ -164,17 +179,20 @@ impl Diverged {
         Ok(is_found)
     }
 
+    /// Whether a restored cluster has written this section's records itself.
     /// A restored leader also uploads the old records again.
     fn is_own(&self, section: &Section) -> bool {
         let step_start = section.leader_epoch - section.leader_epoch % RESTORED_EPOCH_STEP;
         section.batch_epoch >= self.first_epochs.get(&section.key).map_or(step_start, |first| step_start.min(*first))
     }
 
+    /// Finds the segments and truncations of one partition from leader epoch `first` on, which is a restored cluster's.
     async fn read_segments(&mut self, store: &Store, id: &PartitionId, first: LeaderEpoch) -> Result<(), StoreError> {
         let directory = id.directory();
         let mut compacted = Vec::new();
         for object in retried(|| store.list(&directory)).await? {
             // Its epoch would void all that the continuing cluster writes to WAL objects.
+            // A `Cut` is an empty object that records a mirror's truncation.
             if let Some(cut) = Cut::parse(&object.name).filter(|cut| cut.leader_epoch >= first) {
                 self.add(id.key(), TRUNCATED, cut.offset..cut.offset.saturating_add(1));
                 self.manifests.push(object.name);
@@ -193,6 +211,7 @@ impl Diverged {
             }
         }
 
+        // A compaction that has seen the restored cluster's records may have removed older values in their favour.
         let own_start = self.offsets.get(&(id.key(), WRITTEN)).map_or(Offset::MAX, |offsets| offsets.start);
         for segment in compacted.iter().filter(|segment| segment.cleaned_to > own_start) {
             self.add(id.key(), COMPACTED, segment.start..segment.end);
@@ -200,6 +219,7 @@ impl Diverged {
         Ok(())
     }
 
+    /// Extends the partition's lost offsets for this cause.
     fn add(&mut self, key: Key, cause: &'static str, offsets: Range<Offset>) {
         let known = self.offsets.entry((key, cause)).or_insert(offsets.clone());
         *known = known.start.min(offsets.start)..known.end.max(offsets.end);
@@ -228,11 +248,13 @@ impl Diverged {
         for &incarnation in &self.incarnations {
             let mut names = Vec::new();
             for directory in [format!("vltava/{incarnation}"), MARKS.to_owned(), receipts::DIRECTORY.to_owned()] {
+                // These two directories have the objects of all incarnations.
                 let is_shared = directory == MARKS || directory == receipts::DIRECTORY;
                 let listed = retried(|| store.list(&directory)).await?.into_iter().map(|object| object.name);
                 names.extend(listed.filter(|name| !is_shared || objects::incarnation_in(name) == Some(incarnation)));
             }
             // The lineage keeps the number from being used again, and lets that cluster claim the bucket in its turn.
+            // The challenge is the object with which a restore tests whether that cluster runs, so it stays too.
             names.retain(|name| *name != Lineage::name(incarnation) && *name != objects::challenge(incarnation));
             for name in names {
                 rename(store, &name, &name.replacen("vltava", ABANDONED, 1)).await?;

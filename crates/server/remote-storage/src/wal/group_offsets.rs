@@ -12,9 +12,11 @@ use wire::list_offsets_request;
 
 use super::{Failure, Wal, is_tiered};
 
+/// The timestamp with which ListOffsets requests the end of a log.
 const LATEST: TimestampMs = -1;
 
 /// Caps an offset at its log's end, and restarts its retention. Returns false if its topic is gone.
+/// It also returns false for a tombstone and for other kinds of records. The caller drops all those.
 pub(super) fn cap(
     record: &mut GroupRecord,
     image: &ClusterImage,
@@ -28,10 +30,12 @@ pub(super) fn cap(
         return true;
     }
     let GroupRecord::OffsetCommit { key, value: Some(value) } = record else { return false };
+    // A topic that was created again under the same name has another id. Older commits have no id.
     let topic_id = image.topic_id(&key.topic).filter(|id| value.topic_id.is_zero() || *id == value.topic_id);
     let end = topic_id.map_or(0, |id| end_of((id, key.partition)));
     if value.offset >= end {
         value.offset = end;
+        // The committed epoch is that of a record which the restored log may lack.
         value.leader_epoch = NO_EPOCH;
     }
     value.commit_timestamp = now_ms;
@@ -40,6 +44,7 @@ pub(super) fn cap(
 
 /// The partitions to which these records refer.
 fn partitions_in(records: &[GroupRecord], image: &ClusterImage) -> BTreeSet<Key> {
+    // `cap` requests the end of every partition in a record, so a dry run on copies lists them.
     let found = RefCell::new(BTreeSet::new());
     let note = |key: Key| {
         found.borrow_mut().insert(key);
@@ -52,6 +57,7 @@ fn partitions_in(records: &[GroupRecord], image: &ClusterImage) -> BTreeSet<Key>
 }
 
 impl Wal {
+    /// Caps the offsets in a cluster that rehearses a restore, and only reads the bucket.
     /// A rehearsal reads the running owner's offsets, and its logs end wherever the bucket did when they were rebuilt.
     /// So only their leaders know the ends.
     pub(super) async fn cap_for_rehearsal(&self, records: &mut Vec<GroupRecord>) -> Result<(), Failure> {
@@ -64,10 +70,12 @@ impl Wal {
                 ends.insert(key, self.leaders_end(&image, key).await?);
             }
         }
+        // A partition that is not tiered has no records in the bucket, so it ends at 0.
         records.retain_mut(|record| cap(record, &image, |key| ends.get(&key).copied().unwrap_or(0), now_ms));
         Ok(())
     }
 
+    /// The log end offset of a partition's leader; 0 if the topic is gone.
     async fn leaders_end(&self, image: &ClusterImage, (topic_id, number): Key) -> Result<Offset, Failure> {
         let Some(topic) = image.topic_by_id(topic_id) else { return Ok(0) };
         let leader = topic.partitions.get(&number).map_or(NO_NODE, |state| state.leader);

@@ -15,14 +15,18 @@ use wire::tags::StoredEndField;
 
 use super::{Failure, OWNER_LEASE, Wal, is_diskless, objects};
 
+/// The timestamp with which ListOffsets requests the end of a log.
 const LATEST: TimestampMs = -1;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The offsets of a partition's leader.
 #[derive(Clone, Copy)]
 struct Ends {
+    /// The log end offset.
     log: Offset,
+    /// The last stable offset.
     stable: Offset,
+    /// The bucket has all records below this offset; -1 if the leader knows none.
     stored: Offset,
 }
 
@@ -30,6 +34,7 @@ impl Ends {
     /// For a leader that does not upload, or that runs an earlier version.
     const NOTHING_TO_AWAIT: Ends = Ends { log: 0, stable: Offset::MAX, stored: Offset::MAX };
 
+    /// `None` unless the topic is diskless, which means that its newest records are uploaded too.
     fn of(partition: &Partition) -> Option<Ends> {
         let diskless = Diskless::of(partition);
         diskless.is_on().then(|| Ends {
@@ -56,6 +61,8 @@ fn group_of(record: &GroupRecord) -> Option<&Str> {
 impl Wal {
     /// Waits for the uploads. A group whose uploads take longer gets the records of its last backup, and the error
     /// names it.
+    /// `records` are those of partition `number` of `__consumer_offsets`. `Ok(Some(..))` is that error: the records can
+    /// still be written, but the backup must be repeated.
     pub(super) async fn hold_offsets(
         &self,
         number: i32,
@@ -68,6 +75,7 @@ impl Wal {
         let mut failure = None;
 
         for id in ids {
+            // Only a diskless topic uploads its newest records. Every topic has a partition 0.
             let names = topics_of_group(&image, &id);
             let topics =
                 names.iter().filter_map(|name| image.topic(name)).filter(|topic| is_diskless(&image, (topic.id, 0)));
@@ -85,6 +93,7 @@ impl Wal {
 
         if !held.is_empty() {
             let is_held = |record: &GroupRecord| group_of(record).is_some_and(|id| held.contains(id));
+            // The incarnation, which rises with each restore or claim of the bucket, selects this cluster's backup.
             let stored = objects::read_offsets(&self.store, self.incarnation(OWNER_LEASE).await?, number).await?;
             // Without any start offsets, a share group would skip its backlog.
             let known: BTreeSet<Str> = stored.iter().filter_map(group_of).cloned().collect();
@@ -96,8 +105,12 @@ impl Wal {
         Ok(failure)
     }
 
+    /// Waits until the bucket has what a partition has now. Returns false at the deadline.
     /// The marker of a committed transaction can follow its offsets, so the open transactions must end first.
     async fn await_stored(&self, key: &(Str, i32), deadline: Instant) -> bool {
+        // `written` is the first log end that is seen. `decided` is the log end when all transactions before `written`
+        // have ended, so it includes their markers. Both are capped at the present log end, because a new leader's log
+        // can be shorter.
         let mut written = None;
         let mut decided = None;
         loop {
@@ -116,6 +129,7 @@ impl Wal {
         }
     }
 
+    /// The offsets of the partition's leader; `None` if it has none, or the request fails.
     async fn ends_of(&self, (topic, number): &(Str, i32)) -> Option<Ends> {
         let leader = self.logs.cluster.image().leader_of(topic, *number)?;
         if leader == self.logs.node {

@@ -51,9 +51,11 @@ pub struct ReportedLosses {
 }
 
 /// Waits for the reports of the claim that started this incarnation, for as long as more arrive.
+/// The incarnation is a number that rises with each claim or restore of the store.
 pub async fn reported_losses(store: &Store, incarnation: u64) -> Result<ReportedLosses, StoreError> {
     let mut found = ReportedLosses::default();
     let mut deadline = tasks::now() + REPORT_TIMEOUT;
+    // The brokers back up the metadata when they find the claim. That backup names the partitions that must report.
     let image = loop {
         match takeover::read_image(store, incarnation).await? {
             Some(image) => break image,
@@ -63,6 +65,7 @@ pub async fn reported_losses(store: &Store, incarnation: u64) -> Result<Reported
     };
 
     let mut awaited = Vec::new();
+    // Every topic has a partition 0.
     for topic in image.topics().filter(|topic| is_tiered(&image, (topic.id, 0))) {
         awaited.extend(topic.partitions.keys().map(|number| PartitionId::new(&topic.name, topic.id, *number)));
     }
@@ -89,12 +92,14 @@ pub async fn reported_losses(store: &Store, incarnation: u64) -> Result<Reported
     Ok(found)
 }
 
+/// One partition's lost offsets.
 /// `None` until the leader has compared its segments with the store.
 async fn read_report(
     store: &Store,
     id: &PartitionId,
     incarnation: u64,
 ) -> Result<Option<Vec<LostOffsets>>, StoreError> {
+    // The leader writes this empty marker after its report, and writes no report if nothing is lost.
     let marker = claim_report::marker(id, incarnation);
     if if_readable(retried(|| store.get(&marker, 0)).await)?.is_none() {
         return Ok(None);

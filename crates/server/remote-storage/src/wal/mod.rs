@@ -6,6 +6,10 @@
 //!  backup: metadata, group offsets, marks ─────┼─▶ sweeper: deletes the objects that tiering has replaced
 //!                                              └─▶ survey ─▶ rebuild (an elected replica), restore (a new cluster)
 //! ```
+//!
+//! A *WAL object* has the newest records of the diskless partitions that one broker leads. A *mark* has a leader's
+//! epoch, log start offset and tiered offset, and a *receipt* lists what one broker has uploaded. The *incarnation* of
+//! the bucket's owner rises with each restore and each `vltava store claim`.
 
 mod backup;
 mod claim;
@@ -122,6 +126,7 @@ pub struct Wal {
 
 #[derive(Debug, Default)]
 struct Counts {
+    /// The test objects that `can_write` has written.
     probes: AtomicUsize,
     started: Counter,
     /// The uploads in flight whose PUT has failed repeatedly.
@@ -130,8 +135,10 @@ struct Counts {
     bytes: Counter,
     /// The time of the uploader's steps that do not run in parallel.
     serial_nanos: Counter,
+    /// The WAL objects that the sweeper has deleted.
     swept: Counter,
     backup_failures: Counter,
+    /// The ranges of offsets that rebuilds have found missing.
     gaps: Counter,
 }
 
@@ -150,6 +157,7 @@ impl Wal {
         memory: &Account,
         background: TaskGroup,
     ) -> Wal {
+        // Uploads and downloads get a quarter each. The copies of remote segments use the other half.
         let memory_limit = remote.logs.settings.get_long("vltava.store.buffer.bytes") as usize / 4;
         Wal {
             store: remote.store.clone(),
@@ -173,6 +181,7 @@ impl Wal {
     pub fn start(self: &Arc<Wal>) {
         self.background.spawn(self.clone().keep_rebuilding());
         self.background.spawn(self.clone().keep_owner_checked());
+        // A cluster that rehearses a restore only reads the bucket.
         if self.remote.is_read_only() {
             return;
         }
@@ -194,14 +203,17 @@ impl Wal {
         if !is_enabled(&image, topic, "diskless.enable") {
             return false;
         }
+
         let live = LiveConfig::of(&image, self.logs.node);
         let set = set_for(&image, &ConfigResource::topic(topic.clone()));
         let layers = live.layers(&self.logs.settings);
+        // In the other modes, followers can fetch records from the leader before their upload.
         RemoteOptions::resolve(&set, |name| layers.value(name)).direct == DirectMode::Never
     }
 
     /// How many uploads of WAL objects have started, and how many have finished.
     pub fn upload_counts(&self) -> (u64, u64) {
+        // Read first, so that it is never above the number of started uploads.
         let finished = self.counts.objects.value();
         (self.counts.started.value(), finished)
     }
@@ -213,8 +225,10 @@ impl Wal {
 
     /// Sends the requests of an upload, for a test object. A store may deny writes by their name or size, so the object
     /// has content, and for diskless topics it lies among the WAL objects.
+    /// Returns whether the store has accepted it.
     pub async fn can_write(&self, is_diskless: bool) -> bool {
         let Ok(incarnation) = self.incarnation(OWNER_LEASE).await else { return false };
+        // A cluster that rehearses a restore needs no writes.
         if self.remote.is_read_only() {
             return true;
         }
@@ -242,15 +256,18 @@ impl Wal {
     }
 
     /// This cluster's incarnation, if it owned the bucket within `max_age`.
+    /// After that time it checks the owner again, and fails if the bucket is not this cluster's.
     async fn incarnation(&self, max_age: Duration) -> Result<u64, RemoteError> {
         let known = *self.owner.lock();
         let began = tasks::now();
         if let Some((incarnation, _)) = known.filter(|(_, at)| began.saturating_duration_since(*at) < max_age) {
             return Ok(incarnation);
         }
+
         let owner = self.remote.owner().await?;
         let mut known = self.owner.lock();
         let before = known.map(|entry| entry.0);
+        // A slower check must not undo the result of a later one.
         if before > Some(owner.incarnation) {
             return Err(RemoteError::Outdated);
         }
@@ -263,8 +280,10 @@ impl Wal {
     }
 
     /// The store was claimed, so nothing is known about what it holds.
+    /// `has_uploaded` is false at this process's first check of the owner, when it has no uploads to forget.
     fn adopt_claim(&self, has_uploaded: bool) {
         for partition in self.logs.partitions.all().iter().filter(|replica| replica.log().is_tiered()) {
+            // The replica's tiering task compares its remote segments with the store.
             Tiered::of(partition).state().changed.notify_one();
             if has_uploaded {
                 let bytes = partition.log().size();
@@ -287,6 +306,7 @@ impl Wal {
         self.background.blocking(work).await.map_err(|_| Failure::Local("the broker is stopping".to_owned()))?
     }
 
+    /// Writes the metrics to the page. `partitions` are the broker's replicas.
     pub fn print(&self, partitions: &[Arc<Partition>], page: &mut Page) {
         let counters = [
             ("vltava_diskless_uploaded_objects_total", &self.counts.objects),
@@ -300,11 +320,14 @@ impl Wal {
         for (name, counter) in counters {
             page.counter(name, &[], counter.value());
         }
+
         let serial = Duration::from_nanos(self.counts.serial_nanos.value());
         page.total("vltava_diskless_upload_serial_seconds_total", &[], serial.as_secs_f64());
         let lag =
             partitions.iter().filter_map(|partition| Diskless::of(partition).upload_lag()).max().unwrap_or_default();
         page.gauge("vltava_diskless_upload_lag_seconds", &[], lag.as_secs_f64());
+
+        // A leader has no stored end while its disk has records that only the copy of closed segments will upload.
         let incomplete = partitions.iter().filter(|partition| {
             Diskless::of(partition).is_on() && partition.is_leader() && Diskless::of(partition).stored_end().is_none()
         });
@@ -327,6 +350,7 @@ fn has_enabled(image: &ClusterImage, (topic_id, number): Key, keys: &[&str]) -> 
 }
 
 /// A mirrored topic is only tiered until its switch.
+/// The switch ends the mirroring and makes the topic writable.
 fn is_diskless(image: &ClusterImage, key: Key) -> bool {
     has_enabled(image, key, &["diskless.enable"])
         && image.topic_by_id(key.0).is_some_and(|topic| image.read_only_topic(&topic.name).is_none())

@@ -12,6 +12,9 @@
 //!  deleted/<topic>-<topic id>                             empty; the topic was deleted, and its objects may remain
 //!  abandoned/<name>                                       an object of an incarnation that nothing continues
 //! ```
+//!
+//! The *incarnation* rises with each restore or claim of the bucket. A WAL object has *sections*, each with batches of
+//! one partition, and ends with a *directory* that lists them.
 
 use std::fmt::Display;
 
@@ -83,8 +86,10 @@ pub(super) fn keep((topic_id, partition): Key, epoch: LeaderEpoch) -> String {
     format!("{KEEP}/{topic_id}/{partition}/{epoch}")
 }
 
+/// The partitions with lost records, each with the leader epoch below which its WAL objects are kept.
 pub(super) async fn list_kept(store: &Store) -> Result<Vec<(Key, LeaderEpoch)>, StoreError> {
     let parse = |name: &str| {
+        // Skip `vltava` and `keep`.
         let mut parts = name.split('/').skip(2);
         Some(((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?), parts.next()?.parse().ok()?))
     };
@@ -107,6 +112,7 @@ pub(super) fn if_readable<T>(result: Result<T, StoreError>) -> Result<Option<T>,
 }
 
 /// Repeats a read that may have failed in transit. One survey makes thousands.
+/// A survey is the search for all that the bucket holds of some partitions.
 pub(super) async fn retried<T, F: Future<Output = Result<T, StoreError>>>(
     read: impl Fn() -> F,
 ) -> Result<T, StoreError> {
@@ -121,6 +127,7 @@ pub(super) async fn retried<T, F: Future<Output = Result<T, StoreError>>>(
     }
 }
 
+/// Downloads and decodes an object, with retries. One that cannot be decoded counts as corrupt.
 pub(super) async fn read<T, E: Display>(
     store: &Store,
     name: &str,
@@ -158,11 +165,13 @@ pub(super) fn wal(incarnation: u64) -> String {
     format!("vltava/{incarnation}/wal")
 }
 
+/// Reads the directory at the end of a WAL object that has `size` bytes.
 async fn read_directory(store: &Store, object: ObjectId, size: u64) -> Result<Directory, StoreError> {
     let name = object.to_string();
     let mut length = TAIL_BYTES.min(size);
     loop {
         match Directory::decode(object, size, &store.get_range(&name, size - length..size).await?) {
+            // The directory is longer than the part that was read.
             Err(WalError::Incomplete(needed)) if needed <= MAX_DIRECTORY_BYTES => length = needed as u64,
             // Skipping it as corrupt would drop its records.
             Err(error @ WalError::Version(_)) => {
@@ -173,7 +182,9 @@ async fn read_directory(store: &Store, object: ObjectId, size: u64) -> Result<Di
     }
 }
 
+/// Downloads one section, with retries.
 pub(super) async fn read_section(downloads: &Downloads, reference: Reference) -> Result<Bytes, StoreError> {
+    // The second value is the permit for the download's memory, which is released at once.
     retried(|| async { downloads.sections(&[reference]).await.0.remove(0) }).await
 }
 
@@ -183,6 +194,7 @@ pub(super) async fn read_directories(store: &Store, objects: &[(ObjectId, u64)])
     tasks::join_all(reads).await
 }
 
+/// `None` if the object is missing or corrupt.
 pub(super) async fn read_marks(store: &Store, name: &str) -> Result<Option<Marks>, StoreError> {
     if_readable(read(store, name, MAX_BACKUP_BYTES, |bytes| decode_marks(bytes)).await)
 }
@@ -198,6 +210,7 @@ pub(super) async fn read_all_marks(store: &Store, latest: u64) -> Result<(Marks,
         let marks = read_marks(store, &object.name).await?;
         unreadable.extend(marks.is_none().then_some(object.name));
         for (key, mark) in marks.unwrap_or_default() {
+            // The greater of two marks is the later one.
             all.entry(key).and_modify(|known| *known = mark.max(*known)).or_insert(mark);
         }
     }
@@ -210,7 +223,8 @@ pub(super) fn encode_offsets(
     epoch: LeaderEpoch,
     now_ms: TimestampMs,
 ) -> Result<Bytes, String> {
-    let mut builder = BatchBuilder::new(0).leader_epoch(epoch);
+    let base_offset = 0;
+    let mut builder = BatchBuilder::new(base_offset).leader_epoch(epoch);
     // The tombstone tells a backup without offsets from a truncated one. It also keeps a rebuilt log from being empty,
     // so that its next leader does not need the store.
     let tombstone = GroupRecord::OffsetCommit { key: Default::default(), value: None };
@@ -235,6 +249,7 @@ fn decode_offsets(bytes: &Bytes) -> Result<Vec<GroupRecord>, Box<dyn std::error:
 }
 
 /// The newest backup of one partition of `__consumer_offsets`.
+/// It is empty if there is none.
 pub(super) async fn read_offsets(
     store: &Store,
     incarnation: u64,

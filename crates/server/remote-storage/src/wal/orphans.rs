@@ -29,8 +29,10 @@ pub async fn orphans(store: &Store) -> Result<Vec<Orphan>, RestoreError> {
     // Listed first, so that the image is not older than necessary.
     let listed = store.list("").await?;
     let owners = takeover::Owners::read(store).await?.ok_or_else(|| RestoreError::NoBackup(store.url().to_owned()))?;
+    // The incarnation is a number that rises with each restore or claim of the store.
     let (incarnation, image) = newest_image(store, owners.last.incarnation).await?;
     let names: BTreeSet<&str> = listed.iter().map(|object| object.name.as_str()).collect();
+
     let orphan = |object: &bucket_client::Object| {
         let reason = match object.name.strip_prefix("vltava/") {
             Some(_) if object.name.starts_with(ABANDONED) => "of an abandoned restore",
@@ -42,17 +44,21 @@ pub async fn orphans(store: &Store) -> Result<Vec<Orphan>, RestoreError> {
     Ok(listed.iter().filter_map(orphan).collect())
 }
 
+/// The reason if this name below `vltava/` is a backup of an earlier incarnation. That incarnation's WAL objects can
+/// still have needed records.
 fn earlier_backup(name: &str, incarnation: u64) -> Option<&'static str> {
     let (number, rest) = name.split_once('/')?;
     let (directory, _) = rest.split_once('/')?;
     (number.parse::<u64>().ok()? < incarnation && directory != "wal").then_some("backup of an earlier cluster")
 }
 
+/// The reason if no readable segment needs this object. `names` are all objects in the store.
 fn unused_segment(name: &str, names: &BTreeSet<&str>, image: &ClusterImage) -> Option<&'static str> {
     if name.starts_with("vltava-check-") {
         return Some("left by store check");
     }
     // Other objects, such as those of tables, are not the brokers'.
+    // A segment's name starts with `<topic>-<topic id>/<partition>/`.
     let mut parts = name.split('/');
     let key = (objects::topic_id_in(parts.next()?)?, parts.next()?.parse().ok()?);
     if !is_tiered(image, key) {
@@ -61,6 +67,7 @@ fn unused_segment(name: &str, names: &BTreeSet<&str>, image: &ClusterImage) -> O
     if name.ends_with(ABANDONED_SUFFIX) || name.ends_with(".corrupt") {
         return Some("manifest that was set aside");
     }
+
     let suffixes = [LOG_SUFFIX, INDEXES_SUFFIX, MANIFEST_SUFFIX];
     let path = suffixes.into_iter().find_map(|suffix| name.strip_suffix(suffix))?;
     suffixes.iter().any(|suffix| !names.contains(format!("{path}{suffix}").as_str())).then_some("incomplete segment")

@@ -15,6 +15,7 @@ const TARGET: Duration = Duration::from_millis(1_500);
 #[derive(Debug, Default)]
 pub(super) struct PutWindow {
     in_flight: usize,
+    /// The measured window. It can be below `MIN_PUTS`.
     limit: usize,
 }
 
@@ -42,9 +43,11 @@ impl PutWindow {
 
         // The window at most doubles in each round trip.
         let elapsed = now.saturating_duration_since(put.began).max(TARGET / 2);
+        // The number of uploads that would take `TARGET` at this upload's rate.
         let measured = (put.in_flight as u128 * TARGET.as_micros() / elapsed.as_micros()) as usize;
 
         // The first upload of a burst has few others beside it, which says nothing against a larger window.
+        // So a fast upload shrinks the window by at most one.
         self.limit = if elapsed <= TARGET { measured.max(self.limit.saturating_sub(1)) } else { measured };
     }
 }

@@ -1,5 +1,8 @@
 //! Each broker writes a receipt for what it has put into the bucket. No other object refers to the newest WAL object,
 //! segment or backup, so only the receipts show a restore that one of these is gone.
+//!
+//! The *incarnation* is a number that rises with each restore or claim of the bucket. A *mark* has the offsets that a
+//! partition's leader has reported.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +34,7 @@ async fn read(store: &Store, name: &str) -> Result<Option<Receipt>, StoreError> 
 pub(super) struct Receipts {
     /// Each with its incarnation and broker.
     pub(super) all: Vec<(u64, NodeId, Receipt)>,
+    /// The incarnation and the name of each receipt that cannot be read.
     pub(super) corrupt: Vec<(u64, String)>,
 }
 
@@ -86,10 +90,12 @@ impl Wal {
         self.uploads().stored.notify_one();
     }
 
+    /// Writes the receipt after uploads, and never returns.
     pub(super) async fn keep_receipt_written(self: Arc<Self>) {
         let stored = &self.uploads().stored;
         loop {
             stored.notified().await;
+            // Wait for a pause in the uploads, so that one receipt covers many.
             tasks::timeout(MAX_DELAY, async { while tasks::timeout(PAUSE, stored.notified()).await.is_some() {} })
                 .await;
             self.until_written("receipt", || self.write_receipt()).await;
@@ -102,9 +108,11 @@ impl Wal {
         self.uploads().stored.notify_one();
     }
 
+    /// Writes this broker's receipt if it has changed.
     /// It keeps the entries of earlier processes and leader epochs, because no successor may have replaced them.
     pub(super) async fn write_receipt(&self) -> Result<(), Failure> {
         let mut uploaded = self.receipt.uploaded.lock().await;
+        // Any earlier check of the bucket's owner suffices for the name.
         let name = name(self.incarnation(Duration::MAX).await?, self.logs.node);
         let stored = match uploaded.clone().filter(|(uploaded_name, _)| *uploaded_name == name) {
             Some((_, receipt)) => receipt,
@@ -118,19 +126,23 @@ impl Wal {
         receipt.has_marks |= backups.has_marks;
         receipt.offsets.extend(backups.offsets);
 
+        // Update each leader's entry in `stored_logs` with the end of its remote segments.
         for partition in self.logs.partitions.all().iter().filter(|replica| replica.log().is_tiered()) {
             if let Some(epoch) = partition.as_leader(|leader| leader.epoch()) {
                 Diskless::of(partition).note_stored(epoch, self.remote.stored_tiered_end(partition));
             }
         }
+
         let image = self.logs.cluster.announced().1;
         let logs = &self.uploads().stored_logs;
+        // The entries of partitions that are deleted or no longer tiered are dropped.
         logs.lock().retain(|key, _| is_tiered(&image, *key));
         receipt.logs.extend(logs.lock().iter());
         receipt.logs.retain(|key, _| is_tiered(&image, *key));
 
         if receipt != stored {
             receipt.time_ms = Some(now_ms);
+            // A write needs a recent check that the cluster still owns the bucket.
             self.incarnation(OWNER_LEASE).await?;
             self.put_backup(&name, receipt.encode()).await?;
         }

@@ -24,6 +24,7 @@ impl RetryLimiter {
         RetryLimiter { permits: Semaphore::new(1), extra: AtomicUsize::new(0) }
     }
 
+    /// Waits for the right to repeat a PUT.
     pub(super) async fn next(&self) -> RetryPermit<'_> {
         let permit = self.permits.acquire().await.expect("the semaphore is never closed");
         RetryPermit { limiter: self, permit }
@@ -31,6 +32,7 @@ impl RetryLimiter {
 }
 
 impl RetryPermit<'_> {
+    /// Returns the permit, and adds another if PUTs may be waiting.
     pub(super) fn succeeded(self) {
         // A free permit means that no PUT waits for one.
         if self.limiter.permits.available_permits() == 0 {
@@ -40,6 +42,7 @@ impl RetryPermit<'_> {
     }
 
     /// The PUT keeps its permit only if there is no other.
+    /// Otherwise the permit is removed from the limiter, and the result is `None`.
     pub(super) fn failed(self) -> Option<Self> {
         let remove_one = |extra: usize| extra.checked_sub(1);
         if self.limiter.extra.fetch_update(Ordering::Relaxed, Ordering::Relaxed, remove_one).is_err() {

@@ -1,5 +1,8 @@
 //! A restore checks the content of remote segments. With `--accept-loss` it sets the corrupt ones aside, and fills the
 //! gaps between the others.
+//!
+//! A segment has three objects: its batches (`.log`), which are read in chunks, its indexes, and a manifest that
+//! describes both.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,6 +21,7 @@ pub(super) async fn read_manifest(store: &Store, path: &str) -> Result<Manifest,
     objects::read(store, &format!("{path}{MANIFEST_SUFFIX}"), MAX_MANIFEST_BYTES, |bytes| Manifest::decode(bytes)).await
 }
 
+/// Downloads a segment's manifest and indexes, and checks that the indexes can be decoded.
 pub(super) async fn read_indexes(store: &Store, path: &str) -> Result<(Manifest, Sections), StoreError> {
     let manifest = read_manifest(store, path).await?;
     let name = format!("{path}{INDEXES_SUFFIX}");
@@ -67,6 +71,7 @@ impl<'r> LogReader<'r> {
     }
 
     /// The batches that end in the next chunk.
+    /// Returns `None` after the last chunk.
     pub(super) async fn read(&mut self) -> Result<Option<Vec<u8>>, StoreError> {
         let Manifest { chunks, segment, .. } = self.manifest;
         if self.chunk == chunks.count() {
@@ -75,9 +80,11 @@ impl<'r> LogReader<'r> {
         let read = || async {
             let bytes = [&self.incomplete[..], &self.download(self.chunk).await?[..]].concat();
             let checked = check_batches(&bytes, self.next_offset..segment.end, chunks.has_checksums());
+            // Only a chunk before the last may end within a batch.
             let checked = checked.filter(|(length, ..)| *length == bytes.len() || self.chunk + 1 < chunks.count());
             checked.map(|found| (bytes, found)).ok_or_else(|| corrupt(&self.name, "invalid batch"))
         };
+
         let (mut bytes, (length, next_offset)) = objects::retried(read).await?;
         self.chunk += 1;
         self.incomplete = bytes.split_off(length);
@@ -85,6 +92,8 @@ impl<'r> LogReader<'r> {
         Ok(Some(bytes))
     }
 
+    /// Checks the whole segment. Without checksums of the chunks, as from Aiven's plug-in, it checks each batch
+    /// instead.
     async fn verify(mut self) -> Result<(), StoreError> {
         for chunk in 0..self.manifest.chunks.count() {
             if self.manifest.chunks.has_checksums() {
@@ -98,6 +107,7 @@ impl<'r> LogReader<'r> {
 }
 
 /// Returns the length of the complete batches and the next offset, if they are valid and within these offsets.
+/// `is_verified` means that a checksum has covered the bytes, so neither the offsets nor the CRCs are checked.
 fn check_batches(bytes: &[u8], mut offsets: Range<Offset>, is_verified: bool) -> Option<(usize, Offset)> {
     let mut length = 0;
     for batch in Batches::stored(bytes).take_while(|batch| !matches!(batch, Err(BatchError::Incomplete { .. }))) {
@@ -118,6 +128,7 @@ pub(super) async fn set_aside(store: &Store, object: &str) -> Result<(), StoreEr
     let Some(name) = path.map(|path| format!("{path}{MANIFEST_SUFFIX}")) else { return Ok(()) };
     if let Some(content) = objects::if_readable(store.get(&name, MAX_BACKUP_BYTES).await)? {
         // Aiven's plug-in may be able to read its own manifest, such as an encrypted one.
+        // Only Vltava's manifests have `chunkCrcs`. The closing brace shows that this one is not merely truncated.
         let is_foreign = content.ends_with(b"}") && !String::from_utf8_lossy(&content).contains("chunkCrcs");
         if object == name && is_foreign {
             return Ok(());
@@ -130,7 +141,9 @@ pub(super) async fn set_aside(store: &Store, object: &str) -> Result<(), StoreEr
 /// The objects of a segment that takes the place of lost ones, in the order in which they are written.
 pub(super) type Filler = [(String, Bytes); 3];
 
+/// Builds a segment for a gap, which has only the abort markers of the transactions that may have ended there.
 /// `None` if the gap is not between two segments, or cannot be filled. Adds the transactions that get no marker.
+/// Each is a producer id with the offsets that its transaction spans.
 pub(super) async fn filler(
     store: &Store,
     partition: &PartitionId,
@@ -138,6 +151,7 @@ pub(super) async fn filler(
     gap: Range<Offset>,
     all_unmarked: &mut Vec<(i64, Range<Offset>)>,
 ) -> Result<Option<Filler>, StoreError> {
+    // Among several neighbours, the latest leader's wins, and then the latest rewrite (its generation).
     let rank = |segment: &&Arc<RemoteSegment>| (segment.last_epoch(), segment.generation);
     let Some(before) = segments.iter().filter(|segment| segment.end == gap.start).max_by_key(rank) else {
         return Ok(None);
@@ -145,14 +159,17 @@ pub(super) async fn filler(
     let Some(after) = segments.iter().filter(|segment| segment.start == gap.end).max_by_key(rank) else {
         return Ok(None);
     };
+
     let earlier = objects::if_readable(read_indexes(store, &before.path(partition)).await)?;
     let later = objects::if_readable(read_indexes(store, &after.path(partition)).await)?;
     let content = earlier.zip(later).and_then(|((_, earlier), (_, later))| {
         GapFiller::new(gap.clone(), &earlier, (&later, after.end), before.max_timestamp)
     });
+
     let Some(GapFiller { batches, indexes, history, unmarked, .. }) = content else { return Ok(None) };
     all_unmarked.extend(unmarked);
     let [one, other] = [before, after].map(|segment| u128::from_be_bytes(segment.id.to_bytes()));
+    // Section 4 of the indexes is the transaction index.
     let segment = RemoteSegment {
         // Nodes that restore at the same time write the same objects.
         id: Uuid::from_random((one ^ other.rotate_left(1)).to_be_bytes()),
@@ -164,6 +181,7 @@ pub(super) async fn filler(
         has_aborted: !indexes[4].is_empty(),
         ..RemoteSegment::default()
     };
+
     let mut checksums = ChunkChecksums::default();
     checksums.update(&batches);
     let (indexes, manifest) = Manifest::encode(partition, &segment, &Author::default(), checksums, &indexes);

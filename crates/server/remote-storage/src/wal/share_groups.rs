@@ -31,8 +31,10 @@ impl Wal {
         Ok(Some(records))
     }
 
+    /// The share groups in the last backup, in place of those that cannot be read now. That counts as a failed backup.
     async fn stored_share_records(&self, number: i32) -> Result<Vec<GroupRecord>, Failure> {
         self.counts.backup_failures.add(1);
+        // The incarnation, which rises with each restore or claim of the bucket, selects this cluster's backup.
         let mut records = objects::read_offsets(&self.store, self.incarnation(OWNER_LEASE).await?, number).await?;
         records.retain(|record| matches!(record, GroupRecord::Share(_)));
         Ok(records)
@@ -40,6 +42,7 @@ impl Wal {
 
     /// Waits for the interval, or until share groups have other partitions than `known`. Until its first backup, a
     /// share group would be restored at the end of the log.
+    /// `known` is the number of those partitions, which this function updates.
     pub(super) async fn next_offsets_backup(&self, interval: Duration, known: &mut usize) {
         let changed = async {
             loop {
@@ -55,6 +58,7 @@ impl Wal {
         tasks::timeout(interval, changed).await;
     }
 
+    /// The initialized partitions of all share groups that this broker coordinates.
     fn share_partition_count(&self) -> usize {
         let count = self.logs.cluster.image().topic(CONSUMER_OFFSETS).map_or(0, |topic| topic.partitions.len() as i32);
         let groups = (0..count).filter_map(|number| self.groups.share_groups(number)).flatten();

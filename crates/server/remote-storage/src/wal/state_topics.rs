@@ -1,4 +1,7 @@
 //! Names the state and the topics that the backup lacks: as a condition beforehand, and in the report of a restore.
+//!
+//! A condition is a problem that the brokers report to operators. A *state topic* holds the state of an application,
+//! such as a Streams changelog or Connect's offsets. Only a *diskless* topic has its newest records in the backup.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +23,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_NAMED_TOPICS: usize = 20;
 
 impl Wal {
+    /// Keeps the conditions current while the backup is enabled. Only one broker raises them.
     pub(super) async fn watch_state_topics(self: Arc<Self>) {
         let cluster = &self.logs.cluster;
         let raiser = self.logs.conditions.raiser();
@@ -37,6 +41,7 @@ impl Wal {
     }
 }
 
+/// A condition for each state topic about whose backup the operator has not decided.
 /// Only the topics that their names and configs identify. A leader's survey finds those that only their records do.
 fn unprotected(image: &ClusterImage) -> Vec<Condition> {
     let topics = StateTopic::all(image).filter(|(name, _, configs)| StateTopic::is_unprotected(image, name, configs));
@@ -59,6 +64,7 @@ fn forgotten(image: &ClusterImage, in_file: Option<&str>) -> Vec<Condition> {
         if StateTopic::of(name, configs).is_some() {
             continue;
         }
+        // Undecided means that the topic's own configs neither put it into the backup nor keep it out.
         if all_topics::is_undecided(name, configs) && !is_enabled(image, name, "remote.storage.enable") {
             names.push(name);
         }
@@ -72,7 +78,9 @@ fn forgotten(image: &ClusterImage, in_file: Option<&str>) -> Vec<Condition> {
 }
 
 /// What a restore of this metadata does not bring back, with the effect on applications.
+/// `share_offsets` is the number of share groups' start offsets in the backup.
 pub(super) fn not_carried(image: &ClusterImage, share_offsets: usize) -> Vec<String> {
+    // The kinds of state that every restore loses.
     let mut lines = StateKind::losses(|kind| kind.restore);
     // An earlier release has written the backup, or the groups are newer than it.
     if share_offsets == 0 && image.topic(types::SHARE_GROUP_STATE).is_some() {
@@ -82,6 +90,7 @@ pub(super) fn not_carried(image: &ClusterImage, share_offsets: usize) -> Vec<Str
                 .to_owned(),
         );
     }
+
     for (name, kind, _) in StateTopic::all(image) {
         if !is_enabled(image, name, "diskless.enable") {
             let is_tiered = is_enabled(image, name, "remote.storage.enable");
@@ -101,6 +110,7 @@ pub(super) fn not_carried(image: &ClusterImage, share_offsets: usize) -> Vec<Str
         }
     }
 
+    // A mirror's read-only copy uploads only its closed segments, even with `diskless.enable`.
     let is_backed_up_copy =
         |name: &&Str| image.read_only_topic(name).is_some() && is_enabled(image, name, "diskless.enable");
     let copies: Vec<&Str> = image.topic_names().filter(is_backed_up_copy).collect();

@@ -1,6 +1,11 @@
 //! Reads what the bucket holds of some partitions: the receipts, the WAL directories, the marks and the manifests.
 //!
 //! It reads in that order. An object that a sweeper deletes meanwhile is then covered by what is read later.
+//!
+//! A *receipt* lists what one broker has uploaded. A WAL object's *directory* lists its *sections*, each with batches
+//! of one partition. A *mark* has the offsets that a leader has reported, and a *manifest* describes a remote segment.
+//! The *sweeper* deletes the WAL objects whose records are in segments. The *incarnation* rises with each restore or
+//! claim of the bucket.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,10 +31,13 @@ pub(super) struct Inventory {
     pub(super) segments: Vec<Arc<RemoteSegment>>,
     pub(super) sections: Vec<Section>,
     pub(super) mark: Mark,
+    /// What the latest receipt lists as uploaded.
     stored: Option<StoredLog>,
 }
 
 impl Inventory {
+    /// The log that these objects describe, with its gaps. Records that a receipt lists and the objects lack are a gap
+    /// too.
     pub(super) fn plan(&self) -> Plan {
         let spans: Vec<_> = self.segments.iter().map(|segment| span(segment)).collect();
         let mut plan = rebuild::plan(&spans, &self.sections, self.mark);
@@ -58,6 +66,7 @@ pub(super) struct Survey {
 
 impl Survey {
     /// Downloads the newest segments that fit into `bytes`, and drops the corrupt ones. Returns how many did not fit.
+    /// It subtracts their size from `bytes`.
     pub(super) async fn verify_segments(&mut self, store: &Store, bytes: &mut u64) -> Result<usize, StoreError> {
         let mut all = Vec::new();
         for (index, inventory) in self.partitions.iter().enumerate() {
@@ -80,6 +89,7 @@ impl Survey {
                 let inventory = &mut self.partitions[*index];
                 inventory.segments.retain(|other| other.id != segment.id);
                 self.unreadable.push(name);
+                // Without this segment, the log depends on the indexes of other ones.
                 self.unreadable.extend(check_indexes(store, inventory).await?);
             }
         }
@@ -94,10 +104,12 @@ impl Survey {
             .flat_map(|partition| partition.plan().pieces)
             .map(|piece| piece.section.reference)
             .collect();
+        // Sections of one object can share a download.
         planned.shared_sort_by_key(|reference| (reference.object, reference.position));
 
         let mut rest = &planned[..];
         while !rest.is_empty() {
+            // Take as many sections as the memory for downloads allows. The last may exceed it.
             let mut count = 0;
             let mut left = downloads.budget.limit();
             while count < rest.len() && left > 0 {
@@ -107,6 +119,7 @@ impl Survey {
 
             let bodies = downloads.sections(&rest[..count]).await.0;
             for (reference, body) in rest.iter().zip(bodies) {
+                // A failed section is read again on its own, with retries.
                 match if body.is_ok() { body } else { objects::read_section(downloads, *reference).await } {
                     Err(error) if error.kind() == ErrorKind::Corrupt => {
                         self.unreadable.push(reference.object.to_string());
@@ -139,6 +152,8 @@ pub(super) async fn survey(
 
     let receipts = Receipts::read(store, incarnation).await?;
     let listed = objects::list_wal(store, (0..=incarnation).map(objects::wal).collect()).await?;
+    // These marks only decide which sections to drop for lack of memory, which `is_tight` records. The result uses
+    // those that are read after the directories.
     let earlier_marks = objects::read_all_marks(store, incarnation).await?.0;
     let mut is_tight = false;
     let is_untiered = |section: &Section| {
@@ -169,6 +184,7 @@ pub(super) async fn survey(
             }
             count = sections.values().map(Vec::len).sum();
         }
+        // If that is not enough, leave the last partitions to a later survey.
         while let Some((last, others @ [_, ..])) =
             wanted.split_last().filter(|_| count * size_of::<Section>() > max_bytes)
         {
@@ -201,6 +217,7 @@ async fn read_segments(store: &Store, inventory: &mut Inventory) -> Result<Vec<S
     let directory = inventory.id.directory();
     let mut corrupt = Vec::new();
     let listed = objects::retried(|| store.list(&directory)).await?;
+    // A `Cut` records a mirror's truncation, and voids what earlier leaders have stored beyond its offset.
     for cut in listed.iter().filter_map(|object| Cut::parse(&object.name)) {
         cut.apply(&mut inventory.sections, &mut inventory.mark, inventory.stored.as_mut());
     }
@@ -214,10 +231,12 @@ async fn read_segments(store: &Store, inventory: &mut Inventory) -> Result<Vec<S
         let results = tasks::join_all(reads).await;
         for (path, result) in some.iter().zip(results) {
             let log = format!("{path}{LOG_SUFFIX}");
+            // The `.log` object must reach the end of its last chunk.
             let expected = |manifest: &Manifest| manifest.chunks.stored(manifest.chunks.count().saturating_sub(1)).end;
             match result {
                 Ok(manifest) if size(log.clone()) < Some(expected(&manifest)) => corrupt.push(log),
                 Ok(manifest) => inventory.segments.push(Arc::new(manifest.segment)),
+                // The segment was deleted after the listing.
                 Err(error) if error.is_not_found() => {}
                 Err(error) if error.kind() == ErrorKind::Corrupt => corrupt.push(format!("{path}{MANIFEST_SUFFIX}")),
                 Err(error) => return Err(error),
@@ -234,9 +253,11 @@ async fn read_segments(store: &Store, inventory: &mut Inventory) -> Result<Vec<S
 async fn check_indexes(store: &Store, inventory: &mut Inventory) -> Result<Vec<String>, StoreError> {
     let mut corrupt = Vec::new();
     let mut intact = Vec::new();
+    // Dropping a segment changes the plan, and so which indexes are needed.
     loop {
         let plan = inventory.plan();
         let segments = &inventory.segments;
+        // A gap at the start of the log is not filled.
         let borders = |segment: &RemoteSegment| {
             plan.gaps
                 .iter()

@@ -5,6 +5,10 @@
 //!
 //! An object that has records of a deleted topic must not wait for its other partitions' segments, so these are rolled.
 //! So are the active segments when an object has vanished, because their upload replaces it.
+//!
+//! A *section* is one partition's batches in a WAL object, whose *directory* lists them. A *mark* has a leader's epoch,
+//! log start offset and tiered offset. The *incarnation* rises with each restore or claim of the bucket, and
+//! `Wal::incarnation` fails unless the cluster has owned the bucket within the given time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,11 +30,14 @@ const REMEMBERED_BYTES: usize = 128;
 struct Needed {
     key: Key,
     leader_epoch: LeaderEpoch,
+    /// The offset after the section's last record.
     next: Offset,
+    /// The metadata log had created the section's topic by this offset.
     metadata_offset: Offset,
 }
 
 impl Wal {
+    /// Sweeps and cleans up in each interval, and never returns.
     pub(super) async fn keep_sweeping(self: Arc<Self>) {
         let mut remembered = BTreeMap::new();
         let mut idle_at = None;
@@ -47,6 +54,8 @@ impl Wal {
                 remembered.clear();
             }
 
+            // After a sweep that has found no object, the next one is skipped until this broker uploads or the brokers
+            // change.
             let state = Some((self.counts.objects.value(), self.logs.cluster.image().brokers().clone()));
             let swept = if idle_at == state { Ok(0) } else { self.sweep(&mut remembered).await };
             idle_at = state.filter(|_| matches!(swept, Ok(0)));
@@ -55,6 +64,7 @@ impl Wal {
                     retry.succeeded();
                     interval
                 }
+                // Both calls return the backoff. A problem with the bucket's owner is reported by its own check.
                 Err(Failure::Remote(error)) if error.is_about_owner() => retry.expected(),
                 Err(error) => retry.passing(STORE_CLEANUP_FAILING.because(error)),
             };
@@ -63,10 +73,12 @@ impl Wal {
 
     fn tiered_topics(&self) -> BTreeSet<Uuid> {
         let image = self.logs.cluster.image();
+        // Every topic has a partition 0.
         image.topics().map(|topic| topic.id).filter(|id| is_tiered(&image, (*id, 0))).collect()
     }
 
     /// Rolls the segment that has this section, if this broker leads its partition.
+    /// A section below `closed_end`, the base offset of the active segment, needs no roll.
     async fn hasten(&self, section: &Needed) -> Result<(), Failure> {
         let partition =
             self.logs.partitions.topic_by_id(section.key.0).and_then(|topic| topic.partition(section.key.1));
@@ -91,6 +103,7 @@ impl Wal {
         Ok(())
     }
 
+    /// Rolls the active segment, and wakes the task that copies it to the bucket.
     async fn roll(&self, partition: Arc<Partition>) -> Result<(), Failure> {
         self.blocking(move || {
             partition.log().roll().map_err(AppendError::from)?;
@@ -102,6 +115,7 @@ impl Wal {
 
     /// Deletes the WAL objects that no partition needs any more.
     /// Returns the number of objects that it has found.
+    /// `remembered` has one needed section of each object that stays, which spares reading its directory again.
     async fn sweep(&self, remembered: &mut BTreeMap<ObjectId, Needed>) -> Result<usize, Failure> {
         let store = &self.store;
         let node = self.logs.node;
@@ -121,6 +135,8 @@ impl Wal {
         let found = listed.len();
         let is_own = |id: &&ObjectId| id.broker == node && id.incarnation == incarnation;
         let is_listed = |id: &&ObjectId| listed.binary_search_by_key(*id, |(listed, _)| *listed).is_ok();
+        // Only this broker deletes its own objects while it is active, so one that it remembers and cannot list is
+        // lost.
         if let Some(lost) = remembered.keys().filter(is_own).find(|id| !is_listed(id)) {
             self.replace_lost(lost).await?;
         }
@@ -130,14 +146,19 @@ impl Wal {
         }
 
         // A rebuild writes its `keep` object before its first mark.
+        // So the marks are read first. A `keep` object protects the sections of earlier leader epochs after a loss of
+        // records.
         let marks = objects::read_all_marks(store, incarnation).await?.0;
         let kept = objects::list_kept(store).await?;
+        // The topic is deleted or no longer tiered. That is certain only if this broker's metadata is as new as the
+        // object.
         let is_dropped = |id: &ObjectId, needed: &Needed| {
             (id.incarnation < incarnation || needed.metadata_offset <= offset) && !is_tiered(&image, needed.key)
         };
         let is_needed = |id: &ObjectId, needed: &Needed| {
             let is_dropped = is_dropped(id, needed);
             let is_kept = kept.iter().any(|(key, epoch)| *key == needed.key && needed.leader_epoch < *epoch);
+            // A canary is a deliberate bug that only tests turn on.
             let next = needed.next - Offset::from(canary::planted("sweeps-untiered-records"));
             is_kept
                 || !(is_dropped
@@ -148,6 +169,7 @@ impl Wal {
             is_needed(id, needed) && listed.binary_search_by_key(id, |(listed, _)| *listed).is_ok()
         });
         listed.retain(|(id, _)| !remembered.contains_key(id));
+        // The remembered objects may take half as much memory as the downloads.
         let capacity = self.downloads.budget.limit() / 2 / REMEMBERED_BYTES;
         let mut failure = None;
 
@@ -168,6 +190,7 @@ impl Wal {
                 });
 
                 let (needed, others): (Vec<_>, Vec<_>) = all.partition(|section| is_needed(id, section));
+                // The object has records of a deleted topic, so the segments that keep it are rolled.
                 if others.iter().any(|other| is_dropped(id, other)) {
                     for section in &needed {
                         failure = self.hasten(section).await.err().or(failure);

@@ -1,5 +1,9 @@
 //! What `vltava restore` and `vltava store claim` share: finding the last owner of a bucket, and testing whether it
 //! still runs.
+//!
+//! An *incarnation* is a number that rises with each restore or claim, and its *lineage* is an object that identifies
+//! its cluster. A *receipt* lists what one broker has uploaded. A *challenge* is an empty object that a running owner
+//! deletes.
 
 use std::time::Duration;
 
@@ -19,6 +23,7 @@ use super::receipts::Receipts;
 use crate::remote::incarnations;
 
 /// After this time, a cluster that has lost the bucket acknowledges no more records of mode `never`.
+/// In that mode, an acknowledgement promises that the records are in the bucket.
 pub(super) const TAKEOVER_WAIT: Duration = OWNER_LEASE.saturating_add(Duration::from_secs(2));
 /// Each broker looks for a challenge this long after its last look, or after the last upload that it knows of.
 pub(super) const CHALLENGE_INTERVAL: Duration = Duration::from_secs(1);
@@ -51,6 +56,7 @@ impl Owners {
     pub(super) async fn read(store: &Store) -> Result<Option<Owners>, StoreError> {
         let mut used = retried(|| incarnations(store)).await?;
         let stored = read_owner(store).await?;
+        // `named` is the incarnation in the owner object. `None` is below every number in the comparisons.
         let named = stored.as_ref().map(|owner| owner.incarnation);
         // A `file://` store lists empty directories too.
         while let Some(&top) = used.last().filter(|number| Some(**number) > named)
@@ -59,10 +65,12 @@ impl Owners {
         {
             used.pop();
         }
+
         let Some(highest) = used.last().copied().max(named) else { return Ok(None) };
         if let Some(last) = stored.clone().filter(|owner| owner.incarnation == highest) {
             return Ok(Some(Owners { stored, last, highest }));
         }
+
         // The object is lost or stale, or an earlier cluster was given the bucket again by hand.
         used.retain(|number| Some(*number) >= named);
         let incarnation = last_incarnation(store, &used, highest).await?.or(named).unwrap_or(highest);
@@ -82,12 +90,14 @@ pub(super) async fn cluster_id_of(store: &Store, incarnation: u64) -> Result<Str
 /// Has a broker of this incarnation backed up the metadata? The next incarnation deletes that backup.
 pub(super) async fn has_own_backup(store: &Store, incarnation: u64) -> Result<bool, StoreError> {
     let directory = objects::metadata(incarnation);
+    // Version 0 is the snapshot that a restore has written.
     Ok(objects::newest(store, &directory).await?.is_some_and(|newest| newest != objects::version(&directory, 0)))
 }
 
 /// The highest of these incarnations that has run, unless an earlier one has continued after a mistaken restore.
 ///
 /// The records show that. The clusters' clocks may disagree, so they decide only if neither has records of its own.
+/// Returns `None` if none has uploaded anything.
 async fn last_incarnation(store: &Store, used: &[u64], highest: u64) -> Result<Option<u64>, StoreError> {
     let receipts = Receipts::read(store, highest).await?;
     let mut ran = Vec::new();
@@ -101,6 +111,8 @@ async fn last_incarnation(store: &Store, used: &[u64], highest: u64) -> Result<O
         }
     }
 
+    // Walk down from the highest. `next` is the incarnation that followed `earlier`, and `last` the best one so far,
+    // with the time of its last upload.
     let Some(mut last) = ran.pop() else { return Ok(None) };
     let mut next = last.0;
     for (earlier, time_ms) in ran.into_iter().rev() {
@@ -113,6 +125,8 @@ async fn last_incarnation(store: &Store, used: &[u64], highest: u64) -> Result<O
             continue;
         }
         let later = Diverged::find(store, &Vec::from_iter(earlier + 1..=highest)).await?;
+        // The earlier cluster has continued if it has records that the later ones lack, or if they have none of their
+        // own and it has uploaded last.
         if later.lacks_records_of(store, earlier, &receipts).await?
             || later.lost_offsets().is_empty() && time_ms > last.1
         {
@@ -122,6 +136,7 @@ async fn last_incarnation(store: &Store, used: &[u64], highest: u64) -> Result<O
     Ok(Some(last.0))
 }
 
+/// The time of an incarnation's newest receipt or metadata backup.
 /// `None` if no broker of the incarnation has uploaded anything.
 async fn last_upload_ms(
     store: &Store,
@@ -135,6 +150,7 @@ async fn last_upload_ms(
         .filter(|(written_in, ..)| *written_in == incarnation)
         .filter_map(|(.., receipt)| receipt.time_ms)
         .max();
+    // Version 0 is the snapshot that a restore has written.
     if let Some(name) =
         objects::newest(store, &directory).await?.filter(|name| *name != objects::version(&directory, 0))
     {
@@ -174,6 +190,7 @@ pub(super) async fn challenge(store: &Store, incarnation: u64, wait: Duration) -
     let list = || objects::list_wal(store, vec![objects::wal(incarnation)]);
     let before = list().await?;
     let name = objects::challenge(incarnation);
+    // The challenge of another node or of an earlier attempt serves as well.
     match retried(|| store.create(&name, Default::default())).await {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
         _ => {}
@@ -194,6 +211,7 @@ pub(super) async fn challenge(store: &Store, incarnation: u64, wait: Duration) -
         if responds_by(store, incarnation, deadline.min(tasks::now() + CHALLENGE_INTERVAL)).await? {
             return Ok(None);
         }
+        // Read before the listing, so that the last listing begins after the deadline.
         let is_last = tasks::now() >= deadline;
         if has_new(&list().await?, &known) {
             return Ok(None);
@@ -205,6 +223,7 @@ pub(super) async fn challenge(store: &Store, incarnation: u64, wait: Duration) -
 }
 
 /// Polls the challenge at least once, and until the deadline.
+/// Returns true if a broker has deleted it.
 async fn responds_by(store: &Store, incarnation: u64, deadline: Instant) -> Result<bool, StoreError> {
     loop {
         tasks::sleep_until(deadline.min(tasks::now() + POLL_INTERVAL)).await;
@@ -222,6 +241,7 @@ async fn has_responded(store: &Store, incarnation: u64) -> Result<bool, StoreErr
     Ok(if_readable(retried(|| store.get(&name, 0)).await)?.is_none())
 }
 
+/// Copies an object. It does nothing if the source is missing or corrupt.
 pub(super) async fn copy(store: &Store, from: &str, to: &str) -> Result<(), StoreError> {
     match if_readable(retried(|| store.get(from, MAX_BACKUP_BYTES)).await)? {
         Some(content) => retried(|| store.put(to, content.clone())).await,

@@ -2,6 +2,9 @@
 //! relies on the markers, such as a mirror, would commit these records with their producer's next transaction.
 //!
 //! Each affected segment gets a copy of a higher generation. The leader deletes the original, as after a compaction.
+//!
+//! A restore with `--accept-loss` fills the gap of a lost segment with abort markers, one at each offset. Where
+//! segments overlap, the higher *generation* wins.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -21,6 +24,7 @@ pub(super) struct Unmarked {
     partition: PartitionId,
     /// Each with its producer id and the offsets that it spans.
     transactions: Vec<(i64, Range<Offset>)>,
+    /// The parts of segments that overlap these transactions.
     pieces: Vec<Piece>,
 }
 
@@ -31,6 +35,7 @@ impl Unmarked {
         log: Range<Offset>,
         transactions: Vec<(i64, Range<Offset>)>,
     ) -> Unmarked {
+        // The chain selects one segment for each offset of the log.
         let mut pieces = Chain::new(segments.iter().cloned(), &history_of(segments), log).pieces().to_vec();
         pieces.retain(|piece| {
             transactions.iter().any(|(_, offsets)| offsets.start < piece.end && piece.start < offsets.end)
@@ -38,6 +43,7 @@ impl Unmarked {
         Unmarked { partition, transactions, pieces }
     }
 
+    /// Rewrites the affected segments.
     /// It can be repeated after an interruption.
     pub(super) async fn remove(&self, store: &Store) -> Result<(), StoreError> {
         for piece in &self.pieces {
@@ -46,6 +52,7 @@ impl Unmarked {
         Ok(())
     }
 
+    /// Whether the batch has records of one of the transactions.
     fn contains(&self, batch: &BatchView<'_>) -> bool {
         batch.is_transactional()
             && !batch.is_control()
@@ -55,9 +62,11 @@ impl Unmarked {
                 .any(|(producer, offsets)| *producer == batch.producer_id() && offsets.contains(&batch.last_offset()))
     }
 
+    /// Uploads a copy of a segment from the piece's start on, without the transactions' batches.
     async fn rewrite(&self, store: &Store, Piece { segment: old, start, .. }: &Piece) -> Result<(), StoreError> {
         let source = old.path(&self.partition);
         let (manifest, sections) = read_indexes(store, &source).await?;
+        // The copy keeps the transaction index of the original.
         let mut aborted = AbortedList::new(0..Offset::MAX);
         let old_index = RemoteIndex::decode(old.start, &sections).map_err(|error| corrupt(&source, error))?;
         old_index.collect_aborted(*start..old.end, &mut aborted);
@@ -92,10 +101,12 @@ impl Unmarked {
         log.finish().await?;
 
         segment.size = checksums.size() as u32;
+        // The copy ends where the original does, so it keeps that one's producer snapshot and leader epochs.
         let [_, _, producers, epochs, _] = sections.map(Vec::from);
         let sections = index.finish(StartState { offset: segment.end, epochs, producers }, &aborted);
         let (indexes, manifest) = Manifest::encode(&self.partition, &segment, &Author::default(), checksums, &sections);
         store.put(&format!("{path}{INDEXES_SUFFIX}"), indexes).await?;
+        // The manifest comes last, because it makes the segment visible.
         store.put(&format!("{path}{MANIFEST_SUFFIX}"), manifest).await
     }
 }

@@ -4,6 +4,10 @@
 //! `vltava.store.buffer.bytes`. Each is repeated until it succeeds. Their sections are released to the followers in the
 //! order of the objects. [`RetryLimiter`] limits the repetitions. A slow PUT is sent a second time only if that cannot
 //! make a backlog worse.
+//!
+//! A *section* is one partition's batches in an object. *Releasing* it lets the followers download or fetch it. A
+//! topic's *mode* (`vltava.diskless.direct`) says when followers fetch directly, ahead of the upload: `never`,
+//! `always`, or in mode `auto` while that is cheaper or the store is slow.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -47,7 +51,9 @@ struct Uploader {
     /// For the objects that have been read and not released.
     memory: Account,
     window: Mutex<PutWindow>,
+    /// Signals that an object has left the window.
     released: Notify,
+    /// The uploads that have been running for longer than `LATE_AFTER`.
     late_uploads: AtomicUsize,
     puts_in_flight: AtomicUsize,
     /// The bytes that may be sent a second time, up to the size of an object.
@@ -55,10 +61,12 @@ struct Uploader {
     retry_limiter: RetryLimiter,
 }
 
+/// Starts the uploader, and the choice of the route for mode `auto`.
 pub(super) fn start(wal: &Arc<Wal>) {
     let setting = |key| wal.logs.settings.get_long(key) as usize;
     let memory = wal.upload_memory.clone();
     // The last batch of an object exceeds its size.
+    // So the memory must hold one object more than the smallest window.
     let max_object_bytes = memory.limit() / (MIN_PUTS + 1);
     let object_bytes = setting("vltava.diskless.object.bytes").min(max_object_bytes).clamp(1, 1 << 30);
     wal.uploads().object_bytes.store(object_bytes, Ordering::Relaxed);
@@ -80,20 +88,23 @@ pub(super) fn start(wal: &Arc<Wal>) {
 }
 
 impl Uploader {
+    /// Collects one object after another, and starts a task that uploads and releases each.
     async fn run(self: Arc<Self>) {
         let collector = Collector::new(self.wal.clone(), self.object_bytes);
-        let mut last = None;
+        let mut last_started = None;
+        // Completes when the previous object is released.
         let mut previous = None::<oneshot::Receiver<()>>;
 
         for sequence in 0..u64::MAX {
-            self.due(last).await;
+            self.due(last_started).await;
             self.await_capacity().await;
+            // Any earlier check of the bucket's owner suffices for the name. `upload` checks again before the release.
             let incarnation = self.owned(Duration::MAX).await;
             let logs = &self.wal.logs;
             let object =
                 ObjectId { incarnation, broker_epoch: logs.cluster.broker_epoch(), broker: logs.node, sequence };
 
-            last = Some(tasks::now());
+            last_started = Some(tasks::now());
             let collector = collector.clone();
             let Ok(mut parts) = self.wal.background.blocking(move || collector.collect()).await else { return };
             if parts.is_empty() {
@@ -111,6 +122,7 @@ impl Uploader {
             self.wal.background.spawn(async move {
                 place_sections(object, &mut parts);
                 uploader.upload(object, &parts).await;
+                // Objects are released in their order. An error means that the previous task was cancelled.
                 if let Some(before) = before
                     && before.await.is_err()
                 {
@@ -122,6 +134,8 @@ impl Uploader {
                 // An error means that the broker is stopping.
                 let _ = done.send(());
 
+                // The uploads go into the broker's next receipt, with which a restore detects missing objects. A run
+                // dereferences to its leader epoch, and the end of the remote segments is not known here.
                 for part in parts.iter() {
                     Diskless::of(&part.partition).note_stored(*part.run, None);
                 }
@@ -136,6 +150,7 @@ impl Uploader {
         while self.window.lock().is_full() {
             self.released.notified().await;
         }
+        // This only waits until the memory is free. The caller takes it when it knows the object's size.
         drop(self.memory.acquire(self.object_bytes.max(MIN_CHARGE_BYTES)).await);
     }
 
@@ -145,11 +160,14 @@ impl Uploader {
         let max_references = 2 * self.memory.limit() / self.object_bytes.max(MIN_CHARGE_BYTES);
         let clock = &self.wal.logs.clock;
 
+        // Responses to followers are built under this lock, so that each has all sections of the object or none.
         let _releasing = self.wal.uploads().releasing.write();
         let began = clock.monotonic();
         for Part { partition, run, section, read_at, .. } in parts {
             Diskless::of(partition)
                 .update(|state, log| state.finish_upload(run, section, *read_at, max_references, log));
+            // This offers the records to the followers. `Precedence` counts the woken fetches, which no caller waits
+            // for here.
             partition.replicate(&Precedence::default());
         }
         self.wal.counts.serial_nanos.add(clock.monotonic().saturating_sub(began).as_nanos() as u64);
@@ -164,6 +182,7 @@ impl Uploader {
                 continue;
             }
             let is_full = uploads.waiting_bytes.load(Ordering::Relaxed) >= self.object_bytes;
+            // `is_urgent` means that a high watermark waits for the upload.
             let interval = if uploads.is_urgent.load(Ordering::SeqCst) { self.interval } else { DIRECT_INTERVAL };
             let Some(due) = last.map(|at| at + interval).filter(|due| !is_full && *due > tasks::now()) else { return };
             tasks::timeout_at(due, uploads.changed.notified()).await;
@@ -177,6 +196,7 @@ impl Uploader {
         wal.counts.started.add(1);
         let began = tasks::now();
         let sections = parts.iter().map(|part| part.section).collect();
+        // The metadata offset shows the sweeper and a restore by when the sections' topics had been created.
         let directory = Directory { metadata_offset: wal.logs.cluster.announced().0, sections };
         let content: Vec<Bytes> =
             parts.iter().flat_map(|part| part.records.iter().cloned()).chain([directory.encode()]).collect();
@@ -191,6 +211,8 @@ impl Uploader {
                 if failures.fetch_add(1, Ordering::Relaxed) + 1 == FAILING_AFTER {
                     wal.counts.failing.fetch_add(1, Ordering::Relaxed);
                 }
+                // Only the first PUT needs no permit. A failed repetition gives its permit up, unless it is the last
+                // one.
                 retry_permit = retry_permit.and_then(RetryPermit::failed);
                 // `watch` reports the records that wait.
                 tasks::sleep(retry.expected()).await;
@@ -205,10 +227,12 @@ impl Uploader {
 
         let second_put = async {
             tasks::sleep(HEDGE_AFTER).await;
+            // A second PUT helps against a slow request, but not while the store returns errors.
             while failures.load(Ordering::Relaxed) > 0 || !self.may_hedge(bytes) {
                 tasks::sleep(HEDGE_AFTER / 4).await;
             }
             if wal.store.put_parts(&name, content.clone()).await.is_err() {
+                // A failed second PUT leaves the result to the first.
                 std::future::pending::<()>().await;
             }
         };
@@ -221,6 +245,7 @@ impl Uploader {
                 () = second_put => {}
             }
             self.puts_in_flight.fetch_sub(1, Ordering::Relaxed);
+            // Each upload adds to the budget for second PUTs. The update cannot fail.
             let earn = |budget: usize| Some((budget + bytes / HEDGE_DIVISOR).min(self.object_bytes));
             let _ = self.hedge_budget.fetch_update(Ordering::Relaxed, Ordering::Relaxed, earn);
             wal.watched.upload_error.lock().take();
@@ -234,12 +259,15 @@ impl Uploader {
             tokio::join!(biased; hedged, tasks::timeout(HEDGE_AFTER, self.owned(OWNER_LEASE - HEDGE_AFTER)));
             self.owned(OWNER_LEASE).await;
         });
+        // A late upload makes mode `auto` replicate directly.
         if tasks::timeout(LATE_AFTER, &mut stored).await.is_none() {
             self.late_uploads.fetch_add(1, Ordering::Relaxed);
             stored.await;
             self.late_uploads.fetch_sub(1, Ordering::Relaxed);
         }
 
+        // A new object shows a restore that the cluster runs, so this postpones the broker's next look for a restore's
+        // challenge.
         wal.downloads.note_upload(began);
         wal.counts.objects.add(1);
         wal.counts.bytes.add(bytes as u64);
@@ -252,6 +280,8 @@ impl Uploader {
             && self.hedge_budget.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spend).is_ok()
     }
 
+    /// Waits until the cluster is known to have owned the bucket within `max_age`. Returns the incarnation, the number
+    /// under which it keeps its objects.
     async fn owned(&self, max_age: Duration) -> u64 {
         let mut retry = self.wal.logs.conditions.retry(UPLOAD_BACKOFF);
         loop {
@@ -269,8 +299,10 @@ impl Uploader {
     async fn choose_routes(self: Arc<Self>) {
         let uploads = self.wal.uploads();
         // A producer that waits for its acknowledgements can skip an interval.
+        // So the larger of the last two intervals counts. `previous` has the bytes of the one before.
         let mut previous = 0;
         loop {
+            // An idle broker needs no timer until the next append.
             if previous == 0 && !uploads.auto_uses_bucket.load(Ordering::SeqCst) {
                 uploads.appended.notified().await;
             }
@@ -278,6 +310,7 @@ impl Uploader {
             let bytes = uploads.recent_bytes.swap(0, Ordering::Relaxed);
             let is_cheaper = bytes.max(std::mem::replace(&mut previous, bytes)) >= BREAK_EVEN_BYTES;
             let uses_bucket = is_cheaper && self.late_uploads.load(Ordering::Relaxed) == 0;
+            // On a change to direct replication, the records that wait for their upload go to the followers at once.
             if uploads.auto_uses_bucket.swap(uses_bucket, Ordering::SeqCst) && !uses_bucket {
                 let all = self.wal.logs.partitions.all();
                 let replicas = all.iter().map(|replica| Diskless::of(replica));

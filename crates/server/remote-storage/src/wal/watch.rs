@@ -1,5 +1,9 @@
 //! What a broker checks in the bucket even while it writes nothing: that the cluster still owns it, that no restore is
 //! testing whether the owner runs, that the backup is still there, and that no records wait for too long.
+//!
+//! A *condition* is a problem that the broker reports to operators. The *incarnation* rises with each restore or claim
+//! of the bucket. A *challenge* is an empty object with which a restore tests the owner, which responds by deleting it.
+//! A *rebuild* recovers a log from the bucket, and writes a `keep` object if records are lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,6 +24,7 @@ use super::{BACKGROUND_BACKOFF, Failure, OWNER_LEASE, Wal, objects};
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// A lifecycle rule or an operator can delete a backup that has no reason to be written again.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(60);
+/// The limit for mode `never`, in which acknowledgements wait for the upload.
 const MAX_LAG_OF_WAITING_WRITES: Duration = Duration::from_secs(5);
 /// Records that replicate directly are uploaded every five seconds.
 const MAX_LAG_OF_BACKUP: Duration = Duration::from_secs(10);
@@ -76,6 +81,7 @@ impl Wal {
     async fn delete_challenge(&self) -> Result<(), StoreError> {
         let Some(owner) = self.remote.last_owner() else { return Ok(()) };
         let name = objects::challenge(owner.incarnation);
+        // The object is empty, so the size limit is 0.
         match self.store.get(&name, 0).await {
             Err(error) if error.is_not_found() => Ok(()),
             Err(error) => Err(error),
@@ -83,6 +89,7 @@ impl Wal {
         }
     }
 
+    /// Writes the whole backup again after a claim, and otherwise audits it in each interval.
     async fn keep_backup_present(self: Arc<Self>) {
         loop {
             let is_claimed = tasks::timeout(AUDIT_INTERVAL, self.watched.is_claimed.notified()).await.is_some();
@@ -93,6 +100,8 @@ impl Wal {
                 tracing::debug!(%error, "cannot check the backup");
                 continue;
             }
+            // The marks (the leaders' offsets) and the receipt (the list of uploads) are read back, and written if they
+            // differ.
             self.renew_marks().await;
             self.renew_receipt().await;
         }
@@ -101,6 +110,7 @@ impl Wal {
     /// Writes the missing parts of the backup again.
     async fn audit(&self) -> Result<(), Failure> {
         let incarnation = self.incarnation(OWNER_LEASE).await?;
+        // The lineage identifies the cluster's metadata log. The check writes it again if it is missing.
         self.remote.check_lineage(incarnation).await?;
         let written = self.receipt.backups();
         if let Some(offset) = written.metadata_offset
@@ -120,6 +130,7 @@ impl Wal {
         Ok(())
     }
 
+    /// An empty object counts as missing too.
     async fn is_missing(&self, name: &str) -> Result<bool, Failure> {
         Ok(objects::if_readable(self.store.size(name).await)?.is_none_or(|size| size == 0))
     }
@@ -137,6 +148,7 @@ impl Wal {
         }
     }
 
+    /// The condition for a diskless partition whose records have waited too long for their upload.
     fn backlog_of(&self, partition: &Partition) -> Option<Condition> {
         let diskless = Diskless::of(partition);
         let lag = diskless.upload_lag()?;
@@ -147,6 +159,9 @@ impl Wal {
         if lag <= limit {
             return None;
         }
+
+        // The most specific cause wins: a read error of this log, a problem with the store, and then the last failed
+        // upload.
         let error = self
             .remote
             .problem()
@@ -166,6 +181,7 @@ impl Wal {
     async fn report_losses(self: Arc<Self>) {
         let raiser = self.logs.conditions.raiser();
         loop {
+            // `None` after a failure, which leaves the conditions as they are.
             let listed = match self.incarnation(Duration::MAX).await {
                 Ok(_) => objects::list_kept(&self.store).await.ok(),
                 Err(_) => None,
@@ -182,6 +198,7 @@ impl Wal {
                         .with("url", self.store.location())
                 }));
             }
+            // Without a loss, only a rebuild can add one. Otherwise the listing is repeated, to notice a dismissal.
             match listed {
                 Some(kept) if kept.is_empty() => self.watched.has_loss.notified().await,
                 _ => tasks::sleep(2 * CHECK_INTERVAL).await,

@@ -78,6 +78,7 @@ impl<F: Future> Future for Tracked<F> {
     fn poll(self: Pin<&mut Self>, task: &mut std::task::Context<'_>) -> Poll<F::Output> {
         let this = self.project();
         if cfg!(debug_assertions) {
+            // Taking the flag makes it false for all later polls.
             IS_FIRST_POLL.set(std::mem::take(this.is_first_poll));
         }
         this.handler.poll(task)

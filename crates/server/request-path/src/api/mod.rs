@@ -13,6 +13,8 @@ use wire::Api;
 use self::serve::Row;
 
 /// The APIs of this crate. Only a broker's listeners serve them.
+/// A connection starts its later requests while a `pipelined` one waits. Behind a `local` one, they wait for its
+/// completion.
 pub static ROWS: &[Row] = &[
     Row::pipelined(Api::Produce, |request| request.start_with_first_poll(records::produce::handle)),
     Row::pipelined(Api::Fetch, |request| {

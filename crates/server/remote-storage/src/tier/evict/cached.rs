@@ -1,4 +1,6 @@
 //! `Cached`: how much of the local segments the store has, and how much it still lacks.
+//!
+//! Eviction frees a full disk by removing local segments that the object store has.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -36,6 +38,7 @@ impl Cached {
 
     /// Whether this broker can evict segments.
     pub fn eviction(remote: &Remote) -> Eviction {
+        // A cluster that rehearses a restore only reads another cluster's store.
         if remote.is_read_only() {
             Eviction::NoStore
         } else if !is_enabled(remote) {
@@ -52,15 +55,19 @@ impl Cached {
         if self.can_be_evicted { self.bytes } else { 0 }
     }
 
+    /// Measures one replica. The caller sets `can_be_evicted`.
     /// Nothing counts behind a segment whose objects are lost.
     pub(super) fn of_replica(remote: &Remote, partition: &Partition) -> Cached {
         if Tiered::of(partition).state().blocks_eviction.load(Ordering::Relaxed) {
             return Cached::default();
         }
         let log = partition.log();
+        // `closed_from` returns the number and the bytes of the closed segments from an offset on.
         let closed_bytes = log.closed_from(partition.local_start()).1;
+        // While the remote segments are unknown, all closed segments count as not uploaded.
         let uploading_bytes = remote.tiered_end(partition).map_or(closed_bytes, |end| log.closed_from(end).1);
         let bytes = closed_bytes.saturating_sub(uploading_bytes);
+        // `closed_end` is the base offset of the active segment.
         Cached { bytes, uploading_bytes, active_bytes: log.size_from(log.closed_end()), can_be_evicted: false }
     }
 

@@ -53,6 +53,7 @@ struct Eviction {
     failed: BTreeSet<PartitionKey>,
 }
 
+/// Runs passes over all log directories, and never returns.
 pub(super) async fn run(remote: Arc<Remote>) {
     let mut directories: Vec<Progress> = remote.logs.directories.iter().map(|_| Progress::default()).collect();
     loop {
@@ -64,6 +65,7 @@ pub(super) async fn run(remote: Arc<Remote>) {
                 Err(error) => tracing::debug!(%error, "cannot evict segments"),
             }
         }
+        // The regular pause ends on a full second of the clock, so that it shares a wake-up with other timers.
         let aligned = tasks::until_multiple(remote.logs.clock.now_ms(), INTERVAL);
         tasks::sleep(if pause < INTERVAL { pause } else { aligned }).await;
     }
@@ -72,16 +74,20 @@ pub(super) async fn run(remote: Arc<Remote>) {
 /// Does what one directory needs now. Returns the time until its next pass.
 async fn pass(remote: &Arc<Remote>, index: usize, progress: &mut Progress) -> Result<Duration, RemoteError> {
     let continued = progress.unfinished.take();
+    // A failed directory is skipped. So is every directory while the cluster rehearses a restore and only reads the
+    // store.
     let directory =
         remote.logs.directories.at(index).filter(|directory| directory.failure().is_none() && !remote.is_read_only());
     let Some(directory) = directory else { return Ok(INTERVAL) };
     let measured = directory.clone();
     let Some(space) = remote.blocking(move || Ok(measured.free_space().ok())).await? else { return Ok(INTERVAL) };
 
+    // An eviction starts below `start` bytes of free space, and continues until `goal` bytes are free.
     let thresholds = Thresholds::of(&remote.logs.settings, space.total);
     let is_short = space.available < thresholds.start;
     // Even if the store lacked all that is on the disk, there would be time to upload it.
     let is_ample = space.available >= thresholds.goal + space.total.saturating_sub(space.available);
+    // The replicas are visited again once the free space has moved by a hundredth of the threshold.
     let is_unchanged = space.available.abs_diff(progress.visited_at_bytes) < thresholds.start / 100;
     let is_calm = !is_short && continued.is_none() && (is_ample || is_unchanged);
     if is_calm && remote.is_usable() {
@@ -91,6 +97,7 @@ async fn pass(remote: &Arc<Remote>, index: usize, progress: &mut Progress) -> Re
 
     let mut replicas = remote.logs.partitions.all();
     replicas.retain(|replica| replica.directory() == index && replica.log().is_tiered());
+    // Delete expired records without the store, if `vltava.auto.repair.enable` allows it.
     if (is_short || !remote.is_usable()) && remote.logs.may_repair() {
         // A follower with a full disk leaves the ISR, and frees space only when its leader moves the log start.
         let lacks_follower = |replica: &Partition| {
@@ -103,6 +110,7 @@ async fn pass(remote: &Arc<Remote>, index: usize, progress: &mut Progress) -> Re
         // This comes first, because the store may not respond.
         overdue::expire(remote, directory, pressed.cloned().collect()).await?;
     }
+
     replicas.retain(|replica| is_evictable(replica));
     if replicas.is_empty() || !is_enabled(remote) {
         return Ok(INTERVAL);
@@ -113,6 +121,8 @@ async fn pass(remote: &Arc<Remote>, index: usize, progress: &mut Progress) -> Re
     } else if is_short {
         uploads::roll_for_retention(remote, replicas.clone(), space).await?;
     }
+
+    // An unfinished eviction continues to its goal, even if the disk is no longer short.
     let Some(mut eviction) = continued.or_else(|| is_short.then(Eviction::default)) else { return Ok(INTERVAL) };
 
     let shortage = thresholds.goal.saturating_sub(space.available);
@@ -122,12 +132,14 @@ async fn pass(remote: &Arc<Remote>, index: usize, progress: &mut Progress) -> Re
     remote.stats.evicted_bytes.fetch_add(round.removed_bytes, Ordering::Relaxed);
     eviction.removed_bytes += round.removed_bytes;
 
+    // A further round is useful if this one has freed space, or has excluded replicas whose place others can take.
     let has_more = round.removed_bytes < shortage && (round.removed_bytes > 0 || !round.failed.is_empty());
     if has_more && round.store_error.is_none() {
         eviction.failed.extend(round.failed);
         progress.unfinished = Some(eviction);
         return Ok(ROUND_INTERVAL);
     }
+
     report(remote, directory, eviction.removed_bytes);
     round.store_error.map_or(Ok(if eviction.removed_bytes > 0 { BUSY_INTERVAL } else { INTERVAL }), Err)
 }
@@ -136,13 +148,15 @@ fn is_enabled(remote: &Remote) -> bool {
     remote.logs.is_on(key!("vltava.disk.eviction.enable"))
 }
 
-/// A topic that has stopped copying is about to do without the store, and the last two would download the segments
-/// again.
+/// Whether eviction may remove this replica's segments. A topic that has stopped copying is about to do without the
+/// store. A compacted topic that keeps its whole log on the disk, and a replica that a mirror's failback is about to
+/// truncate (`rewind`), would download the segments again.
 fn is_evictable(partition: &Partition) -> bool {
     let is_copying = || Tiered::of(partition).state().rules.lock().tiering == Tiering::Copying;
     partition.log().is_tiered() && is_copying() && !download::needs_whole_log(partition) && !rewind::is_due(partition)
 }
 
+/// Logs a finished eviction, and counts it as an automatic repair of a low disk.
 fn report(remote: &Remote, directory: &LogDirectory, removed_bytes: u64) {
     if removed_bytes > 0 {
         let path = directory.path().display();

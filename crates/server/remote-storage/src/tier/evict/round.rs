@@ -1,6 +1,9 @@
 //! One round of eviction: chooses a few segments, checks their objects in parallel, and deletes them.
 //!
 //! A replica evicts only its oldest segments, so the choice is between replicas.
+//!
+//! Eviction frees a full disk by removing local segments that the object store has. A replica's *chain* is the remote
+//! part of its log.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -42,7 +45,9 @@ struct Candidate {
     removable: Removable,
     /// The end and the size of each chosen segment.
     chosen: Vec<(Offset, u64)>,
+    /// The offset up to which its segments may leave the disk.
     limit: Offset,
+    /// The average size of the segments below `limit`.
     average_bytes: u64,
 }
 
@@ -53,8 +58,8 @@ pub(super) async fn run(
     shortage: u64,
     order: Order,
 ) -> Result<Round, RemoteError> {
-    let own = remote.clone();
-    let candidates = remote.blocking(move || Ok(choose(&own, replicas, shortage, order))).await?;
+    let shared_remote = remote.clone();
+    let candidates = remote.blocking(move || Ok(choose(&shared_remote, replicas, shortage, order))).await?;
     let results = tasks::join_all(candidates.iter().map(|candidate| candidate.evict(remote)).collect()).await;
 
     let mut round = Round::default();
@@ -63,6 +68,7 @@ pub(super) async fn run(
         let Err(error) = result else { continue };
         round.failed.push(candidate.partition.key());
         // The leader copies a lost segment again. The other replicas are not affected.
+        // Any error that is neither such a loss nor about this log means that the store itself fails.
         if !error.is_loss() && !matches!(error, RemoteError::Log(_) | RemoteError::Outdated) {
             round.store_error = Some(error);
         }
@@ -70,6 +76,7 @@ pub(super) async fn run(
     Ok(round)
 }
 
+/// Chooses segments in this order until they make up `shortage` bytes. Returns the replicas that have a chosen segment.
 fn choose(remote: &Remote, replicas: Vec<Arc<Partition>>, shortage: u64, order: Order) -> Vec<Candidate> {
     let now_ms = remote.logs.clock.now_ms();
     let mut candidates: Vec<Candidate> =
@@ -79,6 +86,7 @@ fn choose(remote: &Remote, replicas: Vec<Arc<Partition>>, shortage: u64, order: 
         let segment = candidate.next_segment().ok()??;
         let rank = match order {
             Order::OldestFirst => age_key(&segment, now_ms),
+            // The lowest rank comes first, so the size is negated.
             Order::LargestFirst => -candidate.average_bytes.cast_signed(),
         };
         Some((rank, index, segment.offsets.end, segment.size))
@@ -93,6 +101,7 @@ fn choose(remote: &Remote, replicas: Vec<Arc<Partition>>, shortage: u64, order: 
         candidate.chosen.push((end, size));
         candidate.removable.offsets.end = end;
         chosen_bytes += size;
+        // The replica competes again with its next segment.
         queue.extend(entry(index, candidate));
     }
     candidates.retain(|candidate| !candidate.chosen.is_empty());
@@ -100,6 +109,7 @@ fn choose(remote: &Remote, replicas: Vec<Arc<Partition>>, shortage: u64, order: 
 }
 
 /// A timestamp in the future must not keep a segment longer than all others.
+/// Such a segment is ranked by its file's modification time instead.
 fn age_key(segment: &LocalSegment, now_ms: TimestampMs) -> TimestampMs {
     segment.modified_ms.filter(|_| segment.newest_ms > now_ms).unwrap_or(segment.newest_ms)
 }
@@ -109,6 +119,7 @@ impl Candidate {
     fn of(remote: &Remote, partition: Arc<Partition>) -> Option<Candidate> {
         let log: &Log = partition.log();
         let rules = *Tiered::of(&partition).state().rules.lock();
+        // The deletion compares this count, so that it does nothing if the log is truncated after the choice.
         let truncations = log.truncation_count();
         let start = partition.local_start();
         let chain = remote.chain(&partition).ok()?;
@@ -117,6 +128,7 @@ impl Candidate {
         }
 
         let limit = local::removable_end(log, &chain, start).ok()?;
+        // `closed_from` returns the number and the bytes of the closed segments from an offset on.
         let (count, bytes) = log.closed_from(start);
         let (kept_count, kept_bytes) = log.closed_from(limit);
         let average_bytes = bytes.saturating_sub(kept_bytes) / count.saturating_sub(kept_count).max(1);
@@ -140,6 +152,7 @@ impl Candidate {
     }
 
     /// Deletes the chosen segments before the first that the store lacks. Returns their size.
+    /// The second value is the error that has stopped it, if any.
     async fn evict(&self, remote: &Arc<Remote>) -> (u64, Result<(), RemoteError>) {
         let (stored_end, checked) = local::check(remote, &self.partition, &self.removable).await;
         let mut removed_bytes = 0;
@@ -156,6 +169,7 @@ impl Candidate {
     async fn delete_before(&self, remote: &Arc<Remote>, end: Offset) -> Result<(), RemoteError> {
         while self.partition.local_start() < end {
             let removable = Removable { offsets: self.removable.offsets.start..end, ..self.removable.clone() };
+            // False means that the log or its settings have changed since the choice.
             if !local::delete(remote, &self.partition, removable).await? {
                 return Err(RemoteError::Outdated);
             }

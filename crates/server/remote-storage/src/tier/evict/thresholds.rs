@@ -1,4 +1,6 @@
 //! The free space at which eviction starts, prefers large segments, and ends.
+//!
+//! Eviction frees a full disk by removing local segments that the object store has.
 
 use config::{Settings, key};
 
@@ -10,6 +12,7 @@ const MAX_START_PERCENT: u64 = 12;
 pub(super) struct Thresholds {
     /// Below this, speed counts more than the age of the segments.
     pub(super) urgent: u64,
+    /// Below this, an eviction starts.
     pub(super) start: u64,
     /// An eviction frees this much, so that it is not needed for every new segment.
     pub(super) goal: u64,
@@ -24,6 +27,8 @@ impl Thresholds {
     }
 
     /// Eviction always starts well before the broker warns or rejects writes.
+    /// Only the cap relative to the disk's size can lower that. The other two thresholds lie a sixth below and above
+    /// the start.
     fn new(configured: u64, warn_or_reject: u64, disk_bytes: u64) -> Thresholds {
         let start = configured.max(warn_or_reject.saturating_mul(2)).min(disk_bytes / 100 * MAX_START_PERCENT);
         Thresholds { urgent: start - start / 6, start, goal: start + start / 6 }

@@ -3,6 +3,9 @@
 //!
 //! While a segment is uploaded, producers that are slower than the store write less than its size. So the uploads start
 //! when the bytes that the store lacks no longer fit into the space that is free or evictable.
+//!
+//! A segment is *evictable* if the store has it, so that a full disk may remove it. `closed_end` is the base offset of
+//! a log's active segment.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -33,10 +36,11 @@ pub(super) async fn start(
     space: Space,
     thresholds: Thresholds,
 ) -> Result<(), RemoteError> {
-    let own = remote.clone();
-    let mut waiting = remote.blocking(move || Ok(roll_largest(&own, replicas, space, thresholds))).await?;
+    let shared_remote = remote.clone();
+    let mut waiting = remote.blocking(move || Ok(roll_largest(&shared_remote, replicas, space, thresholds))).await?;
     // Requests that have no effect, as on a leader of an earlier version, must not take the place of all others.
     waiting.shared_sort_by_key(|replica| Tiered::of(replica).state().upload_request.lock().map(|(_, at)| at));
+    // So the replicas whose last request is the oldest come first, after those that have sent none.
 
     let mut requests = 0;
     for partition in waiting {
@@ -50,6 +54,7 @@ pub(super) async fn start(
     Ok(())
 }
 
+/// Rolls the largest active segments, until their uploads would free enough space.
 /// Returns the replicas whose closed segments must be uploaded now.
 fn roll_largest(
     remote: &Remote,
@@ -59,9 +64,11 @@ fn roll_largest(
 ) -> Vec<Arc<Partition>> {
     let mut replicas: Vec<_> =
         replicas.into_iter().map(|replica| (Cached::of_replica(remote, &replica), replica)).collect();
+    // `cached.bytes` is evictable now. `thresholds.goal` is the free space at which an eviction ends.
     let spare = space.available + replicas.iter().map(|(cached, _)| cached.bytes).sum::<u64>();
     if spare >= thresholds.goal {
         // A topic with a copy lag keeps it until the space is needed.
+        // Only a topic without a lag is due to upload a segment that has no age and no newer bytes after it.
         replicas.retain(|(_, replica)| Tiered::of(replica).state().rules.lock().remote.is_due(0, 0));
     }
 
@@ -74,20 +81,24 @@ fn roll_largest(
 
     // An open transaction or an absent leader can hold up an upload, so the last resort does not count on any.
     let is_urgent = spare < thresholds.urgent;
+    // `missing` is what rolls must add to the uploads.
     let mut missing = if is_urgent { needed } else { needed.saturating_sub(all.uploading_bytes) };
     let min_active_bytes = min_rolled_bytes(space.total, all.active_bytes, replicas.len());
     let min_uploading_bytes = min_rolled_bytes(space.total, all.active_bytes + all.uploading_bytes, replicas.len());
+
     replicas.shared_sort_by_key(|(cached, _)| Reverse(cached.active_bytes));
     for (cached, partition) in &mut replicas {
         if missing == 0 || cached.active_bytes < min_active_bytes {
             break;
         }
+        // An urgent pass does not roll a replica again while enough of its closed segments wait for their upload.
         let is_waiting = is_urgent && cached.uploading_bytes >= min_uploading_bytes;
         if !is_waiting && roll(partition) {
             missing = missing.saturating_sub(cached.active_bytes);
             cached.uploading_bytes += cached.active_bytes;
         }
     }
+
     replicas
         .into_iter()
         .filter(|(cached, _)| cached.uploading_bytes >= min_uploading_bytes)
@@ -95,6 +106,7 @@ fn roll_largest(
         .collect()
 }
 
+/// The smallest size that is worth a roll or an upload: normally 1/200 of the disk, and at most `MIN_ROLLED_BYTES`.
 /// If the segments of many replicas take a tenth of the disk together, an average one is worth an upload however small.
 fn min_rolled_bytes(disk_bytes: u64, segment_bytes: u64, replicas: usize) -> u64 {
     let parts = if segment_bytes >= disk_bytes / 10 { (10 * replicas as u64).max(200) } else { 200 };
@@ -102,6 +114,7 @@ fn min_rolled_bytes(disk_bytes: u64, segment_bytes: u64, replicas: usize) -> u64
 }
 
 /// Without the store, retention may be all that an operator has left, and it deletes only whole segments.
+/// So this rolls the active segments that take a hundredth of the disk, or 64 MiB.
 pub(super) async fn roll_for_retention(
     remote: &Arc<Remote>,
     replicas: Vec<Arc<Partition>>,
@@ -122,10 +135,12 @@ pub(super) async fn roll_for_retention(
 /// Returns false if it has failed. One replica's error must not stop the others.
 fn roll(partition: &Partition) -> bool {
     let rolled = partition.log().roll();
+    // Wake the replica's tiering task, which copies closed segments and applies retention.
     Tiered::of(partition).state().changed.notify_one();
     rolled.inspect_err(|error| tracing::debug!(%partition, %error, "cannot roll a segment for eviction")).is_ok()
 }
 
+/// Sends the leader a request to upload the records before `offset`, without waiting for the response.
 /// Returns false if the request was sent a moment ago, or if the partition has no leader.
 fn request_upload(remote: &Arc<Remote>, partition: Arc<Partition>, offset: Offset) -> bool {
     let Some(leader) = remote
@@ -136,6 +151,7 @@ fn request_upload(remote: &Arc<Remote>, partition: Arc<Partition>, offset: Offse
     else {
         return false;
     };
+
     let now = tasks::now();
     let mut last = Tiered::of(&partition).state().upload_request.lock();
     if last.is_some_and(|(requested, at)| requested == offset && now < at + REQUEST_TIMEOUT) {
@@ -144,11 +160,12 @@ fn request_upload(remote: &Arc<Remote>, partition: Arc<Partition>, offset: Offse
     *last = Some((offset, now));
     drop(last);
 
-    let own = remote.clone();
+    let shared_remote = remote.clone();
     remote.tasks.spawn(async move {
         let mut query = ReplicaQuery::default();
         query.set_upload_before(offset);
-        let response = tasks::timeout(REQUEST_TIMEOUT, partition.query(&own.client.brokers, leader, query)).await;
+        let response =
+            tasks::timeout(REQUEST_TIMEOUT, partition.query(&shared_remote.client.brokers, leader, query)).await;
         if let Some(Err(error)) = response {
             tracing::debug!(%partition, leader, %error, "cannot request an upload");
         }
@@ -171,6 +188,7 @@ pub fn upload_before(partition: &Partition, offset: Offset) -> Result<(), Storag
     Ok(())
 }
 
+/// Has the leader's tiering task upload the segments before this offset, whatever the topic's copy lag.
 fn wake_upload(partition: &Partition, offset: Offset) {
     let tier = Tiered::of(partition).state();
     if tier.upload_before.fetch_max(offset, Ordering::Relaxed) < offset {

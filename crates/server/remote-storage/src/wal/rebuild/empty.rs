@@ -5,6 +5,8 @@
 //! leads without the store if `__remote_log_metadata` has no segment for it either. A diskless one waits, because its
 //! records reach the bucket before any fsync. In mode `always` it leads too, because only the ISR has acknowledged
 //! them.
+//!
+//! In mode `always` (`vltava.diskless.direct`), followers fetch records without waiting for their upload.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,6 +26,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 type Listed = Vec<BTreeSet<Key>>;
 
 impl Wal {
+    /// Keeps the files current, and lets the listed replicas lead while the store fails.
     pub(in crate::wal) async fn keep_empty_replicas_listed(self: Arc<Self>) {
         let directories = self.logs.directories.clone();
         let read = move || {
@@ -44,6 +47,7 @@ impl Wal {
         }
     }
 
+    /// Rewrites the file of each log directory whose empty replicas have changed.
     /// Returns true if only a change of the metadata can change the lists.
     async fn update_lists(&self, listed: &mut Listed) -> bool {
         let mut empty = vec![BTreeSet::new(); listed.len()];
@@ -52,8 +56,11 @@ impl Wal {
             if !partition.log().is_tiered() || partition.log_end() > 0 {
                 return;
             }
+            // An append can end the emptiness at any time.
             is_settled = false;
             let index = partition.directory();
+            // A replica is confirmed once it has been in the ISR of a live leader in this process. One that is listed
+            // stays so while it is empty.
             if listed.get(index).is_some_and(|keys| partition.is_confirmed() || keys.contains(&partition.key())) {
                 empty[index].insert(partition.key());
             }
@@ -76,6 +83,7 @@ impl Wal {
         is_settled
     }
 
+    /// Lets the elected replicas lead that wait for a rebuild from the bucket, but never had records.
     async fn lead_empty_replicas(&self, listed: &Listed) {
         let pending: Vec<Elected> = self.rebuilds.pending.lock().values().map(|(elected, _)| elected.clone()).collect();
         for elected in pending {
@@ -88,10 +96,12 @@ impl Wal {
                 continue;
             }
 
+            // Only an up-to-date catalog of the remote segments can show that there are none.
             if !matches!(tasks::timeout(INTERVAL, Box::pin(self.remote.catch_up(key))).await, Some(Ok(()))) {
                 return;
             }
             let has_no_segment = matches!(self.remote.catalog.with(key, |_| ()), Ok(None));
+            // An unfinished rebuild has started to write this log, so its emptiness proves nothing.
             if has_no_segment && partition.log_end() == 0 && !self.rebuilds.is_unfinished(partition) {
                 tracing::info!(%partition, "leading without the object store, because the partition never had records");
                 self.rebuilds.finish(&elected);

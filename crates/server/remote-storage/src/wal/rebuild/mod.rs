@@ -7,6 +7,9 @@
 //! | is an empty partition of `__consumer_offsets` in a restored cluster | the backup of its offsets |
 //!
 //! The file `vltava-rebuilding` lists the logs that are being written, so that a crash leaves none half rebuilt.
+//!
+//! A WAL section is one partition's batches in an object that a leader of diskless topics has uploaded. A replica is
+//! *confirmed* once it has been in the ISR of a live leader in this process, or has been rebuilt.
 
 mod empty;
 mod recover;
@@ -48,6 +51,7 @@ type Lead = Box<dyn FnOnce() + Send>;
 
 pub(super) struct Rebuilds {
     /// Held while one of them becomes the leader, so that the publisher cannot change its role meanwhile.
+    /// The publisher is the task that applies the metadata to this broker.
     pending: Mutex<BTreeMap<Key, (Elected, Lead)>>,
     changed: Notify,
     /// The content of the file.
@@ -117,19 +121,26 @@ pub fn needs_rebuild(partition: &Partition, registration: &PartitionRegistration
     partition.log_end() == 0 && may_be_lost(partition, image) && !is_complete(partition, registration)
 }
 
+/// Whether the bucket can have records that this replica has lost.
 fn may_be_lost(partition: &Partition, image: &ClusterImage) -> bool {
+    // The first own producer id is above 0 only in a restored cluster.
     let has_restored_offsets = first_own_producer_id(image) > 0 && partition.topic_name() == CONSUMER_OFFSETS;
     (partition.log().is_tiered() || has_restored_offsets) && !partition.is_confirmed()
 }
 
+/// Whether the log needs no rebuild: the replica leads already, the partition is new, or it was elected from an ISR
+/// with other members.
 fn is_complete(partition: &Partition, registration: &PartitionRegistration) -> bool {
     partition.is_leader() || registration.leader_epoch == 0 || registration.isr.len() > 1
 }
 
 impl Wal {
+    /// Lists a replica that has just been opened for a rebuild, if the metadata assigns it to a directory that this
+    /// broker lacks.
     /// The only replica is outdated if its old disk is mounted again after a rebuild on another one. Once the
     /// controller has assigned it to this disk, only the file shows that.
     pub fn note_opened(&self, partition: &Partition, place: LogPlacement) {
+        // A reserved id names no real directory. `ids_where(false)` lists the directories that are online.
         if partition.log().is_tiered()
             && !(place.has_other_replicas || place.is_new || place.assigned.is_reserved())
             && !self.logs.directories.ids_where(false).contains(&place.assigned)
@@ -155,6 +166,7 @@ impl Wal {
         self.cancel_rebuild(partition);
         let epoch = registration.leader_epoch;
         let first_own_producer_id = first_own_producer_id(image);
+        // A cluster that rehearses a restore rejects producers, which this ensures before any replica leads.
         if self.remote.is_read_only() {
             self.logs.partitions.store().is_read_only.store(true, Ordering::Relaxed);
         }
@@ -162,9 +174,12 @@ impl Wal {
         let is_lost =
             may_be_lost(partition, image) && (partition.log_end() == 0 || self.rebuilds.is_unfinished(partition));
         // The only replica has fsynced what it acknowledged.
+        // `Recovering` marks an unclean election. With `Durability::Kafka`, even the only replica acknowledges without
+        // an fsync.
         let may_be_short = partition.log().is_tiered()
             && registration.leader_recovery_state == LeaderRecoveryState::Recovering
             && (registration.replicas.len() > 1 || self.logs.durability == Durability::Kafka);
+        // A canary is a deliberate bug that only tests turn on.
         if is_complete(partition, registration)
             || !(is_lost || may_be_short)
             || canary::planted("leads-without-rebuild")
@@ -173,6 +188,7 @@ impl Wal {
             return lead();
         }
 
+        // The rebuild writes to the log as a follower without a leader.
         partition.become_follower(NO_NODE, epoch);
         let is_only_replica = registration.replicas.len() == 1;
         let elected = Elected { partition: partition.clone(), epoch, first_own_producer_id, is_only_replica };
@@ -180,8 +196,10 @@ impl Wal {
         self.rebuilds.changed.notify_one();
     }
 
+    /// Rebuilds the elected replicas as they appear, and never returns.
     pub(super) async fn keep_rebuilding(self: Arc<Self>) {
         let mut retry = self.logs.conditions.retry(BACKGROUND_BACKOFF);
+        // Holds a condition for each stalled replica, which reports it to operators.
         let raiser = self.logs.conditions.raiser();
         let pending =
             || -> Vec<Elected> { self.rebuilds.pending.lock().values().map(|(elected, _)| elected.clone()).collect() };
@@ -203,6 +221,7 @@ impl Wal {
         }
     }
 
+    /// Writes the file with these further partitions, on a blocking thread.
     async fn record_unfinished(self: &Arc<Self>, more: Vec<Key>) -> Result<(), Failure> {
         let wal = self.clone();
         self.blocking(move || wal.rebuilds.record(more)).await

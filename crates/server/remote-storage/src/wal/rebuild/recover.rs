@@ -1,4 +1,8 @@
 //! Writes what the bucket holds into the logs of elected replicas. They share one survey and the downloads.
+//!
+//! A *survey* finds each partition's objects, its *inventory*. The *plan* is the log that they describe: remote
+//! segments, and then *pieces* of WAL sections. A section is one partition's batches in a WAL object. Its
+//! `leader_epoch` is that of the uploader, and its `batch_epoch` that of the records.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, VecDeque};
@@ -36,15 +40,20 @@ struct Recovery {
 }
 
 impl Wal {
+    /// Rebuilds these replicas, and lets each lead when it is complete. Returns the first error.
     /// A replica that fails does not delay the others.
     pub(super) async fn recover_all(self: &Arc<Self>, pending: Vec<Elected>) -> Result<(), Failure> {
+        // The incarnation rises with each restore or claim of the bucket. The call fails unless the cluster owns the
+        // bucket.
         let incarnation = self.incarnation(OWNER_LEASE).await?;
         let (offsets, mut logs): (Vec<_>, Vec<_>) =
             pending.into_iter().partition(|elected| elected.partition.topic_name() == CONSUMER_OFFSETS);
         // The offsets of a rehearsal are capped at the ends of the rebuilt logs.
+        // So in a rehearsal, where the cluster only reads the bucket, the offsets come after the logs.
         let (early, late) = offsets.split_at(if self.remote.is_read_only() { 0 } else { offsets.len() });
         let mut results = self.recover_coordinators(incarnation, early).await;
 
+        // A survey covers only as many partitions as fit into its memory.
         while !logs.is_empty() {
             let wanted: Vec<_> = logs.iter().map(|log| Tiered::of(&log.partition).id()).collect();
             let found = survey(&self.store, incarnation, &wanted, self.downloads.budget.limit()).await?;
@@ -54,6 +63,7 @@ impl Wal {
 
             let surveyed = logs.drain(..found.partitions.len()).zip(found.partitions);
             let mut all: Vec<_> = surveyed.map(|(elected, inventory)| Recovery::new(elected, inventory)).collect();
+            // The logs are listed on the disk before the first write, so that a crash makes their rebuild start again.
             self.record_unfinished(all.iter().map(|recovery| recovery.inventory.id.key()).collect()).await?;
             for some in all.chunks_mut(MAX_REQUESTS_IN_FLIGHT) {
                 let starts: Vec<_> = some
@@ -68,6 +78,7 @@ impl Wal {
                 let ends: Vec<_> = some.iter_mut().map(|recovery| self.complete(recovery)).collect();
                 results.extend(tasks::join_all(ends).await);
             }
+            // This writes the list without the logs that are complete.
             self.record_unfinished(Vec::new()).await?;
         }
 
@@ -75,6 +86,7 @@ impl Wal {
         results.into_iter().collect()
     }
 
+    /// Recovers partitions of `__consumer_offsets`, a few at a time.
     async fn recover_coordinators(self: &Arc<Self>, incarnation: u64, offsets: &[Elected]) -> Vec<Result<(), Failure>> {
         let mut results = Vec::new();
         for some in offsets.chunks(MAX_REQUESTS_IN_FLIGHT / 4) {
@@ -84,10 +96,12 @@ impl Wal {
         results
     }
 
+    /// Fails with `NotLeader` if the replica has no log directory, because it cannot lead then.
     fn directory_of(&self, partition: &Partition) -> Result<Arc<LogDirectory>, Failure> {
         Ok(self.logs.directories.at(partition.directory()).cloned().ok_or(AppendError::NotLeader)?)
     }
 
+    /// Fills a partition of `__consumer_offsets` with the backup of its offsets, and lets it lead.
     async fn recover_offsets(self: &Arc<Self>, incarnation: u64, elected: Elected) -> Result<(), Failure> {
         let mut records = objects::read_offsets(&self.store, incarnation, elected.partition.number()).await?;
         if self.remote.is_read_only() {
@@ -97,7 +111,9 @@ impl Wal {
         self.blocking(move || {
             let Elected { partition, epoch, .. } = &elected;
             let batches = objects::encode_offsets(&records, *epoch, wal.logs.clock.now_ms()).map_err(Failure::Local)?;
-            append_recovered(partition, *epoch, &wal.directory_of(partition)?, 0, &batches)?;
+            let first_offset = 0;
+            append_recovered(partition, *epoch, &wal.directory_of(partition)?, first_offset, &batches)?;
+            // The backup gives no log start offset or high watermark, and has no transaction to abort.
             finish_rebuild(partition, *epoch, (0, 0), &wal.logs.clock, |_| false)?;
             wal.rebuilds.finish(&elected);
             Ok(())
@@ -112,6 +128,7 @@ impl Wal {
         let directory = self.directory_of(&partition)?;
         let log_start = recovery.plan.offsets.start;
 
+        // An append without batches only truncates the log.
         if let Some(offset) = recovery.replaced_from() {
             let partition = partition.clone();
             let directory = directory.clone();
@@ -119,21 +136,26 @@ impl Wal {
         }
 
         if let Some(last) = recovery.plan.last_segment.map(|index| &inventory.segments[index]) {
+            // The catalog of remote segments may lack these, as in a restored cluster.
             self.remote.register(&inventory.id, &inventory.segments).await?;
             let last_epoch = span(last).last_epoch;
+            // A log with records of a later epoch is newer than the segments, and stays.
             let is_outdated = partition.log().latest_epoch().is_none_or(|own| own <= last_epoch);
             if partition.log_end() < last.end && is_outdated {
+                // Empty the log, and continue after the last segment with its leader epochs and producers.
                 let state = self.remote.start_state(&inventory.id, last).await?;
                 let partition = partition.clone();
                 self.blocking(move || Ok(Tiered::of(&partition).start_from(epoch, &directory, log_start, &state)?))
                     .await?;
             }
+            // Two logs with the same epoch at one offset are equal up to there.
             if partition.log_end() >= last.end
                 && partition.epoch_before(last.end).map_err(AppendError::from)? == last_epoch
             {
                 recovery.tiered_end = last.end;
             }
         } else if partition.log_end() < log_start && partition.log_start() == partition.log_end() {
+            // An append without batches moves a log without records to that offset.
             self.blocking(move || Ok(append_recovered(&partition, epoch, &directory, log_start, &Bytes::new())?))
                 .await?;
         }
@@ -143,6 +165,7 @@ impl Wal {
 
     /// Downloads and appends the next pieces, in the order of their objects. Returns false if there are none.
     async fn append_some(&self, all: &mut [Recovery]) -> Result<bool, Failure> {
+        // Each log's next piece, with the oldest object first. Sections of one object can then share a download.
         let head = |index: usize, recovery: &Recovery| {
             Some(Reverse((recovery.pieces.front()?.section.reference.object, index)))
         };
@@ -164,6 +187,7 @@ impl Wal {
         // The permit is released, because a retry needs another one. Only one rebuild runs at a time.
         let bodies = self.downloads.sections(&references).await.0;
 
+        // The logs whose further chosen pieces no longer apply.
         let mut stopped = BTreeSet::new();
         for ((index, piece), mut body) in chosen.into_iter().zip(bodies) {
             let recovery = &mut all[index];
@@ -171,6 +195,7 @@ impl Wal {
             if stopped.contains(&index) {
                 continue;
             }
+            // The single read has retries.
             if body.is_err() {
                 body = objects::read_section(&self.downloads, reference).await;
             }
@@ -189,6 +214,7 @@ impl Wal {
                 Err(error) if error.kind() == ErrorKind::Corrupt => {
                     tracing::error!(%partition, %error, "skipping a corrupt section of a WAL object");
                     stopped.insert(index);
+                    // If the new pieces do not reach the planned end, `complete` reports the rest as lost.
                     recovery.unreadable_end = recovery.plan.offsets.end;
                     recovery.inventory.sections.retain(|section| *section != piece.section);
                     recovery.choose_pieces().map_err(|error| Failure::Log(error.into()))
@@ -204,6 +230,7 @@ impl Wal {
         Ok(!references.is_empty())
     }
 
+    /// Reports the records that are lost, ends the rebuild of one log, and lets the replica lead.
     async fn complete(self: &Arc<Self>, recovery: &mut Recovery) -> Result<(), Failure> {
         recovery.failure.take().map_or(Ok(()), Err)?;
         let elected = recovery.elected.clone();
@@ -214,11 +241,14 @@ impl Wal {
         let mut gaps = plan.gaps.clone();
         let local = partition.local_start()..partition.log_end();
         let expected = plan.committed.max(recovery.unreadable_end);
+        // A gap in the bucket is no loss where the local log has the records.
         gaps.retain(|gap| gap.start < local.start || gap.end > local.end);
         if local.end < expected {
             gaps.push(local.end..expected);
         }
         if !gaps.is_empty() {
+            // This empty object keeps the partition's WAL objects from being deleted, and makes the brokers report the
+            // loss.
             let keep = objects::keep(partition.key(), elected.epoch);
             if !self.remote.is_read_only() {
                 self.store.put(&keep, Bytes::new()).await?;
@@ -233,6 +263,7 @@ impl Wal {
         let decided_end = recovery.tiered_end;
         self.blocking(move || {
             let Elected { partition, epoch, first_own_producer_id, .. } = &elected;
+            // The transaction of a producer from before a restore is aborted too, because it has no coordinator.
             if partition.log_end() > 0 {
                 let aborted_transactions = finish_rebuild(partition, *epoch, offsets, &wal.logs.clock, |producer| {
                     producer.producer_id < *first_own_producer_id || producer.transaction_start < Some(decided_end)
@@ -250,17 +281,20 @@ impl Wal {
 
 impl Recovery {
     fn new(elected: Elected, mut inventory: Inventory) -> Recovery {
+        // A later leader's uploads are not part of this epoch's log.
         inventory.sections.retain(|section| section.leader_epoch <= elected.epoch);
         let plan = inventory.plan();
         Recovery { elected, inventory, plan, tiered_end: 0, pieces: VecDeque::new(), unreadable_end: 0, failure: None }
     }
 
     /// Where a later leader has committed other records than the log has. The truncation keeps a copy of these.
+    /// Returns `None` if the log needs no truncation.
     fn replaced_from(&self) -> Option<Offset> {
         let Elected { partition, is_only_replica, .. } = &self.elected;
         let plan = &self.plan;
         let own = partition.log().latest_epoch()?;
         let tiered = self.inventory.segments.iter().flat_map(|segment| segment.epochs.iter().copied());
+        // The only replica's uploads count even above the known high watermark.
         let committed = plan.pieces.iter().filter(|piece| *is_only_replica || piece.offsets.start < plan.committed);
         let of_pieces = committed.map(|piece| (piece.section.batch_epoch, piece.offsets.start));
         let later = tiered.chain(of_pieces).filter(|(epoch, _)| *epoch > own);
@@ -270,6 +304,7 @@ impl Recovery {
             .filter(|start| (partition.local_start()..partition.log_end()).contains(start))
     }
 
+    /// Sets `pieces` to what must be appended after the high watermark.
     /// The log keeps the records that the bucket has too. Where they differ, the later leader's win.
     fn choose_pieces(&mut self) -> Result<(), StorageError> {
         let partition = &self.elected.partition;
@@ -277,12 +312,14 @@ impl Recovery {
         let end = partition.log_end();
         self.pieces = continuation(&self.inventory.sections, (from, partition.epoch_before(from)?)).into();
 
+        // Skip the offsets at which the log has the same epoch, and so the same records.
         while let Some(Piece { section, offsets }) = self.pieces.front_mut().filter(|piece| piece.offsets.start < end) {
             let own = partition.log().epoch_end_offset(section.batch_epoch)?;
             if own.epoch == section.batch_epoch && partition.log().epoch_of(offsets.start)? == Some(own.epoch) {
                 offsets.start = own.end_offset.clamp(offsets.start, offsets.end);
             }
             if !offsets.is_empty() {
+                // The piece differs from the log, and no later leader has uploaded it, so the log wins.
                 if offsets.start < end && section.leader_epoch <= partition.log().latest_epoch().unwrap_or(NO_EPOCH) {
                     self.pieces.clear();
                 }
@@ -298,10 +335,13 @@ impl Recovery {
         let partition = &self.elected.partition;
         let plan = &self.plan;
         // The last records before a restore may have been acknowledged, and every replica would rebuild them too.
+        // A restore raises the leader epochs to a higher multiple of the step.
         let is_restored = plan.highest_epoch / RESTORED_EPOCH_STEP < self.elected.epoch / RESTORED_EPOCH_STEP;
         let committed = if is_restored { plan.offsets.end } else { plan.committed };
         let last = plan.pieces.iter().rfind(|piece| piece.offsets.start < committed);
+        // The bucket's high watermark applies only if the log has the same epoch there.
         let is_same_log = last.map(|piece| piece.section.batch_epoch) == Some(partition.epoch_before(committed)?);
+
         let log_start = self
             .inventory
             .sections

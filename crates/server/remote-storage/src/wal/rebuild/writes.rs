@@ -10,6 +10,7 @@ use storage::{ActiveProducer, LogDirectory};
 use types::{LeaderEpoch, Offset, SharedSort};
 
 /// Makes these batches the log from `offset` on. A log without records moves to them.
+/// Without batches, it only truncates or moves the log. It fails unless the replica follows in this epoch.
 pub(super) fn append_recovered(
     partition: &Partition,
     epoch: LeaderEpoch,
@@ -25,12 +26,15 @@ pub(super) fn append_recovered(
         } else if offset < partition.log_end() {
             partition.truncate(directory, offset)?;
         }
+        // A truncation must be checkpointed before the first append after it.
         partition.checkpoint_truncation()?;
         partition.log().append_as_follower(records, epoch).map(drop)
     })
 }
 
 /// Aborts the open transactions that no coordinator will end, and fsyncs the log. Returns how many it aborted.
+/// It first raises the log start offset and the high watermark (`committed`) to the given values. `is_orphaned` selects
+/// the producers whose transactions have no coordinator.
 pub(super) fn finish_rebuild(
     partition: &Partition,
     epoch: LeaderEpoch,
@@ -40,20 +44,24 @@ pub(super) fn finish_rebuild(
 ) -> Result<usize, AppendError> {
     let mut open = partition.log().active_producers()?;
     // The markers of a mirrored topic come from its source.
+    let is_marker = false;
     open.retain(|producer| {
-        partition.check_writable(false).is_ok() && producer.transaction_start.is_some() && is_orphaned(producer)
+        partition.check_writable(is_marker).is_ok() && producer.transaction_start.is_some() && is_orphaned(producer)
     });
     open.shared_sort_by_key(|producer| producer.transaction_start);
 
     partition.as_follower(epoch, || {
+        // A truncation must be checkpointed before the first append after it.
         partition.checkpoint_truncation()?;
         partition.log().advance_high_watermark(committed);
         partition.log().advance_log_start(log_start.min(partition.high_watermark()))?;
         for producer in &open {
+            // The coordinator epoch is -1 for a producer that has had no marker yet.
             let marker =
                 EndTransactionMarker { committed: false, coordinator_epoch: producer.coordinator_epoch.max(0) };
             let builder = BatchBuilder::end_transaction(producer.producer_id, producer.epoch, clock.now_ms(), marker);
             let mut batch = builder.leader_epoch(epoch).build()?.to_vec();
+            // A follower's append assigns no offsets.
             batch::set_base_offset(&mut batch, partition.log_end());
             partition.log().append_as_follower(&batch.into(), epoch)?;
         }

@@ -22,6 +22,7 @@ pub(super) type Sources = BTreeMap<String, bool>;
 
 /// Replays the topic's only partition. The restore reports a corrupt object by itself, so this skips it.
 pub(super) async fn read(store: &Store, downloads: &Downloads, inventory: &Inventory) -> Result<Sources, StoreError> {
+    // The plan is the log that the partition's objects describe: remote segments, and then pieces of WAL objects.
     let plan = inventory.plan();
     let mut sources = Sources::new();
     let mut segments = inventory.segments.clone();
@@ -50,6 +51,7 @@ pub(super) async fn read(store: &Store, downloads: &Downloads, inventory: &Inven
     Ok(sources)
 }
 
+/// Applies the records of the batches that end within these offsets.
 fn replay(sources: &mut Sources, batches: &Bytes, offsets: Range<Offset>) {
     for batch in Batches::stored(batches).map_while(Result::ok).filter(|batch| offsets.contains(&batch.last_offset())) {
         let bytes = batches.slice_ref(batch.bytes());
@@ -60,6 +62,7 @@ fn replay(sources: &mut Sources, batches: &Bytes, offsets: Range<Offset>) {
     }
 }
 
+/// Applies one record. A connector's config has the key `connector-<name>`, and a tombstone deletes it.
 fn apply(sources: &mut Sources, key: &[u8], value: Option<&[u8]>) {
     let Some(name) = str::from_utf8(key).ok().and_then(|key| key.strip_prefix("connector-")) else { return };
     sources.remove(name);

@@ -1,4 +1,7 @@
 //! Reads and verifies the backup in a bucket: the metadata, each partition's log, and the groups' offsets.
+//!
+//! An *incarnation* is a number that rises with each restore or claim of the bucket. A *receipt* lists what one broker
+//! has uploaded, and its *marks* have the offsets of the tiered partitions that it has led.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,6 +26,7 @@ use crate::wal::{group_offsets, is_diskless, is_tiered};
 
 /// Limits the time that a restore of a large bucket takes.
 const DEFAULT_VERIFY_BYTES: u64 = 16 << 30;
+/// The memory limits of one search for the partitions' objects, and of the downloads.
 const SURVEY_BYTES: usize = 256 << 20;
 const DOWNLOAD_BYTES: usize = 128 << 20;
 
@@ -44,7 +48,9 @@ pub(super) struct Backup {
     /// By partition of `__consumer_offsets`.
     pub(super) offsets: BTreeMap<i32, Vec<GroupRecord>>,
     receipts: Receipts,
+    /// The segments that take the place of lost ones if the loss is accepted.
     fillers: Vec<(Key, Filler)>,
+    /// The aborted transactions for which a filler has no marker. Their records are removed instead.
     unmarked: Vec<Unmarked>,
     pub(super) report: Restored,
 }
@@ -67,8 +73,10 @@ async fn newest_snapshot(
     for incarnation in (0..=latest_incarnation).rev() {
         let directory = objects::metadata(incarnation);
         for object in objects::retried(|| store.list(&directory)).await?.into_iter().rev() {
+            // A snapshot is named after its metadata offset.
             let offset = object.name.rsplit('/').next().and_then(|version| version.parse().ok()).unwrap_or(0);
             match objects::read(store, &object.name, MAX_BACKUP_BYTES, MetadataSnapshot::decode).await {
+                // Fall back on an older snapshot. The error counts only if none can be read.
                 Err(error) if error.kind() == ErrorKind::Corrupt => {
                     corrupt.push(object.name);
                     failure = error.into();
@@ -117,13 +125,17 @@ impl Backup {
         let missing = &mut self.report.unreadable;
         let own_corrupt = corrupt.iter().filter(|(incarnation, _)| *incarnation >= self.incarnation);
         missing.extend(own_corrupt.map(|(_, name)| name.clone()));
+
+        // The receipt without a broker is a restore's.
         let of_brokers =
             all.iter().filter(|(incarnation, broker, _)| *incarnation == self.incarnation && *broker != NO_NODE);
         let times = of_brokers.map(|(_, broker, receipt)| (*broker, receipt.time_ms));
+        // Every broker gets an entry, which the time of its receipt then replaces.
         self.report
             .verified_until_ms
             .extend(self.image.brokers().values().map(|broker| (broker.id, None)).chain(times));
 
+        // A receipt names a snapshot that is newer than the one that was read.
         let newest =
             all.iter().filter_map(|(incarnation, _, receipt)| Some((*incarnation, receipt.metadata_offset?))).max();
         if let Some((incarnation, offset)) = newest.filter(|listed| *listed > (self.incarnation, self.metadata_offset))
@@ -147,6 +159,7 @@ impl Backup {
                 let name = objects::version(&directory, (*epoch).into());
                 let prefix = directory + "/";
                 let newest = listed.iter().rfind(|object| object.name.starts_with(&prefix));
+                // The listed backup is missing or empty, and no later leader has written a newer one.
                 if newest.is_none_or(|newest| (&newest.name, newest.size) <= (&name, 0)) {
                     missing.push(name);
                 }
@@ -157,6 +170,8 @@ impl Backup {
 
     /// Lets consumers pass what is lost, and keeps the objects that may still have some of it.
     pub(super) async fn accept_loss(&self, store: &Store) -> Result<(), StoreError> {
+        // A `keep` object protects the partition's WAL objects below its leader epoch, so the highest epoch protects
+        // all.
         for key in &self.unknown {
             store.put(&objects::keep(*key, LeaderEpoch::MAX), Default::default()).await?;
         }
@@ -168,6 +183,7 @@ impl Backup {
             unmarked.remove(store).await?;
         }
         for (key, filler) in &self.fillers {
+            // One above the partition's highest leader epoch protects all that the old cluster has uploaded.
             store.put(&objects::keep(*key, self.ends[key].1.saturating_add(1)), Default::default()).await?;
             for (name, content) in filler {
                 store.put(name, content.clone()).await?;
@@ -176,6 +192,8 @@ impl Backup {
         Ok(())
     }
 
+    /// Verifies the partitions and reads the groups' offsets. It fills in the report, and changes nothing in the
+    /// bucket.
     pub(super) async fn read(
         &mut self,
         store: &Store,
@@ -184,9 +202,11 @@ impl Backup {
     ) -> Result<(), StoreError> {
         self.check_receipts(store).await?;
         self.read_partitions(store, verify_bytes.unwrap_or(DEFAULT_VERIFY_BYTES)).await?;
+
         let coordinators = self.image.topic(CONSUMER_OFFSETS).map_or(0, |topic| topic.partitions.len() as i32);
         for number in 0..coordinators {
             let mut records = self.read_offsets(store, number).await?;
+            // An offset must not be beyond its restored log. A partition that is not tiered comes back empty.
             let end_of = |key: Key| self.ends.get(&key).map_or(0, |(end, _)| *end);
             records.retain_mut(|record| group_offsets::cap(record, &self.image, end_of, now_ms));
             for record in &records {
@@ -197,6 +217,7 @@ impl Backup {
             }
             self.offsets.extend((!records.is_empty()).then_some((number, records)));
         }
+        // The state that a restore does not bring back.
         self.report.not_carried = crate::wal::state_topics::not_carried(&self.image, self.report.share_offsets);
         Ok(())
     }
@@ -205,6 +226,7 @@ impl Backup {
     async fn read_offsets(&mut self, store: &Store, number: i32) -> Result<Vec<GroupRecord>, StoreError> {
         let records = objects::if_readable(objects::read_offsets(store, self.incarnation, number).await)?;
         if records.is_none() {
+            // The report names the corrupt object, unless it has it already.
             let name = objects::newest(store, &objects::offsets(self.incarnation, number)).await?;
             let name = name.filter(|name| !self.report.unreadable.contains(name));
             self.report.unreadable.extend(name);
@@ -212,6 +234,8 @@ impl Backup {
         Ok(records.unwrap_or_default())
     }
 
+    /// Finds each tiered partition's log in the bucket, and checks its objects. At most `verify_bytes` of remote
+    /// segments are downloaded.
     async fn read_partitions(&mut self, store: &Store, mut verify_bytes: u64) -> Result<(), StoreError> {
         let mut tiered = Vec::new();
         let report = &mut self.report;
@@ -231,15 +255,19 @@ impl Backup {
             }
         }
 
+        // The config topics of Kafka Connect name the source connectors for the report.
         let config_topics = StateTopic::all(&self.image).filter(|(_, kind, _)| *kind == StateTopic::ConnectConfigs);
         let config_topics = BTreeSet::from_iter(config_topics.map(|(name, ..)| name.to_string()));
         let downloads = Downloads::new(store.clone(), runtime::Account::new(DOWNLOAD_BYTES));
         let latest = self.latest_incarnation;
 
+        // A survey covers as many of the remaining partitions as fit into its memory. Each gets an entry in `ends`.
         loop {
             let mut found = survey(store, latest, &tiered[self.ends.len()..], SURVEY_BYTES).await?;
             report.unverified_segments += found.verify_segments(store, &mut verify_bytes).await?;
             found.verify(&downloads).await?;
+            // A partition that was uploaded after the snapshot, and that the snapshot lacks, shows that a newer
+            // snapshot is lost.
             found
                 .last_seen
                 .retain(|key, seen| *seen > (self.incarnation, self.metadata_offset) && !is_tiered(&self.image, *key));
@@ -250,6 +278,7 @@ impl Backup {
                 if config_topics.contains(&*inventory.id.topic) {
                     report.source_connectors.extend(Box::pin(connectors::read(store, &downloads, &inventory)).await?);
                 }
+                // The plan is the log that the objects describe, with its gaps.
                 let plan = inventory.plan();
                 let id = inventory.id;
                 self.ends.insert(id.key(), (plan.offsets.end, plan.highest_epoch));

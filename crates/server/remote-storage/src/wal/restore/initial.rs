@@ -19,6 +19,7 @@ use crate::wal::{diverged, objects, receipts};
 
 impl Restore {
     /// Stores the new cluster's offsets and metadata. The first node's metadata wins.
+    /// The incarnation is the new cluster's number in the bucket.
     pub(super) async fn write_initial(
         &self,
         store: &Store,
@@ -26,8 +27,11 @@ impl Restore {
         incarnation: u64,
         now_ms: TimestampMs,
     ) -> Result<(), RestoreError> {
+        // This does nothing if nothing is missing.
         backup.accept_loss(store).await?;
+        // A receipt lists the uploads, so that a later restore detects a missing one. That of a restore has no broker.
         let mut receipt = Receipt::default();
+        // The offsets have leader epoch 0, so that every backup of the new brokers is newer.
         for (number, records) in &backup.offsets {
             let content = objects::encode_offsets(records, 0, now_ms).map_err(RestoreError::Invalid)?;
             store.put(&objects::version(&objects::offsets(incarnation, *number), 0), content).await?;
@@ -36,9 +40,12 @@ impl Restore {
         store.put(&receipts::name(incarnation, NO_NODE), receipt.encode()).await?;
 
         let mut records = self.initial_records(backup);
+        // These epochs later tell the new cluster's records from those of the old one.
         store.put(&objects::epochs(incarnation), diverged::encode_first_epochs(&records)).await?;
         records.push(claim_of(store, &self.format.cluster_id, incarnation).to_record());
 
+        // The snapshot has no voters, and its batches have leader epoch 0. It comes last, because it shows other nodes
+        // that the restore is finished.
         let checkpoint = MetadataSnapshot { quorum: Vec::new(), records, last_contained_ms: backup.report.metadata_ms };
         let content =
             checkpoint.encode(0, backup.image.metadata_version().level(), now_ms).map_err(RestoreError::Invalid)?;
@@ -48,11 +55,14 @@ impl Restore {
         }
     }
 
+    /// How to format a node with the backup's feature levels, and with these records as its initial metadata.
     pub(super) fn format_with(&self, backup: &Backup, mut records: Vec<MetadataRecord>) -> Format {
         records.retain(|record| !matches!(record, MetadataRecord::FeatureLevel(_)));
+        // `kraft.version` describes the new cluster's own quorum, so it is not taken from the backup.
         let names =
             FEATURES.iter().map(|feature| feature.name).filter(|name| *name != KRAFT_VERSION).chain([METADATA_VERSION]);
         let features = names.map(|name| format!("{name}={}", backup.image.feature_level(name))).collect();
+        // The field `scram` takes any initial records.
         Format { features, scram: records, ..self.format.clone() }
     }
 
@@ -73,6 +83,7 @@ impl Restore {
         for (index, old) in partitions.enumerate() {
             let mut replicas: Vec<NodeId> =
                 old.replicas.iter().copied().filter(|replica| !old.removing_replicas.contains(replica)).collect();
+            // With `--brokers`, the replicas go round-robin to those brokers, at most one to each.
             if !brokers.is_empty() {
                 replicas = brokers
                     .iter()
@@ -82,7 +93,9 @@ impl Restore {
                     .take(replicas.len().min(brokers.len()))
                     .collect();
             }
+
             let stored_epoch = backup.ends.get(&(old.topic_id, old.partition_id)).map_or(0, |(_, epoch)| *epoch);
+            // Only the first replica is in the ISR. It rebuilds the log from the bucket, and the others fetch it.
             *old = PartitionRecord {
                 topic_id: old.topic_id,
                 partition_id: old.partition_id,
@@ -97,12 +110,15 @@ impl Restore {
                 ..PartitionRecord::default()
             };
         }
+
+        // The jump shows that the cluster was restored, and keeps its producer ids apart from all earlier ones.
         let next_producer_id = first_own_producer_id(&backup.image).saturating_add(RESTORED_PRODUCER_IDS);
         records.push(ProducerIds(ProducerIdsRecord { broker_id: NO_NODE, next_producer_id, ..Default::default() }));
         records
     }
 }
 
+/// Whether the restore drops this record. The producer ids get a new one.
 /// A drain names brokers by id, and the new cluster's brokers may have the same ids.
 fn is_about_old_nodes(record: &MetadataRecord) -> bool {
     use MetadataRecord::{Config, ProducerIds, RegisterBroker, RegisterController};
@@ -119,6 +135,7 @@ pub(super) fn report_with(backup: Backup, records: &[MetadataRecord]) -> Restore
     let mut report = backup.report;
     report.not_carried.extend(backup.abandoned);
 
+    // A topic's replication factor is the lowest among its partitions.
     let mut factors: BTreeMap<Uuid, usize> = BTreeMap::new();
     for record in records {
         let MetadataRecord::Partition(partition) = record else { continue };

@@ -4,6 +4,8 @@
 //! initial metadata and offsets. Further nodes read those. The records stay in the bucket until leaders rebuild.
 //!
 //! A rehearsal only reads the bucket. Its metadata tells the brokers to do the same.
+//!
+//! Each restore starts a new *incarnation*, the number under which a cluster keeps its objects.
 
 mod connectors;
 mod contents;
@@ -61,6 +63,7 @@ impl Restore {
         clock: &Clock,
     ) -> Result<Restored, RestoreError> {
         if !self.dry_run {
+            // A trial on a disk in memory finds invalid settings before the bucket is changed.
             self.format.run(&Disk::memory(), settings, clock)?;
             if let Some(path) =
                 directories(settings).into_iter().find(|directory| disk.exists(&directory.join("meta.properties")))
@@ -68,6 +71,7 @@ impl Restore {
                 return Err(FormatError::from(DirectoryError::AlreadyFormatted(path)).into());
             }
         }
+
         let (mut report, format) = self.prepare(store, clock.now_ms()).await?;
         // The only voter would start a second cluster with the same id.
         if report.joins && (self.format.standalone || settings.is_controller() && settings.quorum_voters().len() == 1) {
@@ -101,13 +105,16 @@ impl Restore {
         if self.dry_run || self.read_only {
             return self.rehearse(store, &owners, now_ms).await.map(Some);
         }
+        // The restored cluster has started already.
         if owners.last.cluster_id == *cluster_id && has_run(store, &owners.last).await? {
             return self.join(store, &owners.last).await.map(Some);
         }
 
+        // A restore that has begun, on another node or before an interruption, continues its incarnation.
         let incarnation = owners.highest + u64::from(!self.has_begun(store, &owners).await?);
         let initial = objects::version(&objects::metadata(incarnation), 0);
         let mut backup;
+        // Another node has stored the initial metadata, so only the format is left to do.
         if objects::newest(store, &objects::metadata(incarnation)).await?.is_some() {
             backup = Backup::open(store, incarnation).await?;
         } else {
@@ -117,22 +124,26 @@ impl Restore {
                 return Ok(None);
             }
 
+            // `silence` is the evidence that the old owner has stopped. It is checked again during the takeover.
             let silence;
             (silence, backup) = read?;
             if !self.is_rejected(&backup) {
                 backup = self.take(store, &owners, (silence, backup), incarnation, now_ms).await?;
             }
+            // Checked again, because `take` reads the backup again if the old cluster has written more.
             if self.is_rejected(&backup) {
                 return Ok(Some((self.report_of(backup), None)));
             }
             self.write_initial(store, &backup, incarnation, now_ms).await?;
         }
 
+        // The metadata is read back, so that all nodes use that of the first one.
         let records = objects::read(store, &initial, MAX_BACKUP_BYTES, MetadataSnapshot::decode).await?.records;
         let format = self.format_with(&backup, records.clone());
         Ok(Some((report_with(backup, &records), Some(format))))
     }
 
+    /// Whether the restore must stop, because data is missing and the operator has not accepted that.
     fn is_rejected(&self, backup: &Backup) -> bool {
         backup.report.has_loss() && !self.accept_loss
     }
@@ -145,15 +156,19 @@ impl Restore {
         now_ms: TimestampMs,
     ) -> Result<(Restored, Option<Format>), RestoreError> {
         let owner = &owners.last;
+        // A rehearsal must not pass for the owner.
         if !self.dry_run && owner.cluster_id == self.format.cluster_id {
             return Err(RestoreError::UsedClusterId(owner.cluster_id.clone()));
         }
         let mut backup = Backup::open(store, owner.incarnation).await?;
+        // The report names what a real restore would give up with later incarnations.
         backup.abandoned = Abandoned::find(store, owner.incarnation + 1..owners.highest + 1).await?.description;
         backup.read(store, self.verify_bytes, now_ms).await?;
         if self.dry_run || self.is_rejected(&backup) {
             return Ok((self.report_of(backup), None));
         }
+
+        // This record makes the rehearsal's brokers read the owner's incarnation, and write nothing.
         let claim = StoreClaim { is_read_only: true, ..claim_of(store, &self.format.cluster_id, owner.incarnation) };
         let mut records = self.initial_records(&backup);
         records.push(claim.to_record());
@@ -164,6 +179,7 @@ impl Restore {
     /// A node that comes late gets the metadata from the running quorum. Without one, it would start an empty cluster.
     async fn join(&self, store: &Store, owner: &Owner) -> Result<(Restored, Option<Format>), RestoreError> {
         let wait = CHALLENGE_WAIT + TAKEOVER_WAIT;
+        // No restore has started incarnation 0, so this id is that of the original cluster.
         if owner.incarnation == 0 || !takeover::is_running(store, owner.incarnation, wait).await? {
             return Err(RestoreError::UsedClusterId(owner.cluster_id.clone()));
         }

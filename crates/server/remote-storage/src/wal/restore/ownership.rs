@@ -1,4 +1,8 @@
 //! Takes the bucket from its last owner, unless that cluster still runs.
+//!
+//! An *incarnation* is a number that rises with each restore or claim of the bucket, and its *lineage* is an object
+//! that identifies its cluster. A *challenge* is an empty object that a running owner deletes. A `Silence` is the
+//! result of a challenge without a response, and ends when the owner shows a sign of life.
 
 use std::ops::Range;
 
@@ -20,6 +24,7 @@ impl Restore {
         if owners.last.incarnation == owners.highest && Some(&owners.last.cluster_id) == cluster_id {
             return Ok(true);
         }
+        // A restore writes its lineage before the owner object, so it may have stopped in between.
         let lineage = takeover::read_lineage(store, owners.highest).await?;
         // If an earlier cluster is the owner again, the initial metadata is outdated.
         let is_outdated =
@@ -27,6 +32,7 @@ impl Restore {
         Ok(lineage.is_some_and(|lineage| lineage.cluster_id.as_ref() == cluster_id) && !is_outdated)
     }
 
+    /// Whether this owner must have stopped before the restore may replace it.
     fn spares_owner(&self, owner: &Owner) -> bool {
         !self.take_over && owner.cluster_id != self.format.cluster_id
     }
@@ -55,6 +61,8 @@ impl Restore {
     ) -> Result<(Option<Silence>, Backup), RestoreError> {
         let last = &owners.last;
         let read = async || {
+            // The names are listed before the read, so that `take` can tell whether the owner has written anything
+            // since.
             let listed = list_names(store, last.incarnation).await?;
             let mut backup = Backup::open(store, last.incarnation).await?;
             backup.listed = listed;
@@ -62,6 +70,7 @@ impl Restore {
             Ok::<_, RestoreError>(backup)
         };
 
+        // No incarnation lies between the last owner's and the new one, so nothing must be set aside.
         if last.incarnation + 1 >= incarnation {
             return tokio::try_join!(biased; self.check_stopped(store, last), read());
         }
@@ -101,11 +110,13 @@ impl Restore {
         let owner = Owner::new(&self.format.cluster_id, incarnation);
         // A node that is only formatted with the new id must not pass for the restored cluster.
         let lineage = Lineage::new(None, backup.image.topics().map(|topic| (topic.name.as_str(), topic.id)));
+        // The origin of the new metadata log is not known yet, so the lineage above has only the topics.
         let has_resumed = async || match &silence {
             Some(silence) => silence.has_ended(store).await,
             None => Ok(false),
         };
 
+        // Another node of this restore may have written the owner already.
         if takeover::read_owner(store).await?.as_ref() != Some(&owner) {
             // The owner may have started while the backup was being read.
             if has_resumed().await? {
@@ -115,12 +126,14 @@ impl Restore {
             store.put(Owner::NAME, owner.encode()).await?;
         }
 
+        // After this wait, the old cluster has noticed the new owner, and acknowledges no more uploads.
         tasks::sleep(TAKEOVER_WAIT).await;
         let current = takeover::read_owner(store).await?;
         if current.as_ref() != Some(&owner) {
             return Err(RestoreError::Overtaken(current.map(|owner| owner.cluster_id).unwrap_or_default()));
         }
 
+        // Once another node has stored the initial metadata, the takeover cannot be undone.
         let is_finished = objects::newest(store, &objects::metadata(incarnation)).await?.is_some();
         if !is_finished && has_resumed().await? {
             // The owner was only slow. Nothing else has changed yet, so it continues.
@@ -151,20 +164,25 @@ pub(super) struct Abandoned {
 }
 
 impl Abandoned {
+    /// Finds what these incarnations have written, and describes it for the operator.
     pub(super) async fn find(store: &Store, incarnations: Range<u64>) -> Result<Abandoned, StoreError> {
         let diverged = Diverged::find(store, &Vec::from_iter(incarnations.clone())).await?;
         let lost = diverged.lost_offsets();
+        // The description names the last incarnation whose brokers have run. If none has a backup, it names the last
+        // one, provided that records are lost.
         let mut newest = incarnations.clone().next_back().filter(|_| !lost.is_empty());
         for incarnation in incarnations {
             if takeover::has_own_backup(store, incarnation).await? {
                 newest = Some(incarnation);
             }
         }
+
         let Some(incarnation) = newest else { return Ok(Abandoned { diverged, description: None }) };
         let mut id = takeover::cluster_id_of(store, incarnation).await?;
         if id.is_empty() {
             "UNKNOWN".clone_into(&mut id);
         }
+
         let description = if lost.is_empty() {
             format!(
                 "the metadata and group offsets of cluster {id} (incarnation {incarnation}), which wrote no records"
@@ -184,6 +202,7 @@ impl Abandoned {
 
 /// Has a broker of this owner started?
 pub(super) async fn has_run(store: &Store, owner: &Owner) -> Result<bool, StoreError> {
+    // The brokers write incarnation 0 themselves, and a claim is for an existing cluster.
     Ok(owner.incarnation == 0 || owner.is_claimed || takeover::has_own_backup(store, owner.incarnation).await?)
 }
 
@@ -193,6 +212,7 @@ async fn list_names(store: &Store, latest: u64) -> Result<Vec<String>, StoreErro
     for incarnation in latest.saturating_sub(1)..=latest {
         let directory = format!("vltava/{incarnation}");
         let listed = objects::retried(|| store.list(&directory)).await?.into_iter().map(|object| object.name);
+        // The restore's own challenge is no change by the owner.
         names.extend(listed.filter(|name| *name != objects::challenge(incarnation)));
     }
     Ok(names)

@@ -10,8 +10,10 @@ use crate::request::Context;
 use crate::request::incompatible::Fault;
 
 /// Submits a command to the group's coordinator, which has handled it when this returns.
+/// The result is a handle for the response, which may come later.
 pub fn start(context: &Context, group_id: &str, command: Command) -> Result<Asked<GroupCoordinator>, ErrorCode> {
     let image = context.node.cluster.image();
+    // The number of partitions decides which one has the group. It is `None` if the topic does not exist yet.
     let partitions = image.topic(CONSUMER_OFFSETS).map(|topic| topic.partitions.len());
     context.node.broker().groups.ask(group_id, partitions, command)
 }
@@ -20,6 +22,7 @@ pub fn start(context: &Context, group_id: &str, command: Command) -> Result<Aske
 pub async fn ask(context: &Context, group_id: &str, command: Command) -> Result<Answer, ErrorCode> {
     let asked = start(context, group_id, command).inspect_err(|code| note_error(context, *code))?;
     match asked.answer().await {
+        // `Done` is the response that has only an error code.
         Answer::Done(code) if !code.is_none() => {
             note_error(context, code);
             Err(code)
@@ -28,6 +31,7 @@ pub async fn ask(context: &Context, group_id: &str, command: Command) -> Result<
     }
 }
 
+/// Reports such a client to the operator as incompatible.
 /// In Kafka 3, any broker serves OffsetCommit 0 and OffsetFetch 0 from ZooKeeper. Their clients therefore look for no
 /// coordinator, and some ignore the error.
 #[cold]

@@ -2,6 +2,9 @@
 //!
 //! A tool resets offsets with the same request as a consumer that has assigned its partitions itself: a commit from
 //! outside the group. The steady commits of such a consumer are only counted, unless they move an offset back.
+//!
+//! The history records who has changed what in the cluster. A change begins before the request is handled, and is
+//! *settled* with the error codes of the response.
 
 use activity_reports::changes::{action, kind};
 use security::{Operation, Resource};
@@ -49,6 +52,7 @@ pub(crate) fn begin_transactional(context: &Context, request: &TxnOffsetCommitRe
     begin_commit(context, &request.group_id, &mut topics)
 }
 
+/// Returns the changes to settle after the commit, or `None` if the history gets no entry for it.
 fn begin_commit(
     context: &Context,
     group_id: &str,
@@ -63,6 +67,8 @@ fn begin_commit(
         |topic: Committed| (image.topic_by_id(topic.id).map_or(topic.name, |known| known.name.clone()), topic.offsets);
     let topics = Vec::from_iter(topics.map(named));
 
+    // A commit is routine if the connection has committed for this group before, does not look like a tool's, and moves
+    // no offset back.
     let mut is_routine = context.is_routine(kind::GROUP, group_id);
     for (name, offsets) in &topics {
         is_routine &= offsets.iter().all(|(partition, offset)| Some(*offset) >= committed(name, *partition));
@@ -76,6 +82,8 @@ fn begin_commit(
 
     let mut pending = context.begin_changes()?;
     for (index, (name, offsets)) in topics.into_iter().enumerate() {
+        // The topic's index is the key by which `settle` finds the change. `None` means that the request has too many
+        // changes.
         let Some(change) = pending.change(&index.to_string(), action::SET_OFFSETS, kind::GROUP, group_id) else {
             break;
         };
@@ -100,6 +108,7 @@ pub(super) fn settle(pending: &mut PendingChanges, response: &OffsetCommitRespon
 /// The transaction may still abort, so an accepted offset is unconfirmed.
 #[cold]
 pub(crate) fn settle_transactional(pending: &mut PendingChanges, response: &TxnOffsetCommitResponse) {
+    // The history treats a timeout as an unknown outcome.
     let unconfirmed = |code: i16| if code == 0 { ErrorCode::RequestTimedOut.code() } else { code };
     for (index, topic) in response.topics.iter().enumerate() {
         let mut codes =

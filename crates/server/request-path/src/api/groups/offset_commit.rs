@@ -19,6 +19,8 @@ use super::{ask, offset_changes};
 use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: OffsetCommitRequest) -> OffsetCommitResponse {
+    // A commit from outside the group has generation -1. It may be an operator's reset, which the cluster's history of
+    // changes records.
     let is_member = request.generation_id_or_member_epoch >= 0;
     let pending = if is_member { None } else { offset_changes::begin(&context, &request) };
 
@@ -29,6 +31,7 @@ pub(crate) async fn handle(context: Context, request: OffsetCommitRequest) -> Of
     response
 }
 
+/// Checks each topic, submits the valid offsets to the group's coordinator, and builds the response.
 async fn commit(context: &Context, request: OffsetCommitRequest) -> OffsetCommitResponse {
     let allowed = context.allows(Operation::Read, Resource::group(&request.group_id));
     // The response lists the topics in the order of the request. The coordinator's results are filled in later.
@@ -40,11 +43,12 @@ async fn commit(context: &Context, request: OffsetCommitRequest) -> OffsetCommit
 
     let is_member = request.generation_id_or_member_epoch >= 0;
     let mut commits = Vec::new();
-    let mut places = Vec::new();
-    for (place, asked) in request.topics.into_iter().enumerate() {
-        match checked(context, asked, is_member, &mut topics[place]) {
+    // The position of each of `commits` in the request and the response.
+    let mut topic_indexes = Vec::new();
+    for (topic_index, requested) in request.topics.into_iter().enumerate() {
+        match checked(context, requested, is_member, &mut topics[topic_index]) {
             Some(commit) if !commit.partitions.is_empty() => {
-                places.push(place);
+                topic_indexes.push(topic_index);
                 commits.push(commit);
             }
             _ => {}
@@ -67,7 +71,7 @@ async fn commit(context: &Context, request: OffsetCommitRequest) -> OffsetCommit
     });
     let answer = ask::ask(context, &group_id, command).await;
 
-    for (index, place) in places.into_iter().enumerate() {
+    for (index, topic_index) in topic_indexes.into_iter().enumerate() {
         let outcome: HashMap<i32, ErrorCode> = match &answer {
             Ok(Answer::CommitOffsets(outcome)) => outcome
                 .get(index)
@@ -76,14 +80,16 @@ async fn commit(context: &Context, request: OffsetCommitRequest) -> OffsetCommit
                 .collect(),
             _ => HashMap::new(),
         };
+        // An error of the whole command applies to all its partitions. Those that have failed a check keep their error.
         let otherwise = answer.as_ref().err().copied().unwrap_or(ask::UNEXPECTED);
-        for partition in topics[place].partitions.iter_mut().filter(|partition| partition.error_code == 0) {
+        for partition in topics[topic_index].partitions.iter_mut().filter(|partition| partition.error_code == 0) {
             partition.error_code = outcome.get(&partition.partition_index).copied().unwrap_or(otherwise).code();
         }
     }
     OffsetCommitResponse { topics, ..OffsetCommitResponse::default() }
 }
 
+/// The response for a topic, with this code for each of its partitions.
 fn echo(topic: &Asked, code: ErrorCode) -> Topic {
     let partitions = topic.partitions.iter().map(|partition| Partition {
         partition_index: partition.partition_index,
@@ -94,12 +100,14 @@ fn echo(topic: &Asked, code: ErrorCode) -> Topic {
 }
 
 /// Returns the offsets of a topic that go to the coordinator, and sets the errors of the others in the response.
+/// Returns `None` if the whole topic is rejected.
 fn checked(context: &Context, asked: Asked, is_member: bool, answer: &mut Topic) -> Option<CommitTopic> {
     let image = context.node.cluster.image();
     let by_id = context.version() >= 10;
     let topic = if by_id { image.topic_by_id(asked.topic_id) } else { image.topic(&asked.name) };
     let name: Str = topic.map_or(asked.name, |topic| topic.name.clone());
 
+    // Only a client with the permission may learn whether a name exists.
     let refusal = if by_id && topic.is_none() {
         Some(ErrorCode::UnknownTopicId)
     } else if !context.allows(Operation::Read, Resource::topic(&name)) {
@@ -123,6 +131,8 @@ fn checked(context: &Context, asked: Asked, is_member: bool, answer: &mut Topic)
             outcome.error_code = ErrorCode::UnknownTopicOrPartition.code();
             continue;
         }
+        // `epoch_to_commit` marks a commit without an epoch on a mirrored topic, so that it does not look like a copied
+        // one.
         partitions.push(CommitPartition {
             partition: partition.partition_index,
             offset: partition.committed_offset,

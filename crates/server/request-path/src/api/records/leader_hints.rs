@@ -18,11 +18,14 @@ const PRODUCE_SINCE: i16 = 10;
 const FETCH_SINCE: i16 = 12;
 const FETCH_ENDPOINTS_SINCE: i16 = 16;
 
+/// Adds the hints to the partitions whose leader has moved, and the leaders' addresses to the response.
 pub(super) fn add_to_produce(context: &Context, response: &mut ProduceResponse) {
     let mut leaders = BTreeSet::new();
     for topic in &mut response.responses {
         for partition in topic.partition_responses.iter_mut().filter(|response| has_moved(response.error_code)) {
+            // The newest image includes the change that this broker is still applying, which may have caused the error.
             let image = context.node.cluster.newest_image();
+            // A response names its topics by id or by name, depending on its version.
             let found = image.topic_by_id(topic.topic_id).or_else(|| image.topic(&topic.name));
             let hint = &mut partition.current_leader;
             if found.is_none() {
@@ -55,6 +58,7 @@ pub(super) fn add_to_fetch(context: &Context, response: &mut FetchResponse) {
     }
 }
 
+/// The same as `add_to_produce`, for a Fetch response.
 #[cold]
 fn add_to_moved_partitions(context: &Context, response: &mut FetchResponse) {
     let mut leaders = BTreeSet::new();
@@ -62,6 +66,7 @@ fn add_to_moved_partitions(context: &Context, response: &mut FetchResponse) {
         for partition in topic.partitions.iter_mut().filter(|partition| has_moved(partition.error_code)) {
             let image = context.node.cluster.newest_image();
             let found = image.topic_by_id(topic.topic_id).or_else(|| image.topic(&topic.topic));
+            // The replica's own hint is taken out, so that it is sent only in a version that has the field.
             let local = std::mem::take(&mut partition.current_leader);
             if found.is_none() {
                 partition.error_code = DELETED.code();
@@ -85,6 +90,7 @@ fn add_to_moved_partitions(context: &Context, response: &mut FetchResponse) {
 /// metadata does not, because every change of leader causes some.
 pub(super) fn is_failure(code: ErrorCode) -> bool {
     let is_redirection = code.refreshes_metadata() || code == ErrorCode::UnknownLeaderEpoch;
+    // KAFKA_STORAGE_ERROR refreshes the metadata too, but is a real failure.
     !is_redirection || code == ErrorCode::KafkaStorageError
 }
 
@@ -98,6 +104,7 @@ pub(crate) fn newest(local: (NodeId, LeaderEpoch), topic: Option<&Arc<Topic>>, n
     registered.filter(|state| state.leader_epoch > local.1).map_or(local, |state| (state.leader, state.leader_epoch))
 }
 
+/// A broker's id, host, port and rack on this connection's listener. `None` if it is unknown or lacks that listener.
 pub(crate) fn endpoint_of(context: &Context, id: NodeId) -> Option<(NodeId, Str, i32, Option<Str>)> {
     let image: &ClusterImage = &context.node.cluster.newest_image();
     let broker = image.broker(id)?;

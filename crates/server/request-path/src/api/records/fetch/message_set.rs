@@ -19,6 +19,7 @@ pub(super) struct MessageSet {
     pub(super) bytes: Vec<u8>,
     /// The offset from which records are still wanted. It also passes batches that yield no message.
     pub(super) next_offset: Offset,
+    /// The record format: 0 or 1.
     magic: u8,
     max_bytes: usize,
 }
@@ -38,6 +39,7 @@ impl MessageSet {
         for batch in Batches::stored(stored) {
             match batch.and_then(|batch| set.add_batch(&batch, limit)) {
                 Ok(ControlFlow::Continue(())) => {}
+                // The offset has not moved, so no earlier batch has yielded anything.
                 Err(error) if set.next_offset == offset => return Err(error),
                 Ok(ControlFlow::Break(())) | Err(_) => break,
             }
@@ -45,9 +47,11 @@ impl MessageSet {
         Ok(set)
     }
 
+    /// Adds the records of one batch. Breaks if one does not fit.
     fn add_batch(&mut self, batch: &BatchView<'_>, limit: DecompressionLimit) -> Result<ControlFlow<()>, BatchError> {
         // Each message gets a new checksum, so the consumer could not detect a corrupt batch.
         batch.check_crc()?;
+        // A stored message of format 0 or 1 is first converted to a batch of format 2.
         if let Some(upgraded) = batch.upgraded(limit)? {
             return self.add_batch(&BatchView::parse(&upgraded)?, limit);
         }
@@ -68,6 +72,7 @@ impl MessageSet {
     /// Breaks if the record does not fit.
     fn add_record(&mut self, batch: &BatchView<'_>, record: RecordView<'_>) -> ControlFlow<()> {
         let offset = batch.base_offset().saturating_add(record.offset_delta.into());
+        // The first batch can begin before the fetch offset.
         if offset < self.next_offset {
             return ControlFlow::Continue(());
         }
@@ -79,21 +84,25 @@ impl MessageSet {
         let checked_from = self.bytes.len();
 
         if self.magic == 0 {
+            // The magic byte and the attributes.
             self.bytes.extend_from_slice(&[0, 0]);
         } else {
             let attributes = if batch.timestamp_type() == TimestampType::LogAppendTime { LOG_APPEND_TIME } else { 0 };
             self.bytes.extend_from_slice(&[self.magic, attributes]);
             self.bytes.extend_from_slice(&record.timestamp(batch).to_be_bytes());
         }
+        // A length of -1 stands for null.
         for field in [record.key, record.value] {
             self.bytes.extend_from_slice(&field.map_or(-1, |bytes| bytes.len() as i32).to_be_bytes());
             self.bytes.extend_from_slice(field.unwrap_or(&[]));
         }
+        // The first message stays even if it is too large, so that the consumer makes progress.
         if start > 0 && self.bytes.len() > self.max_bytes {
             self.bytes.truncate(start);
             return ControlFlow::Break(());
         }
 
+        // These formats use CRC-32, not CRC-32C.
         let checked = &self.bytes[checked_from..];
         let crc = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32IsoHdlc, checked) as u32;
         let length = (size_of_val(&crc) + checked.len()) as i32;

@@ -42,6 +42,7 @@ pub(crate) async fn handle(context: Context, request: FetchRequest) -> Outcome<F
         return close_connection(&context);
     }
 
+    // A client with a replica id but without the permission goes to the consumers' handler, which denies its topics.
     if replica_id(&request) >= 0 && context.allows(Operation::ClusterAction, Resource::CLUSTER) {
         // Boxed, so that a consumer's request does not carry the memory of this future.
         Box::pin(follower::handle(context, request)).await
@@ -60,10 +61,12 @@ fn exceeds_partition_limit(context: &Context, partitions: usize) -> bool {
         && partitions - MAX_UNKNOWN_PARTITIONS > 2 * context.node.cluster.image().partition_count()
 }
 
+/// Rejects a request that lists too many partitions.
 #[cold]
 fn close_connection(context: &Context) -> Outcome<FetchResponse> {
     static LINE: RateLimitedLog = RateLimitedLog::new();
 
+    // This counts the rejection for the broker's report on its limits.
     context.node.surveyed.rejections.note(&state_machine::limits::FETCH_PARTITIONS);
     LINE.log(context.node.clock.monotonic(), |left_out| {
         let connection = context.session.id();

@@ -42,16 +42,19 @@ struct Wanted {
 /// The conversion of one request's records.
 struct Conversion {
     node: Arc<Node>,
+    /// The record format of the response: 0 or 1.
     magic: u8,
     max_bytes: usize,
     wanted: HashMap<(Str, i32), Wanted>,
 }
 
+/// Runs an ordinary consumer's fetch, and converts its records. It fetches again while they yield no message.
 pub(crate) async fn handle(context: Context, mut request: FetchRequest) -> Outcome<FetchResponse> {
     if exceeds_partition_limit(&context, request.topics.iter().map(|topic| topic.partitions.len()).sum()) {
         return close_connection(&context);
     }
     request.replica_id = NO_NODE;
+
     if context.sent_version() < ORDERED_SINCE {
         rotate(&mut request.topics, &context.node.random);
         for topic in &mut request.topics {
@@ -71,6 +74,7 @@ pub(crate) async fn handle(context: Context, mut request: FetchRequest) -> Outco
             Outcome::Throttle(outcome, throttle) => (*outcome, throttle),
             outcome => (outcome, Duration::ZERO),
         };
+        // Only a response with records needs a conversion. `slices` are the parts of files that it refers to.
         let (mut response, slices) = match outcome {
             Outcome::RespondWith(response, slices) if has_records(&response) => (response, slices),
             outcome => return outcome.and_pause(throttle),
@@ -78,13 +82,16 @@ pub(crate) async fn handle(context: Context, mut request: FetchRequest) -> Outco
 
         let thread = context.node.memory.work.reserve_blocking_thread().await;
         let converted = tasks::blocking(move || {
+            // The right to use the blocking thread is held until the conversion ends.
             let _thread = thread;
             let must_read_again = conversion.convert(&mut response, &slices);
             (conversion, response, must_read_again)
         });
         match converted.await {
+            // The read has to continue behind skipped batches.
             Ok((advanced, _, true)) if reads < MAX_READS => conversion = advanced,
             Ok((_, response, _)) => return Outcome::Respond(response).and_pause(throttle),
+            // The blocking task has not finished.
             Err(_) => return Outcome::Close,
         }
     }
@@ -92,6 +99,7 @@ pub(crate) async fn handle(context: Context, mut request: FetchRequest) -> Outco
 
 /// The budget goes to the first partitions, and only the first with records can exceed its requested size. In a fixed
 /// order, a busy partition could therefore stop the others.
+/// So each request starts at a random one.
 fn rotate<T>(items: &mut [T], random: &Random) {
     let first = random.next_u64() as usize % items.len().max(1);
     items.rotate_left(first);
@@ -126,6 +134,7 @@ impl Conversion {
         }
     }
 
+    /// Sets the request's fetch offsets to where the conversion continues.
     fn set_offsets(&self, request: &mut FetchRequest) {
         for topic in &mut request.topics {
             for partition in &mut topic.partitions {
@@ -148,6 +157,7 @@ impl Conversion {
         let mut has_skipped = false;
         let mut has_records_behind_skip = false;
         for (topic, partition) in partitions {
+            // The batches are taken out first, so that a partition beyond the budget is sent without records.
             let stored = partition.records.replace(Records::default()).filter(|records| !records.is_empty());
             let Some(stored) = stored.filter(|_| total_bytes < self.max_bytes) else { continue };
             let Some(wanted) = self.wanted.get_mut(&(topic.clone(), partition.partition_index)) else { continue };
@@ -156,6 +166,7 @@ impl Conversion {
             let converted = read(stored, slices, max_bytes)
                 .and_then(|batches| to_messages(&self.node, &batches, wanted.offset, self.magic, max_bytes));
             match converted {
+                // The batches have yielded no message.
                 Ok(set) if set.bytes.is_empty() && set.next_offset > wanted.offset => {
                     wanted.offset = set.next_offset;
                     has_skipped = true;
@@ -179,6 +190,7 @@ impl Conversion {
 fn read(records: Records, slices: &[FileSlice], max_bytes: usize) -> Result<Bytes, Failure> {
     let slice = match records {
         Records::Bytes(bytes) => return Ok(bytes),
+        // A deferred slice is a part of a file, which an ordinary response would send without reading it.
         Records::Deferred { index, .. } => &slices[index as usize],
     };
     let read_start = |length: usize| {
@@ -192,6 +204,7 @@ fn read(records: Records, slices: &[FileSlice], max_bytes: usize) -> Result<Byte
 }
 
 /// A batch that decompresses to more than a thread's memory is converted as large work.
+/// Large work has a higher limit, and runs on one thread at a time.
 fn to_messages(
     node: &Node,
     batches: &[u8],

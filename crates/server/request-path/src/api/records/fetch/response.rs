@@ -37,6 +37,7 @@ pub(super) enum PartitionResult {
 }
 
 impl PartitionResult {
+    /// `partition` is the local replica, if there is one. An error that sends the reader elsewhere names its leader.
     pub(super) fn of(read: Result<Read, ReadError>, partition: Option<&Partition>) -> PartitionResult {
         match read {
             Ok(read) => PartitionResult::Read(read),
@@ -56,6 +57,7 @@ impl PartitionResult {
         }
     }
 
+    /// The partition's entry in the response. Records that are sent from their file are added to `slices`.
     #[inline(always)]
     pub(super) fn into_response(self, partition_index: i32, slices: &mut Slices) -> PartitionResponse {
         match self {
@@ -95,6 +97,7 @@ fn aborted_transactions(transactions: Vec<(i64, Offset)>) -> Vec<AbortedTransact
     transactions.into_iter().map(entry).collect()
 }
 
+/// The entry of a partition that has an error or has diverged.
 fn without_offsets(partition_index: i32, code: ErrorCode) -> PartitionResponse {
     // As in Kafka, the list is empty if no partition was found to read, and otherwise null.
     let is_not_found = matches!(
@@ -127,6 +130,8 @@ impl Slices {
         Slices { deferred: Vec::new(), copy_budget: copy_budget(node) }
     }
 
+    /// Returns the records as bytes if they are in memory or small. Otherwise it defers them, so that they are sent
+    /// from their file.
     pub(crate) fn records(&mut self, data: Option<ReadData>) -> Result<Records, ErrorCode> {
         let mut slice = match data {
             None => return Ok(Records::default()),
@@ -135,6 +140,8 @@ impl Slices {
         };
 
         if slice.length <= MAX_COPIED_BYTES && slice.length as usize <= self.copy_budget {
+            // The bytes may be in memory already. Otherwise they are copied only from the page cache, so that this
+            // thread never waits for the disk.
             let copied = if slice.bytes.is_some() { Ok(slice.bytes.take()) } else { slice.read_if_cached() };
             let copied = copied.map_err(|error| {
                 tracing::error!(%error, "cannot read a segment");
@@ -158,6 +165,7 @@ pub(super) struct ResponseTopics {
     topics: Vec<TopicResponse>,
     /// Most responses have one topic, and need no map.
     first: Option<TopicRef>,
+    /// The index of each other topic in `topics`.
     later: HashMap<TopicRef, usize>,
     first_capacity: usize,
 }
@@ -168,6 +176,7 @@ impl ResponseTopics {
         ResponseTopics { first_capacity: count, ..ResponseTopics::default() }
     }
 
+    /// The list of a topic's partitions. It adds the topic if that is new.
     #[inline]
     pub(super) fn partitions_of(&mut self, topic: &TopicRef) -> &mut Vec<PartitionResponse> {
         let is_first = *self.first.get_or_insert_with(|| topic.clone()) == *topic;

@@ -34,6 +34,7 @@ fn authorize_topic(context: &Context, data: &TopicData, acks: i16) -> Authorized
     let has_id = context.version() >= TOPIC_IDS_SINCE;
     let key = if has_id { TopicKey::Id(data.topic_id) } else { TopicKey::Name(&data.name) };
 
+    // The number of partitions is for the audit log.
     let topic = match context.allowed_topic(key, Operation::Write, data.partition_data.len()) {
         Ok(topic) => topic,
         Err(Unavailable::Denied) => return Err(ErrorCode::TopicAuthorizationFailed),
@@ -47,6 +48,7 @@ fn authorize_topic(context: &Context, data: &TopicData, acks: i16) -> Authorized
     Ok(topic)
 }
 
+/// The error for a topic of which this broker has no replica.
 /// A client without the permission must not learn whether a name exists.
 #[cold]
 fn missing_topic_error(context: &Context, data: &TopicData, has_id: bool) -> ErrorCode {
@@ -63,6 +65,7 @@ fn check_writable(context: &Context, name: &str) -> Result<(), ErrorCode> {
     if types::is_internal(name) && !may_write_internal(context, name) {
         return Err(ErrorCode::InvalidTopicException);
     }
+    // This topic lists the remote segments, so only brokers and Kafka's admin tools may write to it.
     if name == CATALOG_TOPIC {
         let may_produce = catalog_topic::may_produce(context.client_id());
         return if may_produce { Ok(()) } else { Err(ErrorCode::InvalidTopicException) };
@@ -72,6 +75,7 @@ fn check_writable(context: &Context, name: &str) -> Result<(), ErrorCode> {
     if is_rehearsing_restore { Err(ErrorCode::PolicyViolation) } else { Ok(()) }
 }
 
+/// Only nodes write the history of changes. The other internal topics accept the client id of Kafka's admin tools.
 #[cold]
 fn may_write_internal(context: &Context, name: &str) -> bool {
     if name == types::CHANGE_HISTORY { context.is_from_node() } else { context.client_id() == ADMIN_CLIENT_ID }

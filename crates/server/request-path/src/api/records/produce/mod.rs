@@ -63,6 +63,7 @@ pub(crate) async fn handle(
     request: ProduceRequest,
     first_poll: FirstPoll,
 ) -> Outcome<ProduceResponse> {
+    // `first_poll` lets the request share its write with those that arrived with it, as long as it has not waited.
     let mut order = RequestOrder::of(&context.session, first_poll);
     order.wait_for_leader_handover(&context).await;
 
@@ -71,6 +72,8 @@ pub(crate) async fn handle(
 
     // Queuing assigns the offsets. Nothing waits in it, so the requests of a connection keep their order.
     let mut queued = queue_batches(&context, request, verified);
+    // A batch is deferred while its schema is looked up, or while it would overtake an earlier retry of its producer.
+    // This wait is rare, so its state is boxed.
     if queued.deferred.is_some() {
         Box::pin(queued.wait_for_schemas(&context, &mut order)).await;
     }

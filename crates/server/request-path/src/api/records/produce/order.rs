@@ -32,6 +32,7 @@ impl<'s> RequestOrder<'s> {
     /// its batches. Every wait before the write needs this.
     pub(super) fn block_later_requests(&mut self) {
         if matches!(self.progress, Progress::FirstPoll(_)) {
+            // The connection starts no further request while this guard lives.
             self.progress = Progress::Waited(Some(self.session.postpone()));
         }
     }
@@ -39,6 +40,7 @@ impl<'s> RequestOrder<'s> {
     /// Lets the connection start further requests for a while. Returns false if another request is then waiting to
     /// queue its batches.
     pub(super) async fn admit_later_requests(&mut self, duration: Duration) -> bool {
+        // Dropping the guard unblocks the connection.
         self.progress = Progress::Waited(None);
         tasks::sleep(duration).await;
 

@@ -40,6 +40,7 @@ pub(super) struct Queued {
 
 /// A batch in a partition's write queue.
 pub(super) struct QueuedEntry {
+    /// Where its result goes in the response.
     pub(super) slot: Slot,
     pub(super) partition: Arc<Partition>,
     pub(super) batch: QueuedBatch,
@@ -47,12 +48,14 @@ pub(super) struct QueuedEntry {
     pub(super) bytes: usize,
 }
 
+/// Queues, defers or rejects the batch of each partition. Nothing in it waits.
 pub(super) fn queue_batches(context: &Context, request: ProduceRequest, verified: Verified) -> Queued {
     let allows_zstd = context.version() >= ZSTD_SINCE;
     let options = ProduceFrom { acks: request.acks, allows_zstd, now_ms: context.node.clock.now_ms() };
     let results = Results::of(&request);
     let batch_count: usize = request.topic_data.iter().map(|topic| topic.partition_data.len()).sum();
     let batches = Vec::with_capacity(batch_count.min(MAX_RESERVED_BATCHES));
+    // The topics are moved in after the loop, which borrows them.
     let mut queued =
         Queued { topics: AuthorizedTopics::new(), batches, deferred: None, results, options, recompressed_bytes: 0 };
 
@@ -64,6 +67,8 @@ pub(super) fn queue_batches(context: &Context, request: ProduceRequest, verified
 }
 
 impl Queued {
+    /// Handles one topic's batches. `guards` has the result of verifying the transaction for each partition that needs
+    /// it.
     fn add_topic(&mut self, context: &Context, topic: &AuthorizedTopic, data: TopicData, guards: &Guards) {
         let partition_count = data.partition_data.len();
         self.results.add_topic(data.name, data.topic_id, partition_count);
@@ -75,17 +80,21 @@ impl Queued {
         for data in data.partition_data {
             let records = match data.records {
                 Some(Records::Bytes(records)) => records,
+                // Null records are treated as empty ones, which the validation rejects.
                 _ => Bytes::new(),
             };
             let slot = self.results.add_partition(data.index, Sequence::of(&records));
             let partition = replicas.as_ref().and_then(|replicas| replicas.get(data.index));
             let guard = guards.of(slot.position);
             if let Some(partition) = partition {
+                // If this producer's earlier batch was rejected, the log must know that before it gets a later one.
                 sequences::keep_order(context, &self.results, slot, partition, guard.is_err());
             }
 
             let code = match (topic, guard, partition) {
                 (Ok(topic), Ok(guard), Some(partition)) => {
+                    // Unless this connection has batches that their producer is about to retry, no batch can overtake
+                    // one.
                     if context.session.retry_order().is_empty() {
                         self.add_batch(context, topic, partition, slot, &records, guard);
                     } else {
@@ -95,6 +104,7 @@ impl Queued {
                     continue;
                 }
                 (Ok(topic), Ok(_), None) => context.node.why_missing(topic.name(), data.index),
+                // The topic's error comes before that of the transaction.
                 (&Err(code), ..) | (_, Err(code), _) => code,
             };
             counts.failed_produce.add(is_failure(code).into());
@@ -102,6 +112,8 @@ impl Queued {
         }
     }
 
+    /// Validates a batch and queues it. It is deferred if its schema needs a lookup, or an earlier batch of its
+    /// partition is deferred.
     #[inline(always)]
     pub(super) fn add_batch(
         &mut self,
@@ -124,6 +136,7 @@ impl Queued {
             Err(AppendError::Schema(SchemaError::Unknown(unknown))) => return self.defer(deferred(Some(unknown))),
             Err(error) => return self.reject(context, topic, partition, slot, records, &error),
         };
+        // The producer's sequence is in order again, so its earlier rejection is forgotten.
         sequences::note_accepted(context, &self.results, slot);
 
         if let Some(conversion) = batch.conversion() {
@@ -138,6 +151,7 @@ impl Queued {
         self.batches.push(QueuedEntry { slot, partition: partition.clone(), batch, bytes: records.len() });
     }
 
+    /// Records a batch that its partition has rejected, in the metrics and in the response.
     #[cold]
     pub(super) fn reject(
         &mut self,
@@ -163,6 +177,7 @@ pub(super) fn counts_of<'a>(context: &'a Context, topic: &'a AuthorizedTopic) ->
 
 #[cold]
 fn count_rejection(context: &Context, topic: &Topic, bytes: usize, error: &AppendError) {
+    // A batch that exceeds a size limit is counted for the broker's report on its limits.
     limits::note_batch(&context.node, topic.name(), error);
 
     topic.counts().failed_produce.add(is_failure(error.code()).into());

@@ -60,6 +60,7 @@ impl Results {
     }
 
     /// Adds a partition to the last topic.
+    /// Returns the handle for its result.
     pub(super) fn add_partition(&mut self, index: i32, sequence: Option<Sequence>) -> Slot {
         let topic = self.topics.len() - 1;
         let partitions = &mut self.topics[topic].partition_responses;
@@ -94,6 +95,7 @@ impl Results {
         let record_errors = record_errors(error, MAX_RECORD_ERRORS - self.record_errors);
         self.record_errors += record_errors.len();
 
+        // A batch that is only out of order because an earlier one has failed gets that one's error.
         let code = sequences::error_code(context, self, slot, error);
         let result = PartitionResponse {
             record_errors,
@@ -116,6 +118,7 @@ impl Results {
         self.set_error(context, slot, Some(partition), PartitionResponse { current_leader, ..error_result(code) });
     }
 
+    /// Replaces a partition's result with an error.
     fn set_error(
         &mut self,
         context: &Context,
@@ -124,10 +127,13 @@ impl Results {
         mut error: PartitionResponse,
     ) {
         if let Some(partition) = partition {
+            // The client still counts as a producer of the topic in the traffic statistics.
             context.count_rejected(partition);
         }
         // This includes written batches: a truncation can remove one, and this broker can lead again before the next
         // arrives.
+        // The connection remembers an idempotent producer's error, so that it can repeat it for the batches behind this
+        // one.
         if let Some(batch) = self.idempotent_batch(slot) {
             sequences::note_error(context, batch, partition, &mut error, tasks::millis(self.timeout_ms));
         }
@@ -149,12 +155,15 @@ impl Results {
     }
 
     /// Copies the topics' names out of the request's buffer.
+    /// A request that waits then does not keep that buffer in memory.
     pub(super) fn detach(&mut self) {
         for topic in &mut self.topics {
             topic.name = topic.name.detached();
         }
     }
 
+    /// The response. With `acks=0` there is none, and an error closes the connection, because nothing else can notify
+    /// the producer.
     pub(super) fn into_outcome(self, context: &Context) -> Outcome<ProduceResponse> {
         if self.acks == 0 {
             return if self.has_error { Outcome::Close } else { Outcome::Nothing };
@@ -178,6 +187,7 @@ fn error_result(code: ErrorCode) -> PartitionResponse {
     }
 }
 
+/// The leader hint (KIP-951) for a partition that this broker does not lead. It is empty otherwise.
 fn current_leader(context: &Context, code: ErrorCode, partition: &Partition) -> CurrentLeader {
     if code != ErrorCode::NotLeaderOrFollower || context.version() < CURRENT_LEADER_SINCE {
         return CurrentLeader::default();
@@ -187,6 +197,7 @@ fn current_leader(context: &Context, code: ErrorCode, partition: &Partition) -> 
     CurrentLeader { leader_id, leader_epoch, ..CurrentLeader::default() }
 }
 
+/// The log start offset for a rejected batch's result, or -1.
 /// Kafka reports it if the log has rejected the batch's content or its producer. An idempotent producer can then tell
 /// whether retention has deleted its earlier batches.
 fn log_start_offset(code: ErrorCode, partition: &Partition) -> Offset {

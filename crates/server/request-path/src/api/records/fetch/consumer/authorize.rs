@@ -1,6 +1,8 @@
 //! Step 2 of a consumer's Fetch: finds each topic of the session, and checks that the client may read it.
 //!
 //! Every request does this, also for the topics that it does not list. The connection's cache has the usual result.
+//!
+//! An *idle* partition is one that the consumer has read to its end. It is not read again until it changes.
 
 use std::sync::{Arc, Weak};
 
@@ -25,6 +27,7 @@ impl<'f> Authorized<'f> {
     pub(super) fn lock(&self) -> MutexGuard<'f, Consumer> {
         let mut consumer = self.fetch.consumer.lock();
         // Another request can use a session while this one waits, even that of another principal.
+        // `context.session` is this request's connection.
         if consumer.partitions.authorized_for != self.fetch.context.session.id() {
             authorize_topics(self.fetch, &mut consumer.partitions);
         }
@@ -37,10 +40,12 @@ pub(super) fn authorize<'f>(fetch: &'f ConsumerFetch<'f>) -> Authorized<'f> {
     Authorized { fetch }
 }
 
+/// Updates each topic's access and its local replicas, and records the connection for which they hold.
 fn authorize_topics(fetch: &ConsumerFetch<'_>, partitions: &mut ConsumerPartitions) {
     let mut has_changed = false;
     for topic in partitions.topics.values_mut() {
         let (access, local) = look_up(fetch, topic);
+        // A topic that is fetched by id keeps its name, so that it can be recognized after its deletion.
         if topic.name.is_none() {
             topic.name = local.as_ref().map(|local| local.name().into());
         }
@@ -55,12 +60,15 @@ fn authorize_topics(fetch: &ConsumerFetch<'_>, partitions: &mut ConsumerPartitio
 
     partitions.authorized_for = fetch.context.session.id();
     if has_changed {
+        // The idle partitions must be read again, so that the response has their errors.
         partitions.activate_all();
     }
 }
 
+/// Returns the client's access to a topic, and this broker's replicas of it.
 /// Returns a denied topic too, because its metrics count the failure.
 fn look_up(fetch: &ConsumerFetch<'_>, topic: &ConsumerTopic) -> (Access, Option<Arc<Topic>>) {
+    // The request has a replica id, but the client lacks ClusterAction.
     if fetch.claims_to_be_replica {
         return (DENIED, local_topic(fetch, &topic.reference));
     }
@@ -69,6 +77,7 @@ fn look_up(fetch: &ConsumerFetch<'_>, topic: &ConsumerTopic) -> (Access, Option<
         TopicRef::Id(id) => TopicKey::Id(*id),
         TopicRef::Name(name) => TopicKey::Name(name.as_str()),
     };
+    // `topic.partitions` is their number, which the audit log records.
     match fetch.context.allowed_topic(key, Operation::Read, topic.partitions) {
         Ok(local) => (Access::Allowed, Some(local)),
         Err(Unavailable::Denied) => (DENIED, local_topic(fetch, &topic.reference)),
@@ -84,11 +93,13 @@ fn local_topic(fetch: &ConsumerFetch<'_>, reference: &TopicRef) -> Option<Arc<To
     }
 }
 
+/// The access to a topic of which this broker has no replica.
 /// A client without the permission must not learn whether a name exists.
 #[cold]
 fn missing_topic_access(fetch: &ConsumerFetch<'_>, topic: &ConsumerTopic) -> Access {
     let name = match (&topic.reference, &topic.name) {
         (TopicRef::Name(name), _) => name.as_str(),
+        // The session knows the name from before the topic's deletion.
         (TopicRef::Id(_), Some(name)) if fetch.is_incremental() => name.as_str(),
         (TopicRef::Id(_), _) => return Access::Rejected(ErrorCode::UnknownTopicId),
     };
@@ -98,6 +109,7 @@ fn missing_topic_access(fetch: &ConsumerFetch<'_>, topic: &ConsumerTopic) -> Acc
 
     let image = fetch.context.node.cluster.image();
     match (&topic.reference, image.topic(name)) {
+        // Another topic has the name now, so its partitions fail with INCONSISTENT_TOPIC_ID.
         (TopicRef::Id(id), Some(new)) if new.id != *id => Access::Recreated(new.partitions.len()),
         _ => Access::Rejected(ErrorCode::UnknownTopicOrPartition),
     }

@@ -37,6 +37,7 @@ pub(super) async fn handle(context: &Context, request: FetchRequest) -> Outcome<
     let authorized = authorize(&fetch);
     let read = wait.read_until_ready(authorized).await;
 
+    // Both the wait and the quota can throttle the fetch: the wait does if there is no memory to park it.
     match read.and_then(charge_quota) {
         Ok(charged) => respond(charged),
         Err(throttled) => respond_empty(&fetch, throttled),

@@ -15,12 +15,14 @@ pub(super) struct Charged<'f> {
     pub(super) throttle_time: Duration,
 }
 
+/// Fails if the quota withholds the records.
 pub(super) fn charge_quota(read: FinalRead<'_>) -> Result<Charged<'_>, Throttled> {
     let fetch = read.fetch;
     let node = &*fetch.context.node;
     let Some(quota) = fetch.quota() else { return Ok(Charged { read, throttle_time: Duration::ZERO }) };
 
     match node.quotas.fetched(quota, read.pass.bytes, node.clock.monotonic()) {
+        // The client gets the records, and is throttled afterwards.
         Fetched::Told(throttle_time) => Ok(Charged { read, throttle_time }),
         Fetched::Withheld(throttle_time) => Err(Throttled(throttle_time)),
     }

@@ -1,4 +1,7 @@
 //! One read of a consumer's partitions. It skips those that are idle (`fetch_sessions/consumer.rs`).
+//!
+//! An idle partition has been read to its end, and becomes active again when it changes. A `SlotKey` is a topic's
+//! number in the session and a partition.
 
 use std::sync::Arc;
 
@@ -28,10 +31,13 @@ pub(super) struct Pass {
     pub(super) is_urgent: bool,
 }
 
+/// Does one pass, and makes the partitions idle that have nothing new.
 pub(super) fn read_active(fetch: &ConsumerFetch<'_>, partitions: &mut ConsumerPartitions, purpose: Purpose) -> Pass {
     let mut pass = Pass { is_urgent: partitions.is_empty(), ..Pass::default() };
+    // Small reads are copied into this buffer, up to a limit for the whole response.
     let mut buffer = ReadBuffer::with_limit(copy_budget(&fetch.context.node));
 
+    // Returning false makes a partition idle.
     partitions.retain_active(|key, topic, slot, waiter| {
         let mut may_redirect = false;
         let result = match find_partition(fetch, topic, key.1) {
@@ -41,6 +47,8 @@ pub(super) fn read_active(fetch: &ConsumerFetch<'_>, partitions: &mut ConsumerPa
                 if !slot.watch.as_ref().is_some_and(|watch| watch.is_of(&partition)) {
                     slot.watch = Some(partition.watch(waiter, key));
                 }
+                // A leader may send the consumer to a follower in its rack at any later fetch, so its partition stays
+                // active.
                 may_redirect = !fetch.rack.is_empty() && partition.is_leader();
                 read_partition(fetch, &partition, &slot.wanted, pass.bytes, purpose, &mut buffer)
             }
@@ -54,6 +62,7 @@ pub(super) fn read_active(fetch: &ConsumerFetch<'_>, partitions: &mut ConsumerPa
             return false;
         }
 
+        // `is_cut` means that more records follow which this read could not take.
         pass.is_urgent |= offsets.is_none() || matches!(&result, PartitionResult::Read(read) if read.is_cut);
         pass.bytes += result.record_bytes();
         pass.results.push((key, result));
@@ -62,13 +71,16 @@ pub(super) fn read_active(fetch: &ConsumerFetch<'_>, partitions: &mut ConsumerPa
     pass
 }
 
+/// The local replica of a partition, or the error for it.
 fn find_partition(fetch: &ConsumerFetch<'_>, topic: &ConsumerTopic, number: i32) -> Result<Arc<Partition>, ErrorCode> {
     match topic.access {
         Access::Allowed => {
+            // The topic has left this broker since its authorization.
             let local = topic.local.upgrade().ok_or(ErrorCode::NotLeaderOrFollower)?;
             local.partition(number).ok_or_else(|| fetch.context.node.why_unreadable(local.name(), number))
         }
         Access::Rejected(code) => Err(code),
+        // Another topic, with `count` partitions, has taken the name of this one.
         Access::Recreated(count) if (0..count as i32).contains(&number) => Err(ErrorCode::InconsistentTopicId),
         Access::Recreated(_) => Err(ErrorCode::UnknownTopicOrPartition),
     }
@@ -83,7 +95,9 @@ fn read_partition(
     purpose: Purpose,
     buffer: &mut ReadBuffer,
 ) -> PartitionResult {
+    // A consumer that is sent to a follower gets no records here.
     let preferred_replica = read_replica::preferred(fetch.context, &fetch.rack, partition, wanted.fetch_offset);
+    // Records from the object store are held in memory, so a response has a limit for them.
     let exceeds_remote_limit = response_bytes >= MAX_REMOTE_BYTES && partition.is_remote(wanted.fetch_offset);
     let max_bytes = if preferred_replica.is_some() || exceeds_remote_limit {
         0
@@ -91,6 +105,7 @@ fn read_partition(
         fetch.max_bytes.saturating_sub(response_bytes as u32).min(wanted.max_bytes.max(0) as u32)
     };
 
+    // Only the response's first batch may exceed the limits (`at_least_one`).
     let request = ReadRequest {
         offset: wanted.fetch_offset,
         max_bytes,
@@ -105,6 +120,7 @@ fn read_partition(
     PartitionResult::of(read, Some(&**partition))
 }
 
+/// The offset up to which this consumer may read.
 fn visible_end(fetch: &ConsumerFetch<'_>, offsets: Offsets) -> Offset {
     match fetch.isolation {
         Isolation::Committed => offsets.last_stable_offset,

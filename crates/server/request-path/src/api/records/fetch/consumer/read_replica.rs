@@ -21,19 +21,25 @@ pub(super) fn allows_follower(context: &Context, request: &FetchRequest) -> bool
 /// the leader is in that rack itself, or if this broker does not lead.
 pub(super) fn preferred(context: &Context, rack: &str, partition: &Partition, offset: Offset) -> Option<NodeId> {
     let node = &context.node;
+    // `selects_by_rack` means that `replica.selector.class` is the rack-aware selector.
     if rack.is_empty() || !node.broker().selects_by_rack {
         return None;
     }
+
     let image = node.cluster.image();
     let in_rack = |id: NodeId| image.broker(id).filter(|broker| broker.rack.as_deref() == Some(rack));
     if in_rack(node.id).is_some() {
         return None;
     }
+
+    // The consumer must be able to reach the follower on the listener that it uses here.
     let can_serve = |follower: &&Follower| {
         let broker = in_rack(follower.node);
         (follower.log_start..=follower.log_end).contains(&offset)
             && broker.is_some_and(|broker| broker.is_active() && broker.endpoint(context.session.listener()).is_some())
     };
+
+    // Ties go to the follower that has caught up most recently, and then to the highest id.
     partition.as_leader(|leader| {
         let in_sync = leader.followers().iter().filter(|follower| leader.in_sync().contains(&follower.node));
         in_sync

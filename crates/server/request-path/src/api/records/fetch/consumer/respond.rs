@@ -1,4 +1,7 @@
 //! Step 5 of a consumer's Fetch: builds the response, and keeps the session for the next request.
+//!
+//! The *pass* has the results of the partitions that were read. The others are *idle*: the consumer has read them to
+//! their end. A `SlotKey` is a topic's number in the session and a partition.
 
 use replica_manager::fetch_sessions::{Access, ConsumerPartitions, Offsets, SlotKey};
 use replica_manager::partition::Isolation;
@@ -14,12 +17,14 @@ use crate::api::records::fetch::response::{PartitionResult, ResponseTopics, Slic
 use crate::api::records::leader_hints::{self, is_failure};
 use crate::request::Outcome;
 
+/// The first version of Fetch that knows KAFKA_STORAGE_ERROR.
 const STORAGE_ERROR_SINCE: i16 = 6;
 
 pub(super) fn respond(charged: Charged<'_>) -> Outcome<FetchResponse> {
     let FinalRead { fetch, mut consumer, pass } = charged.read;
     let mut slices = Slices::of(&fetch.context.node);
 
+    // A consumer that lists many partitions for few records waits briefly before its next read.
     consumer.partitions.next_read = pause_after(fetch, &pass).map(|pause| tasks::now() + pause);
     record_metrics(fetch, &consumer.partitions, &pass);
     let responses = topic_responses(fetch, &mut consumer.partitions, pass, &mut slices);
@@ -31,6 +36,7 @@ pub(super) fn respond(charged: Charged<'_>) -> Outcome<FetchResponse> {
     if fetch.context.version() < STORAGE_ERROR_SINCE {
         replace_storage_errors(&mut response);
     }
+    // The deferred slices are sent from their files. `and_pause` adds the throttle time.
     Outcome::RespondWith(response, slices.deferred).and_pause(charged.throttle_time)
 }
 
@@ -45,8 +51,10 @@ fn replace_storage_errors(response: &mut FetchResponse) {
     }
 }
 
+/// The response to a throttled fetch, which has no partitions.
 /// This starts no session, and an existing one records nothing as sent.
 pub(super) fn respond_empty(fetch: &ConsumerFetch<'_>, throttled: Throttled) -> Outcome<FetchResponse> {
+    // The client still counts as a reader of its topics in the traffic statistics.
     for topic in fetch.consumer.lock().partitions.topics.values() {
         if let (Some(local), Access::Allowed) = (topic.local.upgrade(), &topic.access) {
             fetch.context.count_empty_fetch(local.id());
@@ -63,6 +71,7 @@ fn keep_session(fetch: &ConsumerFetch<'_>) -> i32 {
 
     let session_id =
         if fetch.wants_session { sessions.begin(&fetch.consumer, node.clock.monotonic()) } else { fetch.session_id };
+    // Id 0 means no session. The broker limits the memory that connections keep instead.
     if session_id == 0 && sessions.admit_without_session(&fetch.consumer) {
         fetch.context.session.consumer().lock().without_session = Some(fetch.consumer.clone());
     }
@@ -98,6 +107,7 @@ fn topic_responses(
                 responses.extend(partitions.offsets(key).map(|offsets| idle_response(fetch, key.1, offsets)));
                 continue;
             };
+            // A partition with records moves behind the others in the session, so that none starves.
             let moves_to_end = fetch.is_incremental() && result.record_bytes() > 0;
             let has_changed = partitions.note_sent(key, offsets_of(&result), moves_to_end);
             if has_changed || !fetch.is_incremental() {
@@ -108,6 +118,7 @@ fn topic_responses(
     topics.finish()
 }
 
+/// The response for an idle partition: its last offsets, and no records.
 fn idle_response(fetch: &ConsumerFetch<'_>, partition_index: i32, offsets: Offsets) -> PartitionResponse {
     PartitionResponse {
         partition_index,
@@ -121,11 +132,15 @@ fn idle_response(fetch: &ConsumerFetch<'_>, partition_index: i32, offsets: Offse
     }
 }
 
+/// Counts the fetch in the metrics of its topics, and in the statistics of the client's traffic.
 fn record_metrics(fetch: &ConsumerFetch<'_>, partitions: &ConsumerPartitions, pass: &Pass) {
+    // All topics without a local replica share these counters.
     let unknown_topics = fetch.context.node.broker().partitions.elsewhere();
     // Squared addresses, so that the sums of different topics differ.
     let addresses = partitions.topics.values().map(|topic| topic.local.as_ptr().addr() as u64);
     let fingerprint = addresses.fold(0_u64, |sum, address| sum.wrapping_add(address.wrapping_mul(address)));
+    // A topic without new records counts as read only once in each sample interval, and when the set of topics changes.
+    // The fingerprint identifies that set.
     let is_first_fetch = fetch.context.is_first_fetch(fingerprint);
 
     for topic in partitions.topics.values() {

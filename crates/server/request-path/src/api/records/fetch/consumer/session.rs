@@ -51,17 +51,20 @@ pub(super) fn open_session(context: &Context, request: FetchRequest) -> Result<C
     let node = &*context.node;
     let broker = node.broker();
 
+    // `context.session` is the connection, which keeps the partitions of a consumer without a fetch session.
     let mut kept = context.session.consumer().lock();
     let (consumer, listed) =
         broker.fetch_sessions.apply(&request, context.version(), &mut kept, node.clock.monotonic())?;
     drop(kept);
 
     // A response above the quota's burst would be withheld every time.
+    // So `max_bytes` is capped at that burst.
     let quotas = context.quotas();
     let quota = quotas.as_ref().and_then(|quotas| quotas.fetch_bytes.as_ref());
     let burst = quota.map_or(u32::MAX, |quota| node.quotas.fetch_room(quota));
     let max_bytes = (request.max_bytes.min(broker.max_fetch_bytes).max(0) as u32).min(burst);
 
+    // Session epoch 0 requests a new session. `rack` is copied out of the request's buffer.
     Ok(ConsumerFetch {
         context,
         consumer,

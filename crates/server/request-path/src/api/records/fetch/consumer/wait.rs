@@ -28,6 +28,7 @@ const BYTES_PER_PARTITION: usize = 1024;
 /// What ends the wait of a fetch that finds too few records.
 pub(super) struct Wait<'f> {
     deadline: Instant,
+    /// A later request on the connection, such as FindCoordinator, has ended the wait.
     released: Notified<'f>,
 }
 
@@ -52,12 +53,15 @@ impl<'f> Wait<'f> {
         Wait { deadline, released }
     }
 
+    /// Reads until the fetch has `min_bytes`, must respond for another reason, or expires. It fails if there is no
+    /// memory to park the fetch.
     pub(super) async fn read_until_ready(self, authorized: Authorized<'f>) -> Result<FinalRead<'f>, Throttled> {
         let fetch = authorized.fetch;
         let node = &*fetch.context.node;
         let deadline = self.deadline;
         let mut released = std::pin::pin!(self.released);
         let mut is_expired = fetch.max_wait.is_zero();
+        // Once the fetch is parked, this holds its memory and counts it in the metrics.
         let mut parked = None;
 
         loop {
@@ -68,6 +72,7 @@ impl<'f> Wait<'f> {
             let (waiter, partition_count) = {
                 let mut consumer = authorized.lock();
                 let mut pass = read_active(fetch, &mut consumer.partitions, purpose);
+                // An urgent pass has an error, or more records than fit, so waiting would not improve it.
                 if is_expired || pass.is_urgent || pass.bytes >= fetch.min_bytes {
                     if is_estimate {
                         pass = read_active(fetch, &mut consumer.partitions, Purpose::Send);
@@ -86,6 +91,7 @@ impl<'f> Wait<'f> {
                 parked = Some((memory, node.metrics.fetches.hold()));
             }
 
+            // The alarm is the connection's timer. `waiter` wakes when one of the partitions changes.
             tokio::select! {
                 biased;
                 // First: a partition that changes all the time must not delay the response.
@@ -102,6 +108,7 @@ impl<'f> Wait<'f> {
 
 /// Without a session, each request and response lists all partitions. While a few records keep arriving on several of
 /// them, a pause before the next read makes the responses fewer and larger.
+/// Returns that pause, if one is useful. An incremental fetch gets none.
 pub(super) fn pause_after(fetch: &ConsumerFetch<'_>, pass: &Pass) -> Option<Duration> {
     let listed = fetch.listed.as_ref()?.len();
     if listed < WIDE_FETCH || pass.is_urgent || pass.bytes >= listed * BYTES_PER_PARTITION {

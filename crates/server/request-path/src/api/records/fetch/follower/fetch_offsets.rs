@@ -3,6 +3,9 @@
 //! [`Partition::follower_fetched`] takes each offset. It moves the high watermark, which wakes the waiting Produce
 //! requests and consumers, and it proposes a follower that has caught up for the ISR.
 //!
+//! A *slot* is one partition of the follower's fetch session. It is *active* if the request lists it, if it has
+//! changed, or if the follower has not caught up on it.
+//!
 //! [`Partition::follower_fetched`]: replica_manager::partition::Partition::follower_fetched
 
 use std::sync::Arc;
@@ -28,12 +31,14 @@ pub(super) fn acknowledge_fetch_offsets(mut fetch: ReplicaFetch<'_>) -> Acknowle
     let now = context.node.clock.monotonic();
     let metadata_offset = context.node.cluster.published_offset();
 
+    // The fetch also counts towards the lease that lets this broker assume that it still leads.
     fetch.session.changed.note_fetch(fetch.follower.id, fetch.max_wait, now);
     acknowledge_unchecked(&mut fetch, now);
     AcknowledgedFetch { fetch, metadata_offset }
 }
 
 /// A slot is checked once for each request, and again after an error that newer metadata may resolve.
+/// Passes the fetch offsets of the unchecked slots to their partitions.
 pub(super) fn acknowledge_unchecked(fetch: &mut ReplicaFetch<'_>, now: Duration) {
     let context = fetch.context;
     let node = &*context.node;
@@ -59,9 +64,11 @@ struct Acknowledger<'n> {
     node: &'n Node,
     follower: Follower,
     connection: u64,
+    /// The follower is an active broker in its registered epoch, as it must be to join an ISR.
     is_eligible: bool,
     /// The follower has a problem, such as a hung disk, for which the controller keeps it out of the ISRs.
     is_stopped: bool,
+    /// The follower keeps its log start offsets equal to the leader's, which Apache Kafka does not.
     matches_log_starts: bool,
     now: Duration,
 }
@@ -76,7 +83,8 @@ impl Acknowledger<'_> {
         let partition = &slot.subscription.insert(subscription).partition;
         let wanted = &slot.wanted;
 
-        // The controller would reject it, and meanwhile the high watermark would wait for it.
+        // A stopped follower is not proposed for an ISR that is large enough without it. The controller would reject
+        // it, and meanwhile the high watermark would wait for it.
         let is_unwanted =
             self.is_stopped && partition.replicas().is_some_and(|replicas| replicas.in_sync >= replicas.required);
         // With another start, the follower lacks records or still has deleted ones.
@@ -94,6 +102,7 @@ impl Acknowledger<'_> {
     }
 
     /// Looks the partition up. The session keeps it until it has an error.
+    /// The subscription marks the slot in `changed` whenever the partition changes.
     fn subscribe(&self, slot: &Slot, changed: &Arc<ChangedSlots>) -> Result<Subscription, ErrorCode> {
         let broker = self.node.broker();
         let (reference, number) = &slot.key;
@@ -103,6 +112,7 @@ impl Acknowledger<'_> {
             TopicRef::Name(name) => broker.partitions.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)?,
         };
         let partition = topic.partition(*number).ok_or_else(|| self.node.why_unreadable(topic.name(), *number))?;
+        // If consumers may read from followers, a new high watermark counts as a change too.
         Ok(partition.subscribe(changed, slot.number, broker.selects_by_rack))
     }
 }

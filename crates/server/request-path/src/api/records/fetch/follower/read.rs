@@ -1,4 +1,7 @@
 //! One read of a follower's active slots, up to the log end.
+//!
+//! A *slot* is one partition of the follower's fetch session. It is *active* unless the follower has caught up on it
+//! and it has not changed since. The *balancer* moves replicas between brokers, and has a throttle of its own.
 
 use std::time::Duration;
 
@@ -31,6 +34,7 @@ pub(super) fn read_active(fetch: &mut ReplicaFetch<'_>, results: &mut Vec<Partit
     let node = &*context.node;
     // An upload releases the partitions of its WAL object one by one. Under this lock, a response has all or none.
     let _whole_objects = fetch.download_bytes.map(|_| node.broker().partitions.store().uploads.releasing.read());
+    // The slots whose partitions have changed become active.
     fetch.session.take_changes();
 
     let mut reader = Reader {
@@ -58,6 +62,7 @@ pub(super) fn read_active(fetch: &mut ReplicaFetch<'_>, results: &mut Vec<Partit
 pub(super) fn has_nothing_new(fetch: &ReplicaFetch<'_>) -> bool {
     let is_current = |slot: &Slot| {
         let Some(partition) = slot.partition() else { return false };
+        // `Ok(true)` means that the fetch offset is valid, and the follower is in the ISR.
         slot.checked == Some(Ok(true))
             && partition.log_end() == slot.wanted.fetch_offset
             && partition.log_start() <= slot.wanted.log_start_offset
@@ -67,6 +72,7 @@ pub(super) fn has_nothing_new(fetch: &ReplicaFetch<'_>) -> bool {
 }
 
 /// Does the leader throttle or the balancer's apply to this follower of a partition?
+/// A follower for which the high watermark waits is never throttled.
 pub(super) fn is_throttled(partition: &Partition, follower: NodeId) -> bool {
     (partition.is_throttled_as_leader() || partition.is_balanced_to(follower))
         && partition.as_leader(|leader| leader.awaits(follower)) == Some(false)
@@ -86,6 +92,7 @@ struct Reader<'n> {
 }
 
 impl Reader<'_> {
+    /// Reads one slot within the limits of the response and the throttles.
     fn read(&mut self, slot: &mut Slot) -> Result<Read, ReadError> {
         debug_assert!(slot.checked.is_some(), "a slot is read before its fetch offset is checked");
         if let Some(Err(error)) = slot.checked {
@@ -99,10 +106,13 @@ impl Reader<'_> {
         // A download would bypass the throttle, and would have the records that compaction has purged.
         let download =
             self.download_bytes.as_mut().filter(|_| !is_throttled && partition.purged_above(offset).is_none());
+        // In a diskless topic, the follower can get a referral instead of the records: references to the objects in the
+        // bucket that have them. For other topics, both values are `None`.
         let (referral, sends_records) = Diskless::of(partition).refer(offset, download).unzip();
         slot.referral = referral;
         self.pass.is_urgent |= slot.has_references();
 
+        // A read without any bytes still returns the partition's offsets.
         let may_read = sends_records != Some(false) && (!is_throttled || self.has_throttle_allowance(is_balanced));
         let remaining = self.max_bytes.saturating_sub(self.pass.bytes as u32);
         let max_bytes = if may_read { remaining.min(slot.wanted.max_bytes.max(0) as u32) } else { 0 };
@@ -121,6 +131,7 @@ impl Reader<'_> {
         let throttles = &self.node.broker().throttles;
         let throttle = if is_balanced { &throttles.balancer_leader } else { &throttles.leader };
         match throttle.allowance(self.node.clock.monotonic()) {
+            // The throttle is charged only for the final response, so this pass's own bytes must be counted here.
             Ok(bytes) => self.throttled_bytes[usize::from(is_balanced)] < bytes,
             Err(delay) => {
                 self.pass.throttled_for = Some(self.pass.throttled_for.map_or(delay, |shortest| shortest.min(delay)));
@@ -129,6 +140,7 @@ impl Reader<'_> {
         }
     }
 
+    /// Updates the pass with a slot's result.
     fn note_result(&mut self, slot: &mut Slot, result: &PartitionResult) {
         let pass = &mut self.pass;
         pass.bytes += result.record_bytes();
@@ -136,7 +148,9 @@ impl Reader<'_> {
         match result {
             PartitionResult::Read(read) => {
                 let has_new_start = read.log_start_offset > slot.sent.log_start.max(slot.wanted.log_start_offset);
+                // `is_cut` means that more records follow which this read could not take.
                 pass.is_urgent |= read.is_cut || has_new_start;
+                // The high watermark matters to the follower only up to its own log end.
                 pass.has_new_high_watermark |=
                     read.high_watermark.min(slot.wanted.fetch_offset) > slot.sent.high_watermark;
             }
@@ -155,9 +169,11 @@ impl Reader<'_> {
     }
 }
 
+/// Whether the error may only mean that this broker's metadata is behind the follower's.
 fn may_lack_metadata(slot: &Slot, code: ErrorCode) -> bool {
     match code {
         ErrorCode::UnknownLeaderEpoch => true,
+        // With a subscription, the replica exists here, and the error is its own.
         ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition | ErrorCode::NotLeaderOrFollower => {
             slot.subscription.is_none()
         }

@@ -1,4 +1,7 @@
 //! Step 4 of a follower's Fetch: builds the response, and returns the session to the connection.
+//!
+//! A *slot* is one partition of the follower's fetch session. The *balancer* moves replicas between brokers, and has a
+//! throttle of its own.
 
 use broker_state::node::Node;
 use replica_manager::fetch_sessions::{NextRead, SentOffsets, Slot};
@@ -28,6 +31,7 @@ pub(super) fn respond(read: FinalRead<'_>) -> Outcome<FetchResponse> {
         slices: Slices::of(node),
     };
     let mut results = results.into_iter();
+    // Each active slot has one result. The closure returns when that slot is read next.
     session.finish_request(|slot| match results.next() {
         Some(result) => builder.add(slot, result),
         None => NextRead::InOrder,
@@ -37,15 +41,18 @@ pub(super) fn respond(read: FinalRead<'_>) -> Outcome<FetchResponse> {
     let mut response = FetchResponse { session_id: session.id, responses, ..FetchResponse::default() };
     leader_hints::add_to_fetch(context, &mut response);
 
+    // Id 0 means that the follower fetches without a session.
     if session.id != 0 {
         context.session.peer().keep_replica_session(session);
     }
+    // The deferred slices are sent from their files.
     Outcome::RespondWith(response, builder.slices.deferred)
 }
 
 struct Builder<'n> {
     node: &'n Node,
     follower: NodeId,
+    /// The response lists every partition, even an unchanged one.
     is_full: bool,
     topics: ResponseTopics,
     slices: Slices,
@@ -53,6 +60,7 @@ struct Builder<'n> {
 
 impl Builder<'_> {
     /// Adds a partition to the response, unless the follower knows all of it.
+    /// Returns when its slot must be read again.
     fn add(&mut self, slot: &mut Slot, result: PartitionResult) -> NextRead {
         let PartitionResult::Read(read) = &result else {
             self.push(slot, result, None);
@@ -60,9 +68,11 @@ impl Builder<'_> {
         };
         let offsets = SentOffsets { high_watermark: read.high_watermark, log_start: read.log_start_offset };
         let previous = std::mem::replace(&mut slot.sent, offsets);
+        // References name the objects in the bucket from which the follower downloads the records instead.
         let sends_data = read.data.is_some() || slot.has_references();
         let record_bytes = result.record_bytes();
 
+        // A partition that has sent data goes behind the others, so that none starves when the responses are full.
         let next_read = if sends_data {
             NextRead::Last
         } else if is_caught_up(slot) {
@@ -83,6 +93,7 @@ impl Builder<'_> {
         next_read
     }
 
+    /// Adds a partition's result. `changes` selects its tagged fields, and is `None` for an error or a divergence.
     fn push(&mut self, slot: &mut Slot, result: PartitionResult, changes: Option<Changes>) {
         let (topic, number) = &slot.key;
         let mut response = result.into_response(*number, &mut self.slices);
@@ -91,6 +102,7 @@ impl Builder<'_> {
         }
         self.topics.partitions_of(topic).push(response);
 
+        // The references to the bucket are for this response only.
         slot.referral = None;
     }
 
@@ -108,11 +120,14 @@ impl Builder<'_> {
         }
         if partition.is_balanced_to(self.follower) {
             if is_throttled(partition, self.follower) {
+                // Only what exceeds the producers' new bytes counts. A throttled follower is never in sync.
                 let backlog = partition.backlog_in_sent(bytes);
-                node.broker().throttles.balancer_leader.record(backlog, false, node.clock.monotonic());
+                let is_in_sync = false;
+                node.broker().throttles.balancer_leader.record(backlog, is_in_sync, node.clock.monotonic());
                 return u32::try_from(backlog).ok();
             }
         } else if partition.is_throttled_as_leader() {
+            // An in-sync follower is not slowed down, but its bytes count towards the throttle.
             let is_exempt = !is_throttled(partition, self.follower);
             node.broker().throttles.leader.record(bytes, is_exempt, node.clock.monotonic());
         }

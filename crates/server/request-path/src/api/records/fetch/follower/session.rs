@@ -56,6 +56,7 @@ pub(super) struct ReplicaFetch<'c> {
 }
 
 /// Takes the request by value, because a parked fetch must not keep the connection's receive buffer.
+/// Fails with the error for the whole request.
 pub(super) fn open_session(context: &Context, request: FetchRequest) -> Result<ReplicaFetch<'_>, ErrorCode> {
     let node = &*context.node;
     let mut session = take_session(context, &request)?;
@@ -66,14 +67,18 @@ pub(super) fn open_session(context: &Context, request: FetchRequest) -> Result<R
         broker_epoch: request.replica_state.replica_epoch,
         is_vltava: context.session.software() == Some(SOFTWARE_NAME),
     };
+    // This marks the connection as that follower's.
     context.session.peer().serves_follower(follower.id);
     // An Apache Kafka follower also forgets partitions that it throttles, even in the ISR.
     if follower.is_vltava && !withdrawn.is_empty() {
+        // A follower withdraws the partitions that it cannot write. It leaves their ISRs unless it soon fetches them
+        // again.
         node.broker().isr.follower_withdrew(follower.id, withdrawn);
     }
 
     let image = node.cluster.image();
     // A follower that starts later is replaced through its directory assignment. Without those it could never rejoin.
+    // With this flag, a follower joins an ISR only if its log start offset equals the leader's.
     session.matches_log_starts |= request.matches_log_starts() && image.metadata_version().has_directories();
 
     Ok(ReplicaFetch {
@@ -99,6 +104,7 @@ fn take_session(context: &Context, request: &FetchRequest) -> Result<Box<Replica
     let mut session: Box<ReplicaSession> = match (current, request.session_epoch) {
         (_, NO_SESSION_EPOCH) => Box::default(),
         (_, NEW_SESSION_EPOCH) => {
+            // The id must be positive, because 0 means no session.
             let id = (context.node.random.next_u64() as i32 & i32::MAX).max(1);
             Box::new(ReplicaSession::with_id(id))
         }
@@ -106,16 +112,19 @@ fn take_session(context: &Context, request: &FetchRequest) -> Result<Box<Replica
         (Some(_), _) => return Err(ErrorCode::InvalidFetchSessionEpoch),
         (None, _) => return Err(ErrorCode::FetchSessionIdNotFound),
     };
+    // The epoch wraps to 1, because 0 requests a new session.
     session.next_epoch = request.session_epoch.checked_add(1).unwrap_or(1);
     Ok(session)
 }
 
+/// Applies the request's forgotten and listed partitions to the session.
 /// Returns the partitions that the follower has stopped fetching without an error from this broker.
 fn update_session(
     context: &Context,
     session: &mut ReplicaSession,
     request: &FetchRequest,
 ) -> Result<Vec<Arc<Partition>>, ErrorCode> {
+    // The session would keep the name in memory.
     if has_long_name(request) {
         return Err(ErrorCode::InvalidRequest);
     }

@@ -27,6 +27,7 @@ pub(super) struct FinalRead<'c> {
     pub(super) results: Vec<PartitionResult>,
 }
 
+/// Reads until the fetch has `min_bytes`, or one of the other reasons above ends its wait.
 pub(super) async fn read_until_ready(acknowledged: AcknowledgedFetch<'_>) -> FinalRead<'_> {
     let AcknowledgedFetch { mut fetch, mut metadata_offset } = acknowledged;
     let context = fetch.context;
@@ -40,11 +41,13 @@ pub(super) async fn read_until_ready(acknowledged: AcknowledgedFetch<'_>) -> Fin
     let mut results = Vec::new();
 
     loop {
+        // Another request has arrived on the connection.
         let is_interrupted = context.session.arrivals() > fetch.arrivals;
         let must_respond = is_due || is_interrupted;
         // A fetch that has only acknowledged records parks without a read, whose results it would discard.
         let skips_read = !must_respond && has_nothing_new(&fetch);
         let pass = if skips_read { Pass::default() } else { read_active(&mut fetch, &mut results) };
+        // A pass is one read of the session's partitions. It is urgent if waiting would not improve the response.
         if must_respond || pass.bytes >= fetch.min_bytes || pass.is_urgent {
             break;
         }
@@ -54,7 +57,10 @@ pub(super) async fn read_until_ready(acknowledged: AcknowledgedFetch<'_>) -> Fin
         }
         let deadline = if pass.lacks_metadata { respond_by.min(began + METADATA_TIMEOUT) } else { respond_by };
 
+        // The guard counts the fetch as parked in the metrics.
         parked.get_or_insert_with(|| node.metrics.replication.parked_fetches.hold());
+        // The alarm is the connection's timer. A partition is marked in the session when it changes. Every branch is
+        // followed by another round of the loop.
         tokio::select! {
             biased;
             () = context.session.alarm().at(deadline) => {
@@ -74,6 +80,7 @@ pub(super) async fn read_until_ready(acknowledged: AcknowledgedFetch<'_>) -> Fin
         }
 
         metadata_offset = node.cluster.published_offset();
+        // Newer metadata may have resolved the errors, so those partitions are looked up and acknowledged again.
         if pass.lacks_metadata {
             acknowledge_unchecked(&mut fetch, node.clock.monotonic());
         }
