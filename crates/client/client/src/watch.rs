@@ -112,6 +112,7 @@ impl<T> Receiver<T> {
             // The future is created before the check, so that no change is missed.
             let notified = self.changed.notified();
             // The sender may store a last value just before it closes, so the value is checked after the channel.
+            // Only the error of this result is used: it shows that the sender is gone.
             let is_open = self.value.has_changed();
             if self.value.borrow_and_update().has_changed() {
                 return Ok(());
@@ -127,6 +128,7 @@ impl<T> Receiver<T> {
         T: Clone,
     {
         loop {
+            // The block ends the borrow, which holds a lock, before the wait.
             {
                 let value = self.value.borrow_and_update();
                 if test(&value) {

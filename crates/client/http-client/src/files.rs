@@ -11,15 +11,18 @@ use runtime::Disk;
 pub struct OsFiles;
 
 impl tls::FileSystem for OsFiles {
+    /// Fails for a device or a pipe, whose read may never end.
     fn read_regular(&self, location: &str, max_bytes: usize) -> io::Result<Vec<u8>> {
         Disk::os().read_at_most(Path::new(location), max_bytes)
     }
 
+    /// Also reads a pipe.
     fn read_any(&self, location: &str, max_bytes: usize) -> io::Result<Vec<u8>> {
         Disk::os().read_bounded(Path::new(location), max_bytes)
     }
 
     fn start_reloading(&self) -> Result<(), String> {
+        // Only the first call starts the thread. Later calls repeat its outcome.
         static STARTED: OnceLock<Result<(), String>> = OnceLock::new();
         let started = STARTED.get_or_init(|| match runtime::spawn_thread("tls-reload", keep_reloading) {
             Ok(_) => Ok(()),

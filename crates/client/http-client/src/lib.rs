@@ -50,7 +50,8 @@ pub struct Builder(reqwest::ClientBuilder);
 impl Builder {
     /// Without TLS settings the client trusts no server, and so works only with `http` URLs.
     pub fn new(tls: Option<Arc<ClientConfig>>) -> Builder {
-        // reqwest cannot close a pooled connection, so a revoked server could keep it open.
+        // reqwest cannot close a pooled connection, so a revoked server could keep it open. A client whose server
+        // could be revoked therefore keeps no idle connections.
         let may_reuse = tls.as_deref().is_none_or(tls::may_reuse_connections);
         let tls = tls.map(Arc::unwrap_or_clone).unwrap_or_else(|| {
             let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
@@ -108,10 +109,12 @@ pub async fn read_body(response: &mut Response, max_bytes: usize) -> Result<Vec<
 /// Reads a body up to `max_bytes` or to the first error, for callers that need only its start.
 pub async fn read_prefix(mut response: Response, max_bytes: usize) -> Vec<u8> {
     let mut body = Vec::new();
+    // The bytes before an error or the limit are already in `body`.
     let _ = read_into(&mut body, &mut response, max_bytes).await;
     body
 }
 
+/// Appends the body to `body`. After an error, `body` keeps what was read, up to `max_bytes`.
 async fn read_into(body: &mut Vec<u8>, response: &mut Response, max_bytes: usize) -> Result<(), Error> {
     while let Some(chunk) = response.chunk().await? {
         let free = max_bytes - body.len();

@@ -48,6 +48,7 @@ pub struct Initiator {
 impl Initiator {
     /// Loads the library, and reads no keytab or cache yet.
     pub fn new(login: Login, service: &str) -> Result<Arc<Initiator>, String> {
+        // These characters separate or escape the parts of a principal.
         if service.contains(['/', '@', '\\']) {
             return Err(format!("the Kerberos service name is {service}: use only the first part, such as kafka"));
         }
@@ -59,6 +60,7 @@ impl Initiator {
     /// Returns the first token for a broker. This contacts the KDC unless a ticket is cached.
     pub async fn begin(self: &Arc<Self>, host: &str) -> Result<(ClientExchange, Vec<u8>), ClientError> {
         let initiator = self.clone();
+        // Service principals have the host in lower case and without the trailing dot of a DNS name.
         let host = host.trim_end_matches('.').to_ascii_lowercase();
         // A broker's metadata supplies the host, which must not select another realm or principal.
         if host.contains(['/', '@', '\\']) {
@@ -66,18 +68,21 @@ impl Initiator {
         }
         let service = format!("{}/{host}", self.service);
         let work = move || initiator.initiate(&host).map_err(|error| explain(&initiator.login, &error, &service));
+        // The first error is a runtime that is shutting down, and the second is a failure to get the ticket.
         let (context, service, token) = blocking(&self.threads, work).await.ok_or_else(ClientError::stopping)??;
         Ok((ClientExchange { threads: self.threads.clone(), state: State::Proof(context, service) }, token))
     }
 
     /// Java uses a host name as it is and looks up the name of an address, whatever krb5.conf says. librdkafka lets the
     /// library canonicalize the host. Both kinds of principal work.
+    /// Returns the security context, the service's name and the first token.
     fn initiate(&self, host: &str) -> Result<(Context, Name, Vec<u8>), GssError> {
         let credential = credential(&self.login)?;
         let attempt = |canonicalizes: bool| {
             let service = if canonicalizes {
                 Name::service(&self.service, host)?
             } else {
+                // Only an IP address is looked up. It stays as it is if it has no name.
                 let host = host.parse().ok().and_then(gss::host_of_address).unwrap_or_else(|| host.to_owned());
                 let realm = gss::realm_of_host(&host)?.or(gss::default_realm()?).unwrap_or_default();
                 Name::principal(&format!("{}/{host}@{realm}", self.service))?
@@ -86,6 +91,7 @@ impl Initiator {
             self.canonicalizes.store(canonicalizes, Ordering::Relaxed);
             Ok::<_, GssError>((context, service, token))
         };
+        // The kind of name that last worked is tried first. If both fail, the first error is reported.
         let first = self.canonicalizes.load(Ordering::Relaxed);
         attempt(first).or_else(|error| attempt(!first).map_err(|_| error))
     }
@@ -106,12 +112,14 @@ pub(crate) fn token_for_own_principal(principal: &str, keytab: Option<&str>) -> 
     }
 }
 
+/// Acquires the client's credential. With a keytab, the library gets and renews the tickets itself.
 fn credential(login: &Login) -> Result<Credential, GssError> {
     match login {
         Login::Keytab { principal, path } => {
             let name = Name::principal(principal)?;
             let keytab = keytab_name(path.as_deref())?;
-            // The library never frees a memory cache, so only a principal with a key gets one.
+            // The library never frees a memory cache, so only a principal with a key gets one. This call serves only
+            // to check that the keytab has a key.
             Credential::to_accept(&name, &keytab)?;
             // All clients of the process share it, so a new client works while the KDC is down.
             let cache = format!("MEMORY:{principal:?} {keytab:?}");
@@ -126,6 +134,7 @@ fn credential(login: &Login) -> Result<Credential, GssError> {
     }
 }
 
+/// Adds a remedy to an error of the library, and decides whether a retry may succeed.
 fn explain(login: &Login, error: &GssError, service: &str) -> ClientError {
     let has_keytab = matches!(login, Login::Keytab { .. });
     let (remedy, is_retriable) = match error.code {
@@ -156,6 +165,7 @@ fn explain(login: &Login, error: &GssError, service: &str) -> ClientError {
 fn threads_of(login: &Login) -> Arc<Semaphore> {
     static LIMITS: Mutex<BTreeMap<Login, Arc<Semaphore>>> = Mutex::new(BTreeMap::new());
     let mut limits = LIMITS.lock();
+    // A semaphore that only this map holds has no clients and no threads left.
     limits.retain(|_, threads| Arc::strong_count(threads) > 1);
     limits.entry(login.clone()).or_insert_with(|| Arc::new(Semaphore::new(MAX_THREADS))).clone()
 }
@@ -168,8 +178,11 @@ pub struct ClientExchange {
 
 /// What the server sends next.
 enum State {
+    /// The token that proves the identity of the service with this name.
     Proof(Context, Name),
+    /// The security layers that it supports.
     Offer(Context),
+    /// Its acceptance of the client's choice, which ends the exchange.
     Acceptance,
 }
 
@@ -187,8 +200,11 @@ impl ClientExchange {
                 let work = move || context.verify_service(&service, &token).map(|()| context);
                 let context = blocking(&self.threads, work).await.ok_or_else(ClientError::stopping)?;
                 self.state = State::Offer(context.map_err(invalid)?);
+                // The empty token makes the server send its offer.
                 Ok(Some(Vec::new()))
             }
+            // `unwrap` is GSSAPI's check and decoding of a message. The offer is a bit mask of layers, and three bytes
+            // for the maximum message size (RFC 4752).
             State::Offer(mut context) => match context.unwrap(token).map_err(invalid)?[..] {
                 [layers, _, _, _] if layers & NO_SECURITY_LAYER[0] != 0 => {
                     context.wrap(&NO_SECURITY_LAYER).map(Some).map_err(invalid)

@@ -52,6 +52,7 @@ mod code {
 }
 
 /// Runs `work` on a blocking thread. The permit stays taken until it ends, even if the caller has given up.
+/// Returns `None` if the runtime is shutting down or `work` has panicked.
 async fn blocking<T: Send + 'static>(threads: &Arc<Semaphore>, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
     let permit = threads.clone().acquire_owned().await.ok()?;
     let task = tokio::task::spawn_blocking(move || {

@@ -50,9 +50,11 @@ impl Login {
 }
 
 /// The file that an option of the login module names, if it names one.
+/// Only `keyTab` and `ticketCache` name files. A `file:` prefix is removed.
 pub fn option_file<'a>(name: &str, value: &'a str) -> Option<&'a str> {
+    const SCHEME_LENGTH: usize = "file:".len();
     let value = value.trim();
-    let path = match value.split_at_checked(5) {
+    let path = match value.split_at_checked(SCHEME_LENGTH) {
         Some((scheme, path)) if scheme.eq_ignore_ascii_case("file:") => path,
         _ => value,
     };
@@ -64,6 +66,7 @@ pub(crate) fn store_name(path: &str) -> String {
     format!("FILE:{path}")
 }
 
+/// The library's name for the keytab at `path`, or for the system's keytab.
 pub(crate) fn keytab_name(path: Option<&str>) -> Result<String, runtime::gss::GssError> {
     path.map_or_else(runtime::gss::default_keytab, |path| Ok(store_name(path)))
 }

@@ -52,18 +52,23 @@ impl NameRules {
     pub fn user_name(&self, principal: &str, default_realm: &str) -> Result<String, String> {
         let malformed = || format!("the principal {principal:?} is not of the form name@REALM or name/host@REALM");
         let (name, realm) = principal.split_once('@').ok_or_else(malformed)?;
+        // The realm comes first, so that an index equals the number after `$` in a format.
         let parts: Vec<&str> = [realm].into_iter().chain(name.split('/')).collect();
         // Java and the library escape these characters differently, and Java's `.` does not match line separators.
         let is_special =
             |character: char| character.is_control() || matches!(character, '\\' | '\u{2028}' | '\u{2029}');
+        // A principal has its realm and at most two components.
         if parts.len() > 3 || realm.contains(['/', '@']) || principal.contains(is_special) {
             return Err(malformed());
         }
+
         // Anyone can get such a ticket (RFC 8062), and a rule could map it to a user.
         if name == "WELLKNOWN/ANONYMOUS" {
             return Err("the ticket is anonymous".to_owned());
         }
+
         for (index, rule) in self.0.iter().enumerate() {
+            // `Ok(None)` means that the rule does not apply. An error ends the search.
             let result = match rule {
                 Rule::Default => Ok((realm == default_realm).then(|| parts[1].to_owned())),
                 Rule::Pattern(rule) => rule.apply(&parts),
@@ -77,9 +82,12 @@ impl NameRules {
 }
 
 impl PatternRule {
+    /// Returns `None` if the rule is invalid, or has a pattern that would match differently than in Java (`exact`).
     fn parse(text: &str) -> Option<PatternRule> {
         let groups = SYNTAX.captures(text)?;
         let group = |index| groups.get(index).map(|group| group.as_str());
+        // The groups are: 1 the number of components, 2 the format, 3 the filter, 4 and 5 the substitution, 6 `g`, and
+        // 7 `L` or `U`. The filter must match the whole name, and the substitution any part of it.
         Some(PatternRule {
             components: group(1)?.parse().ok()?,
             format: group(2)?.to_owned(),
@@ -101,6 +109,7 @@ impl PatternRule {
     }
 
     /// `parts` are the realm and the components.
+    /// Returns the user name, or `None` if the rule does not apply.
     fn apply(&self, parts: &[&str]) -> Result<Option<String>, &'static str> {
         if parts.len() - 1 != self.components {
             return Ok(None);
@@ -110,9 +119,11 @@ impl PatternRule {
             return Ok(None);
         }
         if let Some((from, to)) = &self.substitution {
+            // As in Java, a `$` without the number of a group makes the replacement malformed.
             let replaced = java_pattern::replace(from, &name, to, UnknownGroup::Malformed, self.replaces_all);
             name = replaced.ok_or("its replacement is malformed")?;
         }
+        // Kafka also rejects a result that is not a simple name.
         if name.contains(['/', '@']) {
             return Err("the result contains / or @");
         }
@@ -120,6 +131,7 @@ impl PatternRule {
     }
 }
 
+/// Replaces each `$n` in `format` with `parts[n]`. Returns `None` if a number is missing or out of range.
 fn fill(format: &str, parts: &[&str]) -> Option<String> {
     let mut pieces = format.split('$');
     let mut filled = pieces.next()?.to_owned();

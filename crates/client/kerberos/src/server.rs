@@ -29,6 +29,7 @@ impl Rejection {
         Rejection { cause, details: details.into(), is_retriable: false }
     }
 
+    /// Translates an error of the library into a cause that the client may see.
     fn of(error: GssError) -> Rejection {
         let cause = match error.code {
             Some(code::CLOCK_SKEW) => {
@@ -104,6 +105,7 @@ impl Acceptor {
                 ClientError { message: format!("{cause} ({details})"), is_retriable }
             })
         };
+        // `blocking` returns `None` if the runtime is shutting down.
         blocking(&threads, work).await.ok_or_else(ClientError::stopping)?
     }
 
@@ -124,12 +126,15 @@ impl Acceptor {
             outcome => return outcome,
         };
 
+        // With a credential that names no principal, the library tries every key in the keytab.
         let any_key = Credential::to_accept_any(&keytab_name(self.keytab.as_deref())?)?;
         let mut accepted = Context::accept(&any_key, token)?;
         // The keytab may have the keys of other services, whose tickets must not be accepted here.
         if accepted.context.is_for(&Name::principal(&self.principal)?)? { Ok(accepted) } else { Err(wrong_version) }
     }
 
+    /// Verifies the ticket and maps its principal to a user. Returns the rest of the exchange, and the token to respond
+    /// with.
     fn verify(&self, token: &[u8]) -> Result<(ServerExchange, Vec<u8>), Rejection> {
         let gss::Accepted { mut context, principal, response } = self.decrypt(token).map_err(Rejection::of)?;
         let unmapped =
@@ -138,6 +143,8 @@ impl Acceptor {
         let principal = String::from_utf8(principal).map_err(|_| unmapped("the principal is not UTF-8".to_owned()))?;
         let user = self.rules.user_name(&principal, &self.default_realm).map_err(unmapped)?;
         let offer = context.wrap(&NO_SECURITY_LAYER).map_err(Rejection::of)?;
+        // `response` is the server's proof, which exists only with mutual authentication. It goes first, and the offer
+        // then waits for the client's next token.
         let (response, offer) = if response.is_empty() { (offer, None) } else { (response, Some(offer)) };
         Ok((ServerExchange { context, user, offer }, response))
     }
@@ -172,9 +179,12 @@ impl ServerExchange {
         check_size(token)?;
         let malformed = |details: &str| Rejection::new("the client does not follow RFC 4752", details);
         match self.offer.take() {
+            // The client has acknowledged the server's proof, and now gets the offer of security layers.
             Some(offer) if token.is_empty() => Ok(ServerStep::Challenge(offer)),
             Some(_) => Err(malformed("the token after the server's proof must be empty")),
             // The authorization id after the first four bytes is ignored, as in Kafka: the ticket names the user.
+            // `unwrap` is GSSAPI's check and decoding of a message. Its first byte is the chosen layer, and the next
+            // three are a maximum message size.
             None => match self.context.unwrap(token).map_err(Rejection::of)?[..] {
                 [layer, _, _, _, ..] if layer == NO_SECURITY_LAYER[0] => Ok(ServerStep::Done(self.user.clone())),
                 _ => Err(malformed("it has chosen a security layer that was not offered")),

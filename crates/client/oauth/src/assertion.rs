@@ -46,6 +46,7 @@ impl AssertionAlgorithm {
         let random = SystemRandom::new();
         match self {
             AssertionAlgorithm::Rs256 => {
+                // `from_der` reads PKCS#1.
                 let pair = RsaKeyPair::from_pkcs8(key).or_else(|_| RsaKeyPair::from_der(key)).ok()?;
                 let mut signature = vec![0; pair.public_modulus_len()];
                 pair.sign(&RSA_PKCS1_SHA256, &random, message, &mut signature).ok()?;
@@ -93,15 +94,19 @@ impl Assertion {
         let (mut header, mut payload) = self.template()?;
         header.insert("alg".to_owned(), self.algorithm.name().into());
         header.insert("typ".to_owned(), "JWT".into());
+        // A claim that the template has is kept.
         for (name, value) in &self.claims {
             payload.entry(*name).or_insert_with(|| value.as_str().into());
         }
+
         let now = now_ms / 1_000;
         let times = [("iat", now), ("exp", now + self.lifetime_seconds), ("nbf", now - self.not_before_seconds)];
         payload.extend(times.map(|(name, seconds)| (name.to_owned(), seconds.into())));
         if self.has_id {
             payload.insert("jti".to_owned(), random_uuid().into());
         }
+
+        // A JWT is the header, the payload and the signature of these two, each in Base64url and joined with dots.
         let signed = [header, payload].map(|part| URL_SAFE_NO_PAD.encode(Value::Object(part).to_string())).join(".");
         let signature = self.algorithm.sign(&self.private_key()?, signed.as_bytes()).ok_or_else(|| {
             let problem = "sasl.oauthbearer.assertion.algorithm does not match the key: RS256 needs an RSA key of at \
@@ -111,6 +116,7 @@ impl Assertion {
         Ok(format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature)))
     }
 
+    /// Returns the header and the payload of the template file. Both are empty without a file.
     fn template(&self) -> Result<(Object, Object), Unavailable> {
         let Some(path) = &self.template_file else { return Ok(Default::default()) };
         let invalid =
@@ -124,6 +130,7 @@ impl Assertion {
         Ok((part("header")?, part("payload")?))
     }
 
+    /// Reads the key file, and returns the decrypted key in DER.
     fn private_key(&self) -> Result<Vec<u8>, Unavailable> {
         let mut text = read(&self.disk, &self.key_file)?;
         // Kafka also accepts the Base64 alone.
@@ -144,6 +151,7 @@ impl Assertion {
 /// A UUID of version 4, in the form of Java's `UUID.randomUUID()`.
 fn random_uuid() -> String {
     let bits = u128::from_be_bytes(runtime::random_bytes());
+    // Bits 76 to 79 are set to the version, 4, and bits 62 and 63 to the variant of RFC 4122, 2.
     let hex = format!("{:032x}", (bits & !((0xf << 76) | (0x3 << 62))) | (0x4 << 76) | (0x2 << 62));
     [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
 }

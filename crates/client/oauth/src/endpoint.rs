@@ -115,6 +115,7 @@ pub enum EndpointError {
 impl EndpointError {
     /// Whether the error is permanent, so that a retry would fail too.
     pub fn is_final(&self) -> bool {
+        // Redirects and client errors are permanent, except for 408 (Request Timeout) and 429 (Too Many Requests).
         matches!(self, EndpointError::Refused { status: 300..=499, .. } | EndpointError::Redirect { .. })
             && !matches!(self, EndpointError::Refused { status: 408 | 429, .. })
     }
@@ -122,6 +123,7 @@ impl EndpointError {
 
 impl From<EndpointError> for ReadError {
     fn from(error: EndpointError) -> ReadError {
+        // An untrusted certificate needs a change of the configuration, so it is not retriable either.
         let is_distrusted =
             matches!(&error, EndpointError::Unreachable(cause) if cause.starts_with(INVALID_CERTIFICATE));
         ReadError { is_retriable: !error.is_final() && !is_distrusted, message: error.to_string() }
@@ -138,6 +140,7 @@ impl Endpoint {
         times: EndpointTimes,
     ) -> Result<Endpoint, String> {
         let url = Url::parse(&uri.to_string()).map_err(|error| format!("{uri} is not a valid URL: {error}"))?;
+        // An identity is the client certificate and its key.
         let tls_with = |has_identity: bool| match tls_config(options, disk, has_identity) {
             // An http URL needs TLS only after a redirect, so it also works on a machine without a trust store.
             Err(_) if url.scheme() == "http" => Ok(None),
@@ -170,6 +173,7 @@ impl Endpoint {
         self.request(Content { authorization, form: Some(form) }).await
     }
 
+    /// Sends a request and returns the body of the response. One timeout covers all redirects.
     async fn request(&self, content: Content<'_>) -> Result<Bytes, EndpointError> {
         let limit = self.times.connect.saturating_add(self.times.read);
         timeout(limit, self.follow_redirects(&content)).await.map_err(|_| EndpointError::Silent(limit))?
@@ -181,6 +185,7 @@ impl Endpoint {
         loop {
             let response = self.send(&url, content).await.map_err(|error| self.unreachable(&url, &error))?;
             let Some(next) = redirect_target(&url, &response) else { return body_of(response).await };
+            // Each branch but the last gives a reason not to follow the redirect.
             let reason = if url.scheme() == "https" && next.scheme() != "https" {
                 "a redirect from https must lead to https"
             } else if content.form.is_some() && next.origin() != self.url.origin() {
@@ -192,11 +197,14 @@ impl Endpoint {
                 redirects += 1;
                 continue;
             };
+            // The error leaves out the target's query, which could contain a secret.
             let to = format!("{}{}", next.origin().ascii_serialization(), printable(next.path()));
             return Err(EndpointError::Redirect { to, reason });
         }
     }
 
+    /// Sends one request on a new connection. Only the configured origin gets the credentials and the client
+    /// certificate.
     async fn send(&self, url: &Url, content: &Content<'_>) -> Result<Response, http_client::Error> {
         let is_own_origin = url.origin() == self.url.origin();
         let tls = if is_own_origin { &self.tls } else { &self.anonymous_tls };
@@ -217,8 +225,10 @@ impl Endpoint {
         Ok(request.header(CACHE_CONTROL, "no-cache").send().await?)
     }
 
+    /// Explains why a request to `url` got no response.
     fn unreachable(&self, url: &Url, error: &http_client::Error) -> EndpointError {
         match error {
+            // The client's only timeout is the one for connecting.
             http_client::Error::Request(cause) if cause.is_timeout() => EndpointError::Silent(self.times.connect),
             _ if error.to_string().starts_with(INVALID_CERTIFICATE) => {
                 EndpointError::Unreachable(format!("{error}; {TRUST_REMEDY}"))
@@ -231,14 +241,18 @@ impl Endpoint {
     }
 }
 
+/// Builds the TLS settings from a login module's `ssl.*` options. Without `has_identity`, they have no client
+/// certificate. `Choice::all` allows all supported protocols and cipher suites.
 fn tls_config(
     options: &BTreeMap<String, String>,
     disk: &Disk,
     has_identity: bool,
 ) -> Result<Arc<ClientConfig>, String> {
+    // The prefix covers `ssl.keystore.*` and `ssl.key.password`.
     let applies = |name: &str| has_identity || !name.starts_with("ssl.key");
     let value = |name: &str| options.get(name).map(String::as_str).filter(|value| !value.is_empty() && applies(name));
     // Only the operating system's files are watched.
+    // `ReloadingKeys` picks up changes of the stores. A disk in memory is read once.
     if !disk.is_memory() {
         return ReloadingKeys::new(value).client_config(
             &http_client::OsFiles,
@@ -255,12 +269,14 @@ fn tls_config(
     keys.client_config(Choice::all(), http_client::system_roots)
 }
 
+/// Where a redirect leads, or `None` if the response is no redirect or has no valid `Location`.
 fn redirect_target(url: &Url, response: &Response) -> Option<Url> {
     let is_redirect = matches!(response.status().as_u16(), 301..=303 | 307 | 308);
     let location = response.headers().get(LOCATION).filter(|_| is_redirect)?;
     url.join(location.to_str().ok()?).ok()
 }
 
+/// Returns the body of a successful response. Any other status is an error with the provider's reason.
 async fn body_of(mut response: Response) -> Result<Bytes, EndpointError> {
     let body = http_client::read_body(&mut response, MAX_RESPONSE_BYTES).await;
     let body = body.map_err(|error| EndpointError::Unreadable(error.to_string()))?;
@@ -289,6 +305,7 @@ pub(crate) fn printable(text: &str) -> String {
         _ if character.is_ascii() => ' ',
         _ => '?',
     });
+    // One more character shows whether the text is too long. A text without a space is then dropped entirely.
     let mut line: String = ascii.take(MAX_ERROR_CHARS + 1).collect();
     if line.len() > MAX_ERROR_CHARS {
         line.truncate(line.rfind(' ').unwrap_or(0));

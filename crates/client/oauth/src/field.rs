@@ -39,6 +39,7 @@ pub(crate) struct Unavailable {
 }
 
 impl Unavailable {
+    /// A permanent error about a file. A path that looks like a key or a token is replaced with a placeholder.
     pub(crate) fn invalid(path: &Path, problem: impl fmt::Display) -> Unavailable {
         let path = path.to_string_lossy();
         Unavailable { reason: format!("cannot use {}: {problem}", tls::store::shown_location(&path)), is_final: true }
@@ -56,6 +57,7 @@ impl Field {
         loaded.map_err(|error| Unavailable { reason: error.to_string(), is_final: false })?
     }
 
+    /// Reads or signs the value, which blocks.
     fn load(&self, now_ms: i64) -> Result<String, Unavailable> {
         // The checks of the form keep a key or a configuration file from being sent in place of a token.
         let token = |disk, path, has_form: fn(&str) -> bool, problem: &str| {
@@ -72,12 +74,14 @@ impl Field {
 
 /// The text of a small file, without the white space around it.
 pub(crate) fn read(disk: &Disk, path: &Path) -> Result<String, Unavailable> {
+    // A file can be missing or empty while it is rotated, so these errors are not permanent.
     let for_now = |problem: String| Unavailable { is_final: false, ..Unavailable::invalid(path, problem) };
     let bytes = disk.read_bounded(path, MAX_TOKEN_BYTES).map_err(|error| for_now(error.to_string()))?;
     let text = config::text::decode(&bytes).map_err(|_| Unavailable::invalid(path, "it is not a text file"))?;
     Some(text.trim().to_owned()).filter(|text| !text.is_empty()).ok_or_else(|| for_now("it is empty".to_owned()))
 }
 
+/// Whether the text is printable ASCII without spaces, and not empty.
 pub(crate) fn is_one_word(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic())
 }

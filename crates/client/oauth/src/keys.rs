@@ -42,7 +42,9 @@ pub struct KeyTimes {
 pub struct Keys {
     source: Source,
     times: KeyTimes,
+    /// The minimum interval between the refreshes that unknown keys trigger.
     least_between: Duration,
+    /// Which keys of the set count as signing keys, by their `use` member.
     pub(crate) key_use: KeyUse,
     /// How long keys that cannot be refreshed remain fresh. `None` is without a limit.
     pub(crate) expiry: Option<Duration>,
@@ -129,6 +131,7 @@ impl Keys {
             self.current.store(Arc::new(keys));
             return Err(ReadError::rejected("the key set has no signing key, so all tokens are rejected"));
         }
+        // Only a change is logged, and not each periodic refresh.
         if keys != **self.current.load() {
             tracing::info!(from = %self.source, keys = keys.len(), "loaded the token signing keys (JWKS)");
             self.current.store(Arc::new(keys));
@@ -140,6 +143,7 @@ impl Keys {
     pub async fn keep_current(&self) {
         let mut backoff = Backoff::new(self.times.backoff, self.times.backoff_max);
         let mut last_error = None;
+        // When a token last triggered a refresh.
         let mut last_wanted: Option<Instant> = None;
 
         loop {
@@ -152,6 +156,7 @@ impl Keys {
                     self.until_next()
                 }
                 Err(error) => {
+                    // An error that repeats is logged once.
                     if last_error.as_ref() != Some(&error) {
                         tracing::warn!(from = %self.source, %error, "cannot load the token signing keys (JWKS)");
                     }
@@ -162,13 +167,16 @@ impl Keys {
             self.failure.store(Arc::new(last_error.clone()));
 
             // This refresh also satisfies any pending request for one.
+            // The select consumes the notification if there is one, and does not wait otherwise.
             tokio::select! {
                 biased;
                 () = self.wanted.notified() => {}
                 () = std::future::ready(()) => {}
             }
+            // This releases the tokens that wait in `hear_of_unknown`.
             self.attempts.send_modify(|count| *count += 1);
 
+            // A token's request is heard only `least_between` after the previous one, and stays pending until then.
             let wanted_again = async {
                 if let Some(last) = last_wanted {
                     sleep_until(last + self.least_between).await;
@@ -182,6 +190,7 @@ impl Keys {
         }
     }
 
+    /// The delay between a successful read and the next one.
     fn until_next(&self) -> Duration {
         match self.source {
             Source::File(..) => FILE_CHECK,

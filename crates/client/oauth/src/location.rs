@@ -32,6 +32,7 @@ impl Location {
     pub fn parse(text: &str) -> Result<Location, MalformedLocation> {
         let text = text.trim();
         if let Some((_, path)) = text.split_once(':').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("file")) {
+            // `file:/path`, `file:///path` and `file://localhost/path` name the same file. Any other host is rejected.
             let path = path.strip_prefix("//").unwrap_or(path);
             let path = path.strip_prefix("localhost").unwrap_or(path);
             return if path.starts_with('/') { Ok(Location::File(path.into())) } else { Err(MalformedLocation) };
@@ -48,9 +49,11 @@ impl Location {
         match self {
             Location::File(_) => false,
             Location::Web(uri) => {
+                // A URL has an IPv6 address in brackets.
                 let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-                let is_here = host == "localhost" || host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback());
-                uri.scheme() == Some(&Scheme::HTTP) && !is_here
+                let is_loopback =
+                    host == "localhost" || host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback());
+                uri.scheme() == Some(&Scheme::HTTP) && !is_loopback
             }
         }
     }
@@ -114,6 +117,8 @@ impl Source {
                 let disk = disk.clone();
                 let path = path.clone();
                 let read = tokio::task::spawn_blocking(move || disk.read_bounded(&path, config::MAX_FILE_BYTES)).await;
+                // The first error is a failure of the blocking task, and the second is that of the read. Neither is
+                // retriable.
                 let bytes = read.map_err(ReadError::rejected)?.map_err(ReadError::rejected)?;
                 let text = config::text::decode(&bytes).map_err(ReadError::rejected)?;
                 Ok(Bytes::from(text.into_owned()))
@@ -135,6 +140,7 @@ impl fmt::Display for Source {
 pub fn shown(url: &str) -> Cow<'_, str> {
     let Some((scheme, rest)) = url.split_once("://") else { return url.into() };
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
+    // A password may itself contain `@`, so the last one ends the user information.
     match authority.rfind('@') {
         Some(at) => format!("{scheme}://…{}", &rest[at..]).into(),
         None => url.into(),

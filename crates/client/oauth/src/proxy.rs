@@ -27,6 +27,7 @@ impl Proxies {
         })
     }
 
+    /// The proxy for this URL, or `None` to connect directly.
     pub(crate) fn for_url(&self, url: &Url) -> Option<&Proxy> {
         let host = url.host_str()?;
         let proxy = if url.scheme() == "https" { &self.https } else { &self.http };
@@ -34,6 +35,7 @@ impl Proxies {
     }
 }
 
+/// Whether a host matches a pattern of `http.nonProxyHosts`.
 fn matches(pattern: &str, host: &str) -> bool {
     match (pattern.strip_prefix('*'), pattern.strip_suffix('*')) {
         (Some(rest), Some(_)) => host.contains(rest.trim_end_matches('*')),
@@ -43,6 +45,7 @@ fn matches(pattern: &str, host: &str) -> bool {
     }
 }
 
+/// Builds the proxy for `scheme` from options such as `https.proxyHost`. Returns `None` if no host is set.
 fn proxy(options: &BTreeMap<String, String>, scheme: &str, default_port: u16) -> Result<Option<Proxy>, String> {
     let option = |name: &str| options.get(&format!("{scheme}.proxy{name}")).filter(|value| !value.is_empty());
     let Some(host) = option("Host") else { return Ok(None) };
@@ -54,6 +57,7 @@ fn proxy(options: &BTreeMap<String, String>, scheme: &str, default_port: u16) ->
         return Err(invalid());
     }
     let host = host.trim().trim_matches(['[', ']']);
+    // The proxy itself is reached over plain HTTP, whichever scheme it serves. An IPv6 address needs brackets.
     let url = if host.contains(':') { format!("http://[{host}]:{port}") } else { format!("http://{host}:{port}") };
     let proxy = Proxy::all(Url::parse(&url).map_err(|_| invalid())?).map_err(|_| invalid())?;
     Ok(Some(match option("User") {

@@ -21,6 +21,7 @@ pub(crate) struct Form {
     pub(crate) body: String,
     /// The values that an error must not show.
     pub(crate) secrets: Vec<String>,
+    /// Whether a field is an assertion, which decides the remedy that an error suggests.
     pub(crate) has_assertion: bool,
 }
 
@@ -60,7 +61,9 @@ impl TokenRequest {
         self
     }
 
+    /// Fills in the values for one attempt, which reads the files and signs a new assertion at `now_ms`.
     pub(crate) async fn form(&self, now_ms: i64) -> Result<Form, Unavailable> {
+        // A provider could quote the client secret as it is, or Base64-encoded as in the Basic header.
         let mut secrets: Vec<String> =
             self.client.iter().flat_map(|client| [client.basic(), client.secret.clone()]).collect();
         let mut pairs = Vec::new();

@@ -23,11 +23,13 @@ const MAX_KEY_BACKOFF: Duration = Duration::from_secs(10);
 
 /// The tokens of Strimzi's login class.
 pub fn tokens(options: Options<'_>, times: RenewalTimes, disk: &Disk) -> Result<Tokens, String> {
+    // A configured access token is used as it is, without a request.
     let grant = match secret(options, "oauth.access.token", disk) {
         Some(token) => Grant::Given(token),
         None => Grant::Request(endpoint(options, TOKEN_ENDPOINT, disk)?, request(options, disk)?),
     };
     let mut tokens = Tokens::new(grant, times, Clock::system(), Random::system());
+    // An opaque token is one that is not a JWT.
     tokens.allows_opaque = true;
     tokens.max_lifetime = options.seconds("oauth.max.token.expiry.seconds")?;
     Ok(tokens)
@@ -36,20 +38,26 @@ pub fn tokens(options: Options<'_>, times: RenewalTimes, disk: &Disk) -> Result<
 /// The keys of Strimzi's validator.
 pub fn keys(options: Options<'_>, disk: &Disk) -> Result<Keys, String> {
     let mut endpoint = endpoint(options, JWKS, disk)?;
+    // The request for the keys may need credentials. A bearer token takes precedence over a client id and secret, which
+    // are not form-encoded here.
     let client = options.text("oauth.client.id").zip(options.text("oauth.client.secret"));
     let basic =
         client.map(|(id, secret)| ClientCredentials { encodes_header: false, ..credentials(id, secret) }.basic());
     let bearer = secret(options, "oauth.server.bearer.token", disk).map(|token| ("Bearer", token));
     endpoint.login = bearer.or(basic.map(|basic| ("Basic", Field::Secret(basic))));
+
     let refresh = options.seconds("oauth.jwks.refresh.seconds")?.unwrap_or(KEY_REFRESH);
     let expiry = options.seconds("oauth.jwks.expiry.seconds")?.unwrap_or(KEY_EXPIRY);
+    // Otherwise the keys would expire between two refreshes.
     if expiry <= refresh {
         return Err("oauth.jwks.expiry.seconds must be greater than oauth.jwks.refresh.seconds".to_owned());
     }
     let pause = options.seconds("oauth.jwks.refresh.min.pause.seconds")?.unwrap_or(MIN_REFRESH_PAUSE);
+    // The backoff after a failure grows from the minimum pause, and is limited by the refresh interval.
     let times = KeyTimes { refresh, backoff: pause, backoff_max: pause.max(MAX_KEY_BACKOFF.min(refresh)) };
     let mut keys = Keys::new(Source::Endpoint(endpoint), times).least_between(pause);
     keys.expiry = Some(expiry);
+    // The second argument of `flag` is the option's default.
     keys.key_use = if options.flag("oauth.jwks.ignore.key.use", false)? { KeyUse::Any } else { KeyUse::Signature };
     Ok(keys)
 }
@@ -82,6 +90,7 @@ fn request(options: Options<'_>, disk: &Disk) -> Result<TokenRequest, String> {
     Ok(request.text("scope", options.text("oauth.scope")).text("audience", options.text("oauth.audience")))
 }
 
+/// Client credentials that are form-encoded in the header. The scope is a separate field of the request.
 fn credentials(id: &str, secret: &str) -> ClientCredentials {
     ClientCredentials { id: id.to_owned(), secret: secret.to_owned(), scope: None, encodes_header: true }
 }
@@ -92,13 +101,16 @@ fn secret(options: Options<'_>, name: &str, disk: &Disk) -> Option<Field> {
     file.or_else(|| options.text(name).map(|value| Field::Secret(value.to_owned())))
 }
 
+/// Builds the endpoint whose URL is in the option `name`, with Strimzi's TLS and timeout options.
 fn endpoint(options: Options<'_>, name: &str, disk: &Disk) -> Result<Endpoint, String> {
     let url = options.text(name).ok_or_else(|| format!("{name} is not set"))?;
     let location = Location::parse(url).map_err(|error| format!("{name} is {}: {error}", shown(url)))?;
     let Location::Web(uri) = &location else { return Err(format!("{name} must be an https or http URL")) };
+    // An open location uses plain HTTP to another machine.
     if location.is_open() {
         tracing::warn!(url = %location, "{name} is not encrypted, so its traffic can be read and changed; use https");
     }
+
     // Vltava's own options for a proxy stay, and `oauth.ssl.*` become Kafka's `ssl.*`.
     let mut translated = options.0.clone();
     for (option, value) in options.0 {
@@ -116,11 +128,13 @@ fn endpoint(options: Options<'_>, name: &str, disk: &Disk) -> Result<Endpoint, S
         };
         translated.insert(key.to_owned(), value.to_owned());
     }
+
     let times = EndpointTimes {
         connect: options.seconds("oauth.connect.timeout.seconds")?.unwrap_or(TIMEOUT),
         read: options.seconds("oauth.read.timeout.seconds")?.unwrap_or(TIMEOUT),
     };
     let mut endpoint = Endpoint::new(uri, &translated, disk, times)?;
+    // The option's default is `true`.
     endpoint.accepts_only_json = options.flag("oauth.include.accept.header", true)?;
     Ok(endpoint)
 }

@@ -114,6 +114,7 @@ pub struct Tokens {
     held: Mutex<Option<Held>>,
 }
 
+/// A cached token, with the times in milliseconds since 1970 at which it is due for renewal and at which it expires.
 struct Held {
     token: String,
     renew_ms: i64,
@@ -140,20 +141,25 @@ impl Tokens {
         if let Some(known) = held.as_ref().filter(|known| now_ms < known.renew_ms) {
             return Ok(known.token.clone());
         }
+
         // A token that expires right after the timeout is not worth falling back to.
         let has_fallback =
             held.as_ref().is_some_and(|known| known.end_ms - now_ms > 2 * RENEWAL_TIMEOUT.as_millis() as i64);
+        // With a fallback, a slow provider must not delay the connection. A timeout is not permanent (`false`).
         let fetched = match has_fallback {
             true => timeout(RENEWAL_TIMEOUT, self.fetch())
                 .await
                 .unwrap_or_else(|_| Err(self.none("it timed out".to_owned(), false))),
             false => self.fetch().await,
         };
+
         match fetched {
             Ok(fetched) => Ok(held.insert(fetched).token.clone()),
             Err(error) => match held.as_mut().filter(|known| self.clock.now_ms() < known.end_ms) {
                 Some(known) => {
                     tracing::warn!(%error, "token refresh failed; the current token is still valid");
+                    // Callers use the old token without another request until the retry delay has passed or the token
+                    // expires.
                     known.renew_ms = known.end_ms.min(self.clock.now_ms() + RETRY_DELAY.as_millis() as i64);
                     Ok(known.token.clone())
                 }
@@ -162,7 +168,10 @@ impl Tokens {
         }
     }
 
+    /// Obtains a new token from the grant, and schedules its renewal.
     async fn fetch(&self) -> Result<Held, NoToken> {
+        // Only a provider's response states a lifetime. A file's error is not permanent (`false`), because another
+        // program writes it. Invalid options are permanent (`true`).
         let (token, lifetime_ms) = match &self.grant {
             Grant::Credentials(endpoint, credentials) => {
                 self.request_token(endpoint, &TokenRequest::with_secret(credentials)).await?
@@ -180,23 +189,28 @@ impl Tokens {
                 (token.map_err(|error| self.none(error.to_string(), true))?, None)
             }
         };
+
         let now_ms = self.clock.now_ms();
         let end_ms = match expires_at_ms(&token) {
             Ok(end_ms) => end_ms,
+            // An opaque token is not a JWT and has no `exp` claim, so the stated lifetime applies.
             Err(_) if self.allows_opaque && token.len() <= MAX_TOKEN_BYTES && is_one_word(&token) => {
                 now_ms.saturating_add(lifetime_ms.unwrap_or(UNKNOWN_LIFETIME_MS))
             }
             Err(error) => return Err(self.none(error.to_string(), true)),
         };
+        // This error is not permanent, because a later attempt may get a newer token.
         if end_ms <= now_ms {
             return Err(self.none("the token has expired".to_owned(), false));
         }
+        // `max_lifetime` only brings the renewal forward. The token remains a fallback until it really expires.
         let life_ms =
             self.max_lifetime.map_or(u64::MAX, |lifetime| lifetime.as_millis() as u64).min((end_ms - now_ms) as u64);
         Ok(Held { renew_ms: now_ms + self.times.use_for(life_ms, self.chance()), end_ms, token })
     }
 
     /// The provider's token, and the lifetime that the response states.
+    /// The lifetime is in milliseconds. Temporary errors are retried with a backoff.
     async fn request_token(
         &self,
         endpoint: &Endpoint,
@@ -227,10 +241,12 @@ impl Tokens {
         self.none(error.reason, error.is_final)
     }
 
+    /// Builds the error that no token was obtained. `is_final` means that a retry would fail too.
     fn none(&self, reason: String, is_final: bool) -> NoToken {
         NoToken { from: self.from(), reason, is_final }
     }
 
+    /// Describes where the tokens come from, for messages.
     fn from(&self) -> String {
         match &self.grant {
             Grant::Credentials(endpoint, _) | Grant::Request(endpoint, _) => endpoint.to_string(),
@@ -247,13 +263,15 @@ impl Tokens {
 
 impl RenewalTimes {
     /// The time in milliseconds after which a token with a lifetime of `life_ms` is renewed.
+    /// `chance` is a random number from 0 to 1 that scales the jitter.
     fn use_for(&self, life_ms: u64, chance: f64) -> i64 {
-        let share = (self.window_factor + self.window_jitter * chance).clamp(0.0, 1.0);
-        let wanted = (life_ms as f64 * share) as u64;
+        let fraction = (self.window_factor + self.window_jitter * chance).clamp(0.0, 1.0);
+        let wanted = (life_ms as f64 * fraction) as u64;
         let least = self.least_use.as_millis() as u64;
         let buffer = self.buffer.as_millis() as u64;
         // If the lifetime is too short for both the minimum use and the buffer, ignore both.
         let used = if least.saturating_add(buffer) > life_ms { wanted } else { wanted.clamp(least, life_ms - buffer) };
+        // Half of the maximum leaves space for the caller to add the current time.
         i64::try_from(used).unwrap_or(i64::MAX / 2)
     }
 }
@@ -261,6 +279,7 @@ impl RenewalTimes {
 /// The error with its remedy. A provider may quote the request in its description, so the secret is removed.
 fn explained(error: &EndpointError, form: &Form) -> String {
     let EndpointError::Refused { status, reason } = error else { return error.to_string() };
+    // The reason starts with the OAuth error code.
     let code = reason.split(' ').next().unwrap_or_default();
     let remedy = match (status, code) {
         (_, "invalid_scope") => "; check sasl.oauthbearer.scope",
@@ -270,6 +289,8 @@ fn explained(error: &EndpointError, form: &Form) -> String {
         (401, _) | (_, "invalid_client") => "; check the client id and secret",
         _ => "",
     };
+    // A secret may be quoted form-encoded, or as it is, in which case it has passed through `printable` with the rest
+    // of the reason. Replacing a blank one would garble the text.
     let secrets = form.secrets.iter().flat_map(|secret| [in_form(secret), printable(secret)]);
     let secrets = secrets.filter(|secret| !secret.trim().is_empty());
     let reason = secrets.fold(reason.clone(), |text, secret| text.replace(&secret, "[hidden]"));

@@ -40,10 +40,12 @@ pub(super) struct Limits {
 #[derive(Debug)]
 pub(super) struct Accumulator {
     limits: Limits,
+    /// The bytes of `buffer.memory`. Each batch holds a `Permit`, which returns its bytes when it is dropped.
     budget: Account,
     buffer_pool: BufferPool,
     /// The hasher is fixed, so that a simulation visits the topics in the same order in each run.
     topics: RwLock<HashMap<Arc<str>, Arc<TopicQueue>, FixedState>>,
+    /// The queues that have got records and that the sender does not know of yet.
     newly_active: Mutex<Vec<Arc<PartitionQueue>>>,
     wake: Notify,
     /// The incomplete batches, by serial number.
@@ -78,6 +80,7 @@ pub(super) struct PartitionQueue {
     pub(super) saturated: AtomicBool,
     /// Whether the leader has exceeded the availability timeout, so that records without a key avoid it.
     pub(super) is_avoided: AtomicBool,
+    /// The number of queued batches, which can be read without the lock.
     waiting: AtomicUsize,
     state: Mutex<QueueState>,
 }
@@ -99,6 +102,7 @@ pub(super) struct OpenBatch {
     pub(super) completion: Arc<Completion>,
     pub(super) permit: Permit,
     pub(super) created: Instant,
+    /// Whether a record did not fit, which closes the batch to appends.
     full: bool,
 }
 
@@ -120,6 +124,7 @@ pub(super) enum Appended {
 pub(super) struct AppendedRun {
     pub(super) records: usize,
     pub(super) bytes: usize,
+    /// Whether a full batch is queued, so that the sticky partitioner may switch.
     pub(super) between_batches: bool,
     /// False if the run stopped at a record that could not be appended.
     pub(super) is_complete: bool,
@@ -176,6 +181,7 @@ impl Accumulator {
                         sticky: Sticky::default(),
                         partitions: RwLock::default(),
                         count: AtomicUsize::new(0),
+                        // Until a batch has been measured, the estimate assumes that nothing is compressed.
                         ratio: AtomicU32::new(1f32.to_bits()),
                         round_robin_counter: AtomicU32::new(0),
                     });
@@ -195,6 +201,7 @@ impl Accumulator {
     }
 
     /// Appends a record to the partition's last batch. If the record does not fit, opens a new batch with `permit`.
+    /// Without a permit, it returns the size of the permit that the caller must acquire before it calls again.
     pub(super) fn append(
         &self,
         queue: &Arc<PartitionQueue>,
@@ -208,6 +215,7 @@ impl Accumulator {
         if let Some(open) = state.batches.back_mut().filter(|batch| !batch.full) {
             match self.append_to(open, record, timestamp_ms, ratio) {
                 Some((delivery, bytes)) => {
+                    // Only the last batch is open, so any batch before it is full.
                     let between_batches = state.batches.len() > 1;
                     return Appended::Done { delivery, bytes, between_batches };
                 }
@@ -223,6 +231,7 @@ impl Accumulator {
             if newly_full {
                 self.wake_for(queue);
             }
+            // This builder only measures the record, so its base offset, 0, does not matter.
             let builder = BatchBuilder::new(0);
             let size = size_of(&builder, record, timestamp_ms) + HEADER_LENGTH;
             return Appended::NeedsMemory(size.max(self.limits.batch_size));
@@ -231,16 +240,20 @@ impl Accumulator {
         let mut open = self.open_batch(queue, permit, state.last_size);
         let size = size_of(&open.builder, record, timestamp_ms);
         append_record(&mut open.builder, record, timestamp_ms);
-        let delivery = Delivery::new(open.completion.clone(), 0);
+        let first_index = 0;
+        let delivery = Delivery::new(open.completion.clone(), first_index);
+
         state.batches.push_back(open);
         queue.waiting.store(state.batches.len(), Ordering::Relaxed);
         let between_batches = state.batches.len() > 1;
         let was_active = std::mem::replace(&mut state.is_active, true);
         drop(state);
+
         if !was_active {
             self.newly_active.lock().push(queue.clone());
         }
 
+        // In both cases the sender has something new to do: start the `linger.ms` timer, or send the full batch.
         if !was_active || newly_full {
             self.wake_for(queue);
         }
@@ -251,18 +264,21 @@ impl Accumulator {
     /// record. On entry, `last` is the delivery of `first`. Stops at a record that does not fit, has another
     /// destination or has no valid timestamp. Returns the number of records that it appended.
     pub(super) fn extend(&self, first: &ProducerRecord<'_>, last: &mut Delivery, more: &[ProducerRecord<'_>]) -> usize {
+        // Only an explicit partition shows that the next records have the same destination as `first`.
         let Some(queue) = first.partition.and_then(|number| self.topic(first.topic)?.partition(number)) else {
             return 0;
         };
         let ratio = self.ratio(&queue);
         let mut state = queue.state.lock();
 
+        // The sender or another caller may have closed the batch of `last` since that record was appended.
         let Some(open) = state.batches.back_mut().filter(|batch| !batch.full && last.is_in(&batch.completion)) else {
             return 0;
         };
         for (index, record) in more.iter().enumerate() {
-            let is_next = record.partition == first.partition && record.topic == first.topic;
-            let timestamp_ms = record.timestamp_ms.filter(|time| is_next && *time >= types::NO_TIMESTAMP);
+            let has_same_destination = record.partition == first.partition && record.topic == first.topic;
+            // -1 (`NO_TIMESTAMP`) is valid. `Producer::send` rejects lower values, and fills in a missing timestamp.
+            let timestamp_ms = record.timestamp_ms.filter(|time| has_same_destination && *time >= types::NO_TIMESTAMP);
             match timestamp_ms.and_then(|time| self.append_to(open, record, time, ratio)) {
                 Some((delivery, _)) => *last = delivery,
                 None => return index,
@@ -273,6 +289,7 @@ impl Accumulator {
 
     /// Appends records to the partition's open batch under one lock. Stops at a record that does not fit or has no
     /// valid timestamp.
+    /// Passes the delivery of each appended record to `accept`. It never opens a batch.
     pub(super) fn append_run<'a>(
         &self,
         queue: &PartitionQueue,
@@ -303,6 +320,8 @@ impl Accumulator {
         }
     }
 
+    /// Appends a record to an open batch, and returns its delivery and the bytes that it added. Returns `None` if the
+    /// record does not fit into the batch or into `buffer.memory`. `ratio` is the estimated compression ratio.
     fn append_to(
         &self,
         open: &mut OpenBatch,
@@ -313,6 +332,8 @@ impl Accumulator {
         let added = size_of(&open.builder, record, timestamp_ms);
         let size_before = open.builder.size();
         let size_after = open.builder.size() + added;
+        // `batch.size` limits the estimated compressed size, in which the new record counts in full. The uncompressed
+        // size has its own limit, because the estimate may be too low.
         let compressed = (size_before as f32 * ratio) as usize + added;
         if compressed > self.limits.batch_size || size_after > self.limits.max_request_size.max(self.limits.batch_size)
         {
@@ -330,8 +351,12 @@ impl Accumulator {
         Some((Delivery::new(open.completion.clone(), index), added))
     }
 
+    /// Starts an empty batch. `last_size` is the size of the partition's previous batch.
     fn open_batch(&self, queue: &PartitionQueue, permit: Permit, last_size: usize) -> OpenBatch {
+        // The buffer has space for an eighth more than the previous batch, so that a similar batch does not reallocate
+        // it. Its size is at least 512 bytes, and otherwise at most `batch.size`.
         let expected = (last_size + last_size / 8).clamp(512, self.limits.batch_size.max(512));
+        // The base offset is 0 in a Produce request, because the broker assigns the offsets.
         let mut builder =
             BatchBuilder::new(0).compression(self.limits.compression).buffer(self.buffer_pool.take(expected));
         if self.limits.transactional {
@@ -375,6 +400,7 @@ impl Accumulator {
         }
     }
 
+    /// Wakes the sender, unless the partition's leader is at its in-flight limit. The next response then wakes it.
     fn wake_for(&self, queue: &PartitionQueue) {
         if !queue.saturated.load(Ordering::Acquire) {
             self.wake.notify_one();
@@ -441,6 +467,7 @@ impl TopicQueue {
         }
         let mut partitions = self.partitions.write();
 
+        // Queues are only added. After a topic was recreated with fewer partitions, `count` hides the surplus ones.
         for number in partitions.len()..count {
             partitions.push(Arc::new(PartitionQueue {
                 partition: TopicPartition::new(self.name.clone(), number as i32),
@@ -460,6 +487,8 @@ impl TopicQueue {
     pub(super) fn choose(&self, adaptive: bool, random: u64) -> i32 {
         let partitions = self.partitions.read();
         let partitions = &partitions[..self.count().min(partitions.len())];
+        // Lists the number and the queue length of each partition that fits. Without `adaptive`, all lengths count as
+        // 0, which makes the choice uniform.
         let candidates = |fits: &dyn Fn(&PartitionQueue) -> bool| -> Vec<(i32, usize)> {
             let waiting = |queue: &PartitionQueue| if adaptive { queue.waiting.load(Ordering::Relaxed) } else { 0 };
             partitions
@@ -479,12 +508,14 @@ impl TopicQueue {
         if chosen.is_empty() {
             chosen = candidates(&|_| true);
         }
+        // There is no candidate only if the topic has no partitions.
         choose_adaptively(&chosen, random).unwrap_or(0)
     }
 
     /// The next partition in round-robin order, as in Java's `RoundRobinPartitioner`. Skips partitions without a leader
     /// unless none has one.
     pub(super) fn next_round_robin(&self) -> i32 {
+        // The mask clears the sign bit, as Java's `Utils.toPositive` does.
         let counter = (self.round_robin_counter.fetch_add(1, Ordering::Relaxed) & 0x7fff_ffff) as usize;
         let partitions = self.partitions.read();
         let partitions = &partitions[..self.count().min(partitions.len())];
@@ -504,6 +535,7 @@ impl TopicQueue {
     pub(super) fn record_compression(&self, before: usize, after: usize) {
         let seen = after as f32 / before.max(1) as f32;
         let known = self.ratio();
+        // The estimate moves by one step, but never stays below the ratio that this batch had.
         let next = if seen > known {
             (known + RATIO_INCREASE_STEP).max(seen)
         } else {
@@ -515,15 +547,17 @@ impl TopicQueue {
 
 impl PartitionQueue {
     /// Checks whether a batch is ready at `now`. `skips_linger` ignores `linger`.
+    /// An empty queue becomes inactive, so that its next record notifies the sender again.
     pub(super) fn readiness(&self, now: Instant, linger: Duration, skips_linger: bool) -> Readiness {
         let mut state = self.state.lock();
-        let several = state.batches.len() > 1;
+        // Only the last batch is open, so any batch before it is full.
+        let has_full_batch = state.batches.len() > 1;
         let Some(front) = state.batches.front() else {
             state.is_active = false;
             return Readiness::Empty;
         };
         let due = front.created + linger;
-        if several || front.full || skips_linger || due <= now { Readiness::Ready } else { Readiness::At(due) }
+        if has_full_batch || front.full || skips_linger || due <= now { Readiness::Ready } else { Readiness::At(due) }
     }
 
     /// Whether any batch is queued.
@@ -555,6 +589,7 @@ impl PartitionQueue {
     }
 }
 
+/// The number of bytes that the record would add to this batch.
 fn size_of(builder: &BatchBuilder, record: &ProducerRecord<'_>, timestamp_ms: TimestampMs) -> usize {
     builder.size_of_record(timestamp_ms, record.key, record.value, record.header_bytes())
 }

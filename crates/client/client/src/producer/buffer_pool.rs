@@ -24,6 +24,7 @@ impl BufferPool {
     /// Returns a buffer for a batch of about `expected` bytes. A small batch gets a new buffer of exactly that
     /// capacity.
     pub(super) fn take(&self, expected: usize) -> Vec<u8> {
+        // A batch that is at most half full would waste most of a pooled buffer.
         if expected <= self.batch_size / 2 {
             return Vec::with_capacity(expected);
         }
@@ -33,6 +34,7 @@ impl BufferPool {
 
     /// Pools a batch's buffer if it can hold a full batch and is not shared.
     pub(super) fn recycle(&self, mut batch: Bytes) {
+        // Another holder, such as a request that is still being written, may read the bytes.
         if !batch.is_unique() {
             return;
         }

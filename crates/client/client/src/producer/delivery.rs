@@ -51,8 +51,10 @@ impl Completion {
     pub(super) async fn ended(self: Arc<Completion>) {
         let mut pending: Vec<Arc<Completion>> = vec![self];
         while let Some(completion) = pending.pop() {
+            // The position of this waiter's waker in the completion's list, once it has registered one.
             let mut slot = None;
             std::future::poll_fn(|context| completion.poll_outcome(&mut slot, context).map(|_| ())).await;
+            // The records of a split batch, and the valid records of a rejected one, continue in other batches.
             match completion.outcome.get() {
                 Some(BatchOutcome::Split(parts)) => pending.extend(parts.iter().map(|(_, part)| part.clone())),
                 Some(BatchOutcome::Isolated { rest, .. }) => pending.push(rest.clone()),
@@ -71,11 +73,14 @@ impl Completion {
         }
     }
 
+    /// Returns the result, or registers the caller's waker. `slot` is the position of that waker in `wakers`, and is
+    /// `None` before the first registration.
     fn poll_outcome(&self, slot: &mut Option<usize>, context: &mut Context<'_>) -> Poll<&BatchOutcome> {
         if let Some(outcome) = self.outcome.get() {
             return Poll::Ready(outcome);
         }
         let mut wakers = self.wakers.lock();
+        // `complete` may have run since the first check. It would never wake a waker that is registered now.
         if let Some(outcome) = self.outcome.get() {
             return Poll::Ready(outcome);
         }
@@ -98,7 +103,9 @@ impl Completion {
 #[must_use = "a failed record is reported only through this value"]
 pub struct Delivery {
     completion: Arc<Completion>,
+    /// The record's position in its batch.
     index: i32,
+    /// The position of this future's waker in the completion, once it has one.
     slot: Option<usize>,
 }
 
@@ -123,6 +130,7 @@ impl Deliveries {
     pub async fn written(self) -> Result<Option<RecordMetadata>, SendError> {
         let mut last = None;
         for delivery in self.0 {
+            // A delivery reports only its own record, so the whole batch is checked first.
             delivery.completion.clone().ended().await;
             delivery.completion.failure().map_or(Ok(()), Err)?;
             last = Some(delivery.await?);
@@ -142,6 +150,7 @@ impl Future for Delivery {
     type Output = Result<RecordMetadata, SendError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        // A record that was moved to another batch follows it there, which can happen several times.
         loop {
             let this = &mut *self;
             let part = match std::task::ready!(this.completion.poll_outcome(&mut this.slot, context)) {
@@ -157,10 +166,13 @@ impl Future for Delivery {
                 BatchOutcome::Isolated { errors, rest } => {
                     match errors.binary_search_by_key(&this.index, |(index, _)| *index) {
                         Ok(position) => return Poll::Ready(Err(errors[position].1.clone())),
+                        // The record is valid. Its index in the new batch is lower by the number of failed records
+                        // before it.
                         Err(failed_before) => Some(Delivery::new(rest.clone(), this.index - failed_before as i32)),
                     }
                 }
             };
+            // The parts of a split cover all records, so this error only guards against an index outside the batch.
             let Some(part) = part else { return Poll::Ready(Err(SendError::Closed)) };
             *this = part;
         }

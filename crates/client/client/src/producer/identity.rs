@@ -47,8 +47,10 @@ impl InitProducerIdError {
 pub(super) async fn fetch(cluster: &Cluster) -> Result<Identity, InitProducerIdError> {
     let deadline = Instant::now() + cluster.config().request_timeout;
     let attempt = async {
+        // The metadata is not used here. Waiting for it ensures that there are known brokers to connect to.
         cluster.known_metadata(deadline).await?;
         let connection = cluster.connect_any(deadline).await?;
+        // The id and the epoch -1 request a new identity. The timeout has no effect without a transactional id.
         let request = InitProducerIdRequest {
             transactional_id: None,
             transaction_timeout_ms: i32::MAX,
@@ -60,6 +62,7 @@ pub(super) async fn fetch(cluster: &Cluster) -> Result<Identity, InitProducerIdE
     };
 
     let response = attempt.await.map_err(InitProducerIdError::Request)?;
+    // This response has no error message, hence `None`.
     match error_of(response.error_code, None) {
         Some((code, _)) => Err(InitProducerIdError::Rejected(code)),
         None => Ok(Identity { id: response.producer_id, epoch: response.producer_epoch }),

@@ -14,6 +14,8 @@ use super::sender::Sender;
 use super::window::{BatchState, SentBatch};
 
 impl Sender {
+    /// Handles a batch that the broker has rejected for invalid records. `window_id` selects the partition's window,
+    /// which holds its unacknowledged batches in sequence order, and `serial` identifies the batch in it.
     pub(super) fn isolate_invalid_records(&mut self, window_id: usize, serial: u64, response: BatchResponse) {
         let window = &mut self.windows[window_id];
         let partition = window.queue.partition.clone();
@@ -28,11 +30,14 @@ impl Sender {
 
         let count = batch.count;
         let attempts = batch.attempts;
+
         let mut errors = BTreeMap::new();
+        // An index outside the batch names no record, and is ignored.
         for (index, message) in response.record_errors.iter().filter(|(index, _)| (0..count).contains(index)) {
             let message = message.clone();
             errors.insert(*index, SendError::Refused { partition: partition.clone(), code: response.code, message });
         }
+        // No valid record is left to send, so the whole batch fails.
         if errors.len() == count as usize || count == 1 {
             return self.fail(window_id, serial, response, attempts);
         }
@@ -42,7 +47,8 @@ impl Sender {
         }
 
         let Some(whole) = self.windows[window_id].remove(serial) else { return };
-        // The sequence numbers of the later batches now have a gap.
+        // The sequence numbers of the later batches now have a gap. For an idempotent producer, the sender closes it
+        // with an epoch bump, which renumbers all batches in the window.
         if self.identity != Some(Identity::NONE) {
             self.pending_bumps.push(window_id);
         }
@@ -50,6 +56,8 @@ impl Sender {
             return self.abandon(window_id, serial, "the batch cannot be built without its invalid records");
         };
 
+        // The valid records take the batch's place at the front, and are due at once. As a new batch, they start with a
+        // fresh count of attempts. The deliveries of these records move on to `rest`.
         let (rest_serial, rest) = self.shared.accumulator.register(&partition);
         let state = BatchState::Retry(Instant::now());
         let batch = SentBatch { serial: rest_serial, bytes, count, attempts: 1, state, last_error: None, ..whole };
@@ -58,12 +66,14 @@ impl Sender {
     }
 
     /// A batch of the records that have no error, and their number.
+    /// Returns `None` if the batch cannot be decoded or built.
     fn valid_records(
         &self,
         window_id: usize,
         whole: &SentBatch,
         errors: &BTreeMap<i32, SendError>,
     ) -> Option<(i32, Bytes)> {
+        // The predicate selects the records of the second part, so the first part has the valid ones.
         let parts = self.split_records(whole, &|index| errors.contains_key(&index))?;
         let (count, builder) = parts.into_iter().next()?;
         let identity = self.windows[window_id].identity;

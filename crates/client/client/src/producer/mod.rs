@@ -67,6 +67,7 @@ use transaction::Transactions;
 #[derive(Clone, Debug)]
 pub struct Producer(Arc<Handle>);
 
+/// What all clones of a producer share. Dropping it stops the sender task, and fails the incomplete records.
 #[derive(Debug)]
 struct Handle {
     shared: Arc<Shared>,
@@ -81,6 +82,7 @@ impl Drop for Handle {
     }
 }
 
+/// The state that the producer shares with its sender task.
 #[derive(Debug)]
 struct Shared {
     config: ProducerConfig,
@@ -98,7 +100,8 @@ impl Producer {
     ///
     /// Panics if called outside a tokio runtime.
     pub fn new(config: ProducerConfig) -> Result<Producer, ConfigError> {
-        Producer::start(config, false)
+        let isolates_invalid_records = false;
+        Producer::start(config, isolates_invalid_records)
     }
 
     /// Like [`new`](Producer::new), for records that are independent of each other, such as those of several callers.
@@ -115,9 +118,12 @@ impl Producer {
         Producer::start(config, !is_transactional)
     }
 
+    /// Checks the configuration, and spawns the sender task.
     fn start(config: ProducerConfig, isolates_invalid_records: bool) -> Result<Producer, ConfigError> {
         config.check()?;
-        let cluster = Cluster::new(&config.client, &config.client.bootstrap_servers, ServerKind::Broker, true);
+        let creates_topics = true;
+        let cluster =
+            Cluster::new(&config.client, &config.client.bootstrap_servers, ServerKind::Broker, creates_topics);
         let limits = Limits {
             // Only a record that opens a batch is checked against `max.request.size`.
             batch_size: config.batch_size.min(config.max_request_size),
@@ -167,6 +173,8 @@ impl Producer {
         }
 
         let transaction = self.open_transaction()?;
+        // The accumulator has the topic only after an earlier send. A negative partition becomes a huge `usize`, so it
+        // also takes the slow path, which rejects it.
         let topic = match shared.accumulator.topic(record.topic) {
             Some(topic) if record.partition.is_none_or(|partition| (partition as usize) < topic.count()) => topic,
             _ => {
@@ -177,7 +185,8 @@ impl Producer {
         };
 
         let timestamp_ms = record.timestamp_ms.unwrap_or_else(|| shared.clock.now_ms());
-        let (queue, sticky) = self.queue_for(&topic, &record)?;
+        let (queue, is_sticky) = self.queue_for(&topic, &record)?;
+        // The first attempt has no memory permit (`None`), because most records fit into the open batch.
         let appended = shared.accumulator.append(&queue, &record, timestamp_ms, &mut None);
         let appended = match appended {
             Appended::Done { .. } => appended,
@@ -188,13 +197,16 @@ impl Producer {
 
         match appended {
             Appended::Done { delivery, bytes, between_batches } => {
-                if sticky {
+                // The sticky partitioner keeps records without a key on one partition. It counts their bytes, and
+                // chooses another partition after about `batch.size` of them.
+                if is_sticky {
                     let number = queue.partition.partition;
                     let batch_size = shared.config.batch_size.max(1);
                     topic.sticky.wrote(number, bytes, batch_size, between_batches, || self.choose(&topic));
                 }
                 Ok(delivery)
             }
+            // This does not occur, because an append with a permit always succeeds.
             Appended::NeedsMemory(size) => {
                 Err(SendError::TooLarge { size, limit: shared.config.buffer_memory, key: "buffer.memory" })
             }
@@ -207,6 +219,8 @@ impl Producer {
         let mut deliveries = Vec::new();
         while let Some((first, more)) = records.split_first() {
             let mut last = self.send(*first).await?;
+            // `extend` appends further records to the batch of `first`, returns their number, and moves `last` to the
+            // last of them.
             records = &more[self.shared().accumulator.extend(first, &mut last, more)..];
             deliveries.push(last);
         }
@@ -232,7 +246,9 @@ impl Producer {
         let mut count = 0;
 
         while let Some(first) = records.peek().copied().filter(|first| first.topic == name) {
-            let Ok((queue, sticky)) = self.queue_for(&topic, &first) else { break };
+            let Ok((queue, is_sticky)) = self.queue_for(&topic, &first) else { break };
+            // Records share a partition if they name the same one, or name none and have the same key. Comparing the
+            // topics' addresses first usually saves comparing their text.
             let is_in_run = |next: &ProducerRecord<'_>| {
                 next.partition == first.partition
                     && (next.partition.is_some() || next.key == first.key)
@@ -242,7 +258,7 @@ impl Producer {
             let run = std::iter::from_fn(|| records.next_if(is_in_run));
             let appended = shared.accumulator.append_run(&queue, run, &mut accept);
             count += appended.records;
-            if sticky && appended.records > 0 {
+            if is_sticky && appended.records > 0 {
                 let number = queue.partition.partition;
                 let batch_size = shared.config.batch_size.max(1);
                 topic
@@ -285,10 +301,13 @@ impl Producer {
         Ok((queue, sticky))
     }
 
+    /// Chooses the next sticky partition, which receives the records without a key.
     fn choose(&self, topic: &TopicQueue) -> i32 {
         topic.choose(self.shared().config.adaptive_partitioning, self.shared().cluster.random().next_u64())
     }
 
+    /// Checks the record against the size limits, reserves `bytes` of `buffer.memory`, and appends the record with that
+    /// permit. `transaction` is the number of the transaction that was open when the send began.
     #[cold]
     async fn append_in_new_batch(
         &self,
@@ -328,17 +347,20 @@ impl Producer {
     #[cold]
     async fn wait_for_metadata(&self, record: &ProducerRecord<'_>) -> Result<Arc<TopicQueue>, SendError> {
         let shared = self.shared();
-        let after = shared.config.max_block;
-        let deadline = Instant::now() + after;
+        let max_block = shared.config.max_block;
+        let deadline = Instant::now() + max_block;
         let name: Arc<str> = record.topic.into();
         if let Some(number) = record.partition.filter(|number| *number < 0) {
             return Err(SendError::NoPartition(TopicPartition::new(name, number)));
         }
 
+        // The topic stays in the metadata requests until it has been unused for `metadata.max.idle.ms`.
         shared.cluster.want_topics([&name], Some(shared.config.metadata_max_idle));
         let mut attempts = 0;
         loop {
             let metadata = shared.cluster.metadata();
+            // The reason why the record cannot be sent yet. A missing partition may belong to a topic that has just
+            // grown.
             let code = match metadata.topic(&name) {
                 Some(topic) if topic.error == ErrorCode::None => {
                     let count = topic.partitions.len();
@@ -354,19 +376,24 @@ impl Producer {
             if metadata.topic(&name).is_some() && !code.is_retriable() {
                 return Err(SendError::Topic { topic: record.topic.to_owned(), code, after: Duration::ZERO });
             }
+            // The first two refreshes are requested without a backoff.
             if attempts > 1 {
                 tokio::time::sleep(shared.cluster.retry_backoff(attempts).min(deadline - Instant::now())).await;
             }
 
             attempts += 1;
+            // `metadata_after` requests a refresh, and waits for metadata that is newer than this version.
             if let Err(error) = shared.cluster.metadata_after(metadata.version, deadline).await {
                 let timed_out = error.code() == Some(ErrorCode::RequestTimedOut);
                 let known = shared.cluster.metadata().topic(&name).is_some();
+                // If the brokers have reported the topic, its state explains a timeout better than the timeout itself.
                 return Err(match record.partition {
                     Some(number) if known && timed_out && code == ErrorCode::UnknownTopicOrPartition => {
                         SendError::NoPartition(TopicPartition::new(name, number))
                     }
-                    _ if known && timed_out => SendError::Topic { topic: record.topic.to_owned(), code, after },
+                    _ if known && timed_out => {
+                        SendError::Topic { topic: record.topic.to_owned(), code, after: max_block }
+                    }
                     _ => SendError::Metadata { topic: record.topic.to_owned(), error },
                 });
             }
@@ -400,6 +427,7 @@ impl Producer {
         let _ = tokio::time::timeout(timeout, self.flush()).await;
     }
 
+    /// The transaction state, or an error for the method `call` if the producer is not transactional.
     fn transactions(&self, call: &'static str) -> Result<&Arc<Transactions>, TransactionError> {
         let state = "the producer has no `transactional.id`";
         self.shared().transactions.as_ref().ok_or(TransactionError::WrongState { call, state })
@@ -411,6 +439,7 @@ impl Producer {
     /// waits up to `max.block.ms`.
     pub async fn init_transactions(&self) -> Result<(), TransactionError> {
         let (identity, number) = self.transactions("init_transactions")?.init().await?;
+        // The sender task gets the producer id and epoch, and the number of the next transaction.
         self.command(Command::Identity(identity, number));
         Ok(())
     }
@@ -506,12 +535,16 @@ impl Producer {
     /// succeeded: call this method again. After [`TransactionError::Fatal`], close the producer.
     pub async fn commit_transaction(&self) -> Result<(), TransactionError> {
         let transactions = self.transactions("commit_transaction")?;
-        transactions.begin_end(true)?;
+        let is_commit = true;
+        // `begin_end` closes the transaction to new records.
+        transactions.begin_end(is_commit)?;
         self.flush().await;
+        // A record that failed during the flush has made the transaction abortable.
         if let Some(failure) = transactions.failure() {
             return Err(failure);
         }
-        let (identity, number) = transactions.end(true).await?;
+        let (identity, number) = transactions.end(is_commit).await?;
+        // Ending a transaction can change the epoch, so the sender task gets the identity for the next one.
         self.command(Command::Identity(identity, number));
         Ok(())
     }
@@ -520,13 +553,16 @@ impl Producer {
     /// [`SendError::Aborted`]. After [`TransactionError::TimedOut`], call this method again.
     pub async fn abort_transaction(&self) -> Result<(), TransactionError> {
         let transactions = self.transactions("abort_transaction")?;
-        transactions.begin_end(false)?;
+        let is_commit = false;
+        transactions.begin_end(is_commit)?;
+        // The sender task fails the unsent batches, and stops retrying.
         let (done, aborted) = oneshot::channel();
         self.command(Command::Abort(done));
         // The task lives as long as this handle.
         let _ = aborted.await;
+        // The batches in flight must finish before the transaction ends.
         self.flush().await;
-        let (identity, number) = transactions.end(false).await?;
+        let (identity, number) = transactions.end(is_commit).await?;
         self.command(Command::Identity(identity, number));
         Ok(())
     }

@@ -35,6 +35,7 @@ pub fn murmur2(key: &[u8]) -> u32 {
 /// Returns the partition that the default partitioner chooses for `key`, given the topic's partition count. Java's
 /// client chooses the same one.
 pub fn partition_for_key(key: &[u8], partitions: usize) -> i32 {
+    // Java clears the sign bit (`Utils.toPositive`), which differs from taking the absolute value.
     let positive = murmur2(key) & 0x7fff_ffff;
     (positive as usize % partitions.max(1)) as i32
 }
@@ -78,6 +79,7 @@ impl Sticky {
         between_batches: bool,
         choose: impl FnOnce() -> i32,
     ) {
+        // Another thread has switched partitions since this record was assigned, so its bytes do not count.
         if self.partition.load(Ordering::Relaxed) != i64::from(partition) {
             return;
         }
@@ -91,10 +93,13 @@ impl Sticky {
 
 /// Picks one of the `(partition, queued batches)` candidates, and favors shorter queues (KIP-794). `random` must be
 /// uniformly distributed.
+/// Returns `None` if there are no candidates.
 pub(super) fn choose_adaptively(candidates: &[(i32, usize)], random: u64) -> Option<i32> {
     let longest_queue = candidates.iter().map(|(_, waiting)| *waiting).max()?;
+    // The longest queue has the weight 1, and each batch fewer adds 1.
     let weight = |waiting: usize| (longest_queue + 1 - waiting) as u64;
     let total: u64 = candidates.iter().map(|(_, waiting)| weight(*waiting)).sum();
+    // Each candidate owns as many consecutive tickets as its weight.
     let mut ticket = random % total;
     for (partition, waiting) in candidates {
         let weight = weight(*waiting);

@@ -1,4 +1,7 @@
 //! Builds and sends Produce requests, and splits each response into a result per batch.
+//!
+//! A partition's window holds its unacknowledged batches. A batch is identified by the index of its window and by its
+//! serial number.
 
 use foldhash::HashMap;
 use types::{ErrorCode, NodeId, Str, Uuid};
@@ -30,6 +33,7 @@ pub(super) struct InFlight {
 pub(super) struct BatchResponse {
     pub(super) code: ErrorCode,
     pub(super) message: Option<String>,
+    /// This and the next two fields are -1 if they are unknown.
     pub(super) base_offset: i64,
     pub(super) log_append_time_ms: i64,
     pub(super) log_start_offset: i64,
@@ -40,6 +44,7 @@ pub(super) struct BatchResponse {
 impl BatchResponse {
     /// The result for a batch whose whole request failed.
     fn of_failure(error: &RequestError) -> BatchResponse {
+        // An error without a code, such as a lost connection, becomes NETWORK_EXCEPTION, which is retriable.
         let code = error.code().unwrap_or(ErrorCode::NetworkException);
         BatchResponse {
             code,
@@ -55,15 +60,17 @@ impl BatchResponse {
 impl Sender {
     /// Sends one request to a broker. Returns false if there was no batch to send.
     pub(super) async fn send_request(&mut self, node: NodeId, connection: Connection, now: Instant) -> bool {
+        // `collect` takes at most one batch of each partition, and marks it as sent.
         let batches = self.collect(node, now);
         if batches.is_empty() {
             return false;
         }
 
+        // This keeps the metadata of the active topics from expiring.
         self.renew(now);
         let metadata = self.shared.cluster.metadata();
         let mut topics: Vec<TopicData> = Vec::new();
-        let mut indices: HashMap<std::sync::Arc<str>, usize> = HashMap::default();
+        let mut topic_positions: HashMap<std::sync::Arc<str>, usize> = HashMap::default();
         let mut all_have_ids = true;
 
         for &(window_id, serial) in &batches {
@@ -71,10 +78,10 @@ impl Sender {
             let partition = window.queue.partition.clone();
             let records = window.find(serial).map(|batch| batch.bytes.clone().into());
             let data = PartitionData { index: partition.partition, records, ..PartitionData::default() };
-            match indices.get(&partition.topic) {
+            match topic_positions.get(&partition.topic) {
                 Some(&index) => topics[index].partition_data.push(data),
                 None => {
-                    indices.insert(partition.topic.clone(), topics.len());
+                    topic_positions.insert(partition.topic.clone(), topics.len());
                     let topic_id = metadata.topic(&partition.topic).map_or(Uuid::ZERO, |topic| topic.id);
                     all_have_ids &= !topic_id.is_zero();
                     let name = Str::from(&partition.topic);
@@ -84,8 +91,10 @@ impl Sender {
         }
 
         let transactions = self.shared.transactions.as_deref();
-        let explicit = transactions.is_some_and(|transactions| !transactions.is_implicit());
-        let at_most = match (explicit, all_have_ids) {
+        // A producer that adds partitions with AddPartitionsToTxn must use an older Produce version, because the later
+        // ones add them implicitly (KIP-890). Otherwise only an unknown topic id limits the version.
+        let adds_explicitly = transactions.is_some_and(|transactions| !transactions.is_implicit());
+        let at_most = match (adds_explicitly, all_have_ids) {
             (true, _) => PRODUCE_EXPLICIT,
             (false, false) => LAST_VERSION_WITH_NAMES,
             (false, true) => i16::MAX,
@@ -103,6 +112,8 @@ impl Sender {
         true
     }
 
+    /// Sends the request in the highest version up to `at_most` that the broker supports, and registers it as in
+    /// flight.
     async fn dispatch(
         &mut self,
         node: NodeId,
@@ -111,6 +122,8 @@ impl Sender {
         request: ProduceRequest,
         batches: Vec<(usize, u64)>,
     ) {
+        // The response arrives on the sender's channel with this tag. With `acks=0`, the channel is notified once the
+        // request is written.
         let tag = self.next_tag;
         self.next_tag += 1;
         let target = match self.shared.config.acks {
@@ -120,12 +133,14 @@ impl Sender {
 
         let timeout = self.shared.cluster.config().request_timeout;
         let picked = connection.version::<ProduceRequest>(at_most);
+        // If no version is supported, nothing is sent, and the default is never used.
         let version = picked.as_ref().copied().unwrap_or_default();
         let sent = match picked {
             Ok(version) => connection.send(version, &request, timeout, target).await,
             Err(error) => Err(error),
         };
 
+        // A request that could not be sent is registered too, so that it fails in the same way as any other.
         if let Some(leader) = self.leaders.get_mut(&node) {
             leader.in_flight += 1;
         }
@@ -149,6 +164,7 @@ impl Sender {
         };
 
         match response {
+            // With `acks=0` there is no response. The batches count as written, at unknown offsets.
             Ok(None) => {
                 let written = || BatchResponse {
                     code: ErrorCode::None,
@@ -165,6 +181,7 @@ impl Sender {
             }
             Ok(Some(response)) => self.handle_partition_responses(&request, response),
             Err(error) => {
+                // The leader may have changed.
                 self.shared.cluster.refresh();
                 let failure = || BatchResponse::of_failure(&error);
                 request
@@ -174,15 +191,21 @@ impl Sender {
             }
         }
 
+        // The partitions may have a retry or further batches to send, so they go back on their leader's list.
         for &(window_id, _) in &request.batches {
             self.list(window_id);
         }
+        // The broker is below its in-flight limit again, so appends must wake the sender.
         self.publish_saturation(request.node);
     }
 
+    /// Finds the result of each batch in the response, and handles it. A batch without a result counts as a failed
+    /// request.
     fn handle_partition_responses(&mut self, request: &InFlight, response: ProduceResponse) {
         let metadata = self.shared.cluster.metadata();
         let by_id = request.version > LAST_VERSION_WITH_NAMES;
+        // Results are keyed by topic id, topic name and partition. The version decides whether the id or the name is
+        // used, and the other is left empty.
         let mut results: HashMap<(Uuid, &str, i32), &PartitionResponse> = HashMap::default();
         for topic in &response.responses {
             let (id, name) = if by_id { (topic.topic_id, "") } else { (Uuid::ZERO, topic.name.as_str()) };
@@ -213,6 +236,7 @@ impl Sender {
     /// Applies the new leader that a former leader may report in its response (KIP-951).
     fn update_leader(&self, partition: &types::TopicPartition, result: &PartitionResponse, endpoints: &[NodeEndpoint]) {
         let leader = &result.current_leader;
+        // Only a failed result carries a leader, and the id -1 means that it names none.
         if result.error_code == 0 || leader.leader_id < 0 {
             return;
         }
@@ -228,9 +252,10 @@ impl Sender {
     }
 }
 
+/// Converts a partition's result. The batch and its invalid records each use the other's message if they have none.
 fn batch_response(result: &PartitionResponse) -> BatchResponse {
-    let record = result.record_errors.first().and_then(|error| error.batch_index_error_message.as_ref());
-    let message = result.error_message.as_ref().or(record);
+    let record_message = result.record_errors.first().and_then(|error| error.batch_index_error_message.as_ref());
+    let message = result.error_message.as_ref().or(record_message);
     let record_errors = result.record_errors.iter().map(|error| {
         let message = error.batch_index_error_message.as_ref().or(message);
         (error.batch_index, message.map(|text| text.as_str().to_owned()))

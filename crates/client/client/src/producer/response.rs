@@ -1,5 +1,8 @@
 //! Handles the response for a batch: completes, retries, splits or fails it. This implements Kafka's rules for
 //! idempotent producers (KIP-98, KIP-360).
+//!
+//! A partition's window holds its unacknowledged batches in sequence order. `window_id` selects the window, and
+//! `serial` identifies a batch. A window in `pending_bumps` is renumbered from sequence 0 under the next epoch.
 
 use std::sync::Arc;
 
@@ -24,11 +27,13 @@ impl Sender {
             ErrorCode::None => self.written(window_id, serial, Some(response.base_offset), response.log_append_time_ms),
             // The broker has written the batch, but no longer knows its offset.
             ErrorCode::DuplicateSequenceNumber => self.written(window_id, serial, None, -1),
+            // Smaller batches may fit. A single record that is too large fails below.
             ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge if count > 1 => self.split(window_id, serial),
             ErrorCode::InvalidRecord | ErrorCode::InvalidTimestamp if self.shared.isolates_invalid_records => {
                 self.isolate_invalid_records(window_id, serial, response);
             }
             code => {
+                // A timeout can also mean that the leader has changed.
                 if code.refreshes_metadata() || code == ErrorCode::RequestTimedOut {
                     self.shared.cluster.refresh();
                 }
@@ -41,6 +46,7 @@ impl Sender {
         }
     }
 
+    /// Completes a batch that the broker has written. A negative offset or time means that it is unknown.
     fn written(&mut self, window_id: usize, serial: u64, base_offset: Option<i64>, log_append_time_ms: i64) {
         let base_offset = base_offset.filter(|offset| *offset >= 0);
         if let Some(batch) = self.windows[window_id].acknowledge(serial, base_offset) {
@@ -55,19 +61,23 @@ impl Sender {
         let transactional = self.shared.transactions.is_some();
         let retries = self.shared.config.retries;
         let failed = self.shared.transactions.as_ref().is_some_and(|transactions| transactions.failure().is_some());
+        // The transaction will be aborted, so its batches need not be delivered.
         if self.aborting || failed {
             return false;
         }
 
         let idempotent = self.identity.is_some_and(|identity| identity != Identity::NONE);
         let window = &mut self.windows[window_id];
+        // Before the first acknowledgement, -1 counts as below every log start offset.
         let acked_offset = window.last_acked_offset.unwrap_or(-1);
+        // An earlier batch has failed that the broker may have written.
         let unresolved = window.unresolved;
         let Some(batch) = window.find(serial) else { return false };
         if batch.attempts as usize > retries {
             return false;
         }
 
+        // A renumbered batch has got a new sequence number since this attempt, so the error is about the old one.
         let renumbered = batch.renumbered;
         let sequence = batch.base_sequence;
         match response.code {
@@ -75,14 +85,18 @@ impl Sender {
                 // The broker has lost the producer's state. That is harmless if all acknowledged records were deleted
                 // from the log.
                 let acked_records_deleted = acked_offset < response.log_start_offset;
+                // Without a log start offset the cause is unknown, and the response to a retry can show it.
                 if response.log_start_offset < 0 || renumbered {
                     return true;
                 }
+                // The broker expects a new producer to start at sequence 0, so the same epoch can continue from there.
                 if acked_records_deleted {
                     let identity = window.identity;
                     window.renumber(identity);
                     return true;
                 }
+                // Acknowledged records are missing from the log. An idempotent producer retries under a new epoch. A
+                // transactional one can bump its epoch only by aborting, so its batch fails.
                 if !transactional {
                     self.pending_bumps.push(window_id);
                 }
@@ -94,6 +108,8 @@ impl Sender {
                     // An earlier batch failed. This one is retried after it.
                     return true;
                 }
+                // The broker's sequence differs from the producer's, which only a new epoch repairs. In an unresolved
+                // window, the bump waits for the batch that directly follows the last acknowledged one.
                 if !transactional && (!unresolved || is_next) {
                     self.pending_bumps.push(window_id);
                 }
@@ -103,6 +119,7 @@ impl Sender {
         }
     }
 
+    /// Marks the batch for a retry after a backoff, and keeps the error in case the batch expires first.
     fn schedule_retry(&mut self, window_id: usize, serial: u64, response: BatchResponse, attempts: u32) {
         let backoff = self.shared.cluster.retry_backoff(attempts);
         let partition = self.windows[window_id].queue.partition.clone();
@@ -110,11 +127,13 @@ impl Sender {
         if let Some(batch) = self.windows[window_id].find(serial) {
             batch.state = BatchState::Retry(Instant::now() + backoff);
             let error = SendError::Refused { partition, code: response.code, message: response.message };
+            // A command-line tool can show the cause to its user once the batch has waited for some seconds.
             long_wait::report(batch.created, "deliver records", &error);
             batch.last_error = Some(error);
         }
     }
 
+    /// Removes a batch from its window and fails its records with the broker's error.
     pub(super) fn fail(&mut self, window_id: usize, serial: u64, response: BatchResponse, attempts: u32) {
         let Some(_) = self.windows[window_id].remove(serial) else { return };
         let partition = self.windows[window_id].queue.partition.clone();
@@ -133,6 +152,7 @@ impl Sender {
                     self.pending_bumps.push(window_id);
                 }
             }
+            // Without idempotence there are no sequence numbers to repair.
             None => {}
         }
         self.shared.accumulator.complete(serial, BatchOutcome::Failed(error));
@@ -159,8 +179,10 @@ impl Sender {
         }
 
         tracing::debug!(%partition, records = whole.count, "splitting a rejected batch");
+        // For each part: the index after its last record in the whole batch, and its completion.
         let mut ends: Vec<(i32, Arc<Completion>)> = Vec::new();
         let mut sequence = whole.base_sequence;
+        // The parts take the whole batch's place and its sequence numbers, so the later batches stay valid.
         for (position, (count, builder)) in (at..).zip(parts) {
             let (serial, completion) = self.shared.accumulator.register(&partition);
             ends.push((ends.last().map_or(0, |(end, _)| *end) + count, completion));
@@ -173,6 +195,8 @@ impl Sender {
                 continue;
             };
 
+            // A part is due at once and has its own count of attempts, but expires with the whole batch. The parts
+            // share that batch's memory permit.
             let part = SentBatch {
                 serial,
                 bytes,
@@ -195,18 +219,20 @@ impl Sender {
     }
 
     /// Divides the records of a batch between two parts by their indices, and counts those of each.
+    /// Returns `None` if the batch cannot be decoded.
     pub(super) fn split_records(
         &self,
         whole: &SentBatch,
         is_in_second: &dyn Fn(i32) -> bool,
     ) -> Option<Vec<(i32, BatchBuilder)>> {
         let limits = self.shared.accumulator.limits();
-        let new = || {
+        let new_builder = || {
+            // The base offset is 0 in a Produce request, because the broker assigns the offsets.
             let builder = BatchBuilder::new(0).compression(limits.compression);
             if limits.transactional { builder.transactional() } else { builder }
         };
 
-        let mut parts = vec![(0, new()), (0, new())];
+        let mut parts = vec![(0, new_builder()), (0, new_builder())];
         for (index, record) in (0..).zip(batch::Records::new(&whole.bytes).ok()?) {
             let record = record.ok()?;
             let part = &mut parts[usize::from(is_in_second(index))];

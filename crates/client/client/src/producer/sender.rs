@@ -8,6 +8,9 @@
 //!
 //! The task owns all state of in-flight batches, so that state needs no lock. It sleeps until a batch is full, a
 //! response arrives, the metadata changes or the next deadline passes.
+//!
+//! A window holds one partition's sequence numbers and its batches that are in flight or await a retry. A partition
+//! with something to send is listed: it is in the `active` list of its leader, or in `leaderless`.
 
 mod availability;
 mod drain;
@@ -53,8 +56,11 @@ pub(super) enum Command {
 
 /// The result of a task that the sender spawned.
 pub(super) enum Event {
+    /// The outcome of connecting to this broker.
     Connected(NodeId, Result<Connection, ConnectError>),
+    /// The outcome of InitProducerId.
     Identity(Result<Identity, InitProducerIdError>),
+    /// The outcome of AddPartitionsToTxn for these windows.
     Added(Vec<usize>, Result<(), TransactionError>),
 }
 
@@ -85,6 +91,7 @@ pub(super) struct Sender {
     pub(super) leaders: BTreeMap<NodeId, Leader>,
     /// The partitions that have batches to send but no leader.
     leaderless: Vec<usize>,
+    /// The Produce requests in flight, by the tag with which their response arrives.
     pub(super) requests: BTreeMap<u64, InFlight>,
     pub(super) next_tag: u64,
     pub(super) response_sender: mpsc::UnboundedSender<(u64, Outcome)>,
@@ -98,13 +105,16 @@ pub(super) struct Sender {
     /// The partitions for the next AddPartitionsToTxn request.
     pending_adds: Vec<usize>,
     is_adding_partitions: bool,
+    /// True from an abort until the next transaction's identity arrives. No batch is retried meanwhile.
     pub(super) aborting: bool,
     /// The number of the transaction that the windows' `in_transaction` flags refer to.
     transaction: u64,
     /// The partitions with a failed batch that the broker may have written.
     pub(super) unresolved: Vec<usize>,
     timer: Pin<Box<Sleep>>,
+    /// When to check next for batches that have exceeded `delivery.timeout.ms`.
     next_expiry: Option<Instant>,
+    /// When the metadata expiry of the active topics was last extended.
     renewed: Instant,
 }
 
@@ -126,6 +136,7 @@ impl Sender {
             response_sender,
             events,
             metadata,
+            // A producer without idempotence needs no id. All others wait for one.
             identity: (!idempotent).then_some(Identity::NONE),
             is_requesting_identity: false,
             pending_bumps: Vec::new(),
@@ -142,6 +153,7 @@ impl Sender {
 
         let accumulator = sender.shared.accumulator.clone();
         loop {
+            // Handle all that has arrived before sending, so that the requests reflect it.
             while let Ok(command) = commands.try_recv() {
                 sender.handle_command(command);
             }
@@ -150,6 +162,8 @@ impl Sender {
             }
 
             let next = sender.send_ready().await;
+            // A timer that fires too early only causes another round, so it is reset only for an earlier deadline or
+            // after it has fired.
             if sender.timer.deadline() > next || sender.timer.is_elapsed() {
                 sender.timer.as_mut().reset(next);
             }
@@ -178,13 +192,16 @@ impl Sender {
     async fn send_ready(&mut self) -> Instant {
         let now = Instant::now();
         self.register_newly_active();
-        // Once an abort has been handled, the next transaction may begin at any moment.
+        // A failed transaction fails all waiting batches. This is skipped once an abort has been handled, because the
+        // next transaction may then begin at any moment, and the old failure must not hit its batches.
         if !self.aborting
             && let Some(failure) = self.shared.transactions.as_ref().and_then(|transactions| transactions.failure())
         {
             self.fail_waiting(&|_| failure.clone().into());
         }
 
+        // An expired or failed batch can leave a gap in the sequence numbers. `resolve` finds such gaps, and `bump`
+        // closes them with a new epoch before anything else is sent.
         self.expire(now);
         self.resolve();
         self.bump();
@@ -232,6 +249,7 @@ impl Sender {
             }
             None => {
                 let queue = &self.windows[window_id].queue;
+                // No response will wake this task for the partition, so its appends must.
                 queue.saturated.store(false, Ordering::SeqCst);
                 // The metadata of an idle topic may have expired.
                 self.shared.cluster.want_topics([&queue.partition.topic], Some(self.shared.config.metadata_max_idle));
@@ -244,6 +262,7 @@ impl Sender {
     /// Applies new metadata: updates the partition counts, and moves partitions to the lists of their current leaders.
     fn move_partitions(&mut self) {
         let metadata = self.metadata.borrow_and_update().clone();
+
         for topic in self.shared.accumulator.all_topics() {
             if let Some(info) = metadata.topic(&topic.name) {
                 topic.resize(info.partitions.len());
@@ -255,6 +274,7 @@ impl Sender {
             }
         }
 
+        // Take all partitions off their lists, and list each again under its current leader.
         let mut listed = std::mem::take(&mut self.leaderless);
         for leader in self.leaders.values_mut() {
             listed.append(&mut leader.active);
@@ -266,6 +286,7 @@ impl Sender {
         }
 
         self.leaders.retain(|_, leader| leader.in_flight > 0 || !leader.active.is_empty());
+        // The partitioner avoids the partitions of unresponsive brokers, and these may now be other partitions.
         self.publish_availability();
     }
 
@@ -274,6 +295,7 @@ impl Sender {
         let idle_deadline = now + MAX_SLEEP;
         let Some(leader) = self.leaders.get(&node) else { return idle_deadline };
         if leader.active.is_empty() || self.identity.is_none() {
+            // Nothing is sent (`false`), but not for lack of a connection (`true`), so the broker is not to blame.
             self.update_availability(node, false, true, now);
             return idle_deadline;
         }
@@ -281,6 +303,7 @@ impl Sender {
         let mut due = idle_deadline;
         let mut sent = false;
         let mut is_connected = true;
+        // Send requests until the broker is at its in-flight limit, no batch is due, or there is no connection.
         while self.leaders.get(&node).is_some_and(|leader| leader.in_flight < self.shared.config.max_in_flight) {
             match self.ready(node, now) {
                 Some(at) if at <= now => {}
@@ -300,10 +323,12 @@ impl Sender {
         }
 
         self.publish_saturation(node);
+        // A broker that accepts no request for too long is avoided by the partitioner. That timeout is a deadline too.
         self.update_availability(node, sent, is_connected, now).map_or(due, |again| due.min(again))
     }
 
     /// Returns when this broker's first batch is due. Removes the partitions without batches from its list.
+    /// Returns `None` if all partitions are empty or wait for an event.
     fn ready(&mut self, node: NodeId, now: Instant) -> Option<Instant> {
         let active = std::mem::take(&mut self.leaders.get_mut(&node)?.active);
         let mut earliest: Option<Instant> = None;
@@ -329,6 +354,7 @@ impl Sender {
         earliest
     }
 
+    /// Decides when a partition can send next. A retry comes before any new batch.
     fn due(&mut self, window_id: usize, now: Instant) -> Due {
         let config = &self.shared.config;
         let Some(identity) = self.identity else { return Due::Blocked };
@@ -348,6 +374,7 @@ impl Sender {
     }
 
     /// Checks whether the transaction state allows a new batch for this partition.
+    /// A partition that the transaction lacks is queued for AddPartitionsToTxn.
     fn permitted(&mut self, window_id: usize, now: Instant) -> Due {
         let Some(transactions) = &self.shared.transactions else { return Due::At(now) };
         match transactions.permission(self.windows[window_id].in_transaction, self.transaction) {
@@ -376,12 +403,14 @@ impl Sender {
 
         let broker = match self.shared.cluster.broker(node, Purpose::Data) {
             Ok(broker) => broker,
+            // The metadata does not list this broker.
             Err(_) => {
                 self.shared.cluster.refresh();
                 return None;
             }
         };
 
+        // The cluster handle may already have an open connection to it.
         if let Some(connection) = broker.ready() {
             leader.link = Link::Up(connection.clone());
             return Some(connection);
@@ -406,6 +435,8 @@ impl Sender {
         }
     }
 
+    /// Adds the pending partitions to the transaction in a background task, with one request at a time. The result
+    /// arrives as `Event::Added`.
     fn add_pending_partitions(&mut self) {
         if self.is_adding_partitions || self.pending_adds.is_empty() {
             return;

@@ -64,6 +64,7 @@ struct State {
     number: u64,
     /// Whether an abort must bump the epoch.
     bump: bool,
+    /// Whether the coordinator supports `transaction.version` 2, in which partitions are added implicitly.
     implicit: bool,
 }
 
@@ -130,11 +131,13 @@ impl Transactions {
     }
 
     /// Decides whether a partition's batches may be sent. `in_transaction` is true if the partition has been added.
+    /// `number` is the transaction that the sender knows of. It waits if that is not the current one.
     pub(super) fn permission(&self, in_transaction: bool, number: u64) -> Permission {
         let mut state = self.state.lock();
         if !matches!(state.phase, Phase::Open | Phase::Ending) || state.number != number {
             return Permission::Wait;
         }
+        // The Produce request itself starts the transaction at the coordinator.
         if state.implicit {
             state.is_started = true;
         }
@@ -148,6 +151,7 @@ impl Transactions {
         };
         let mut state = self.state.lock();
 
+        // A new transaction would meet these errors again.
         let fatal = code.filter(|code| {
             matches!(
                 code,
@@ -158,6 +162,7 @@ impl Transactions {
         match (&state.phase, fatal) {
             (Phase::Fatal(..), _) => {}
             (_, Some(code)) => state.phase = Phase::Fatal(code, None),
+            // The failed batch leaves a gap in the sequence numbers, so the abort must bump the epoch.
             _ => {
                 state.bump = true;
                 state.phase = Phase::Abortable(reason.to_owned());
@@ -176,6 +181,7 @@ impl Transactions {
 
     /// Gets a producer id and epoch. This fences older producers with the same transactional id and ends their open
     /// transaction.
+    /// Returns the identity and the number of the first transaction.
     pub(super) async fn init(&self) -> Result<(Identity, u64), TransactionError> {
         const CALL: &str = "init_transactions";
         match &self.state.lock().phase {
@@ -190,6 +196,8 @@ impl Transactions {
         Ok((identity, state.number))
     }
 
+    /// Sends InitProducerId. With `Identity::NONE` as `old`, it initializes the producer. With the current identity, it
+    /// bumps the epoch (KIP-360).
     async fn init_producer_id(&self, call: &'static str, old: Identity) -> Result<Identity, TransactionError> {
         let request = InitProducerIdRequest {
             transactional_id: Some(self.id.clone()),
@@ -260,6 +268,8 @@ impl Transactions {
             let at_most = if implicit { i16::MAX } else { END_EXPLICIT };
             let response =
                 self.request_coordinator(call, || (request.clone(), at_most), |response| response.error_code).await?;
+            // With `transaction.version` 2, the response has the next transaction's id and epoch. Older versions leave
+            // -1.
             if response.producer_id >= 0 {
                 next = Identity { id: response.producer_id, epoch: response.producer_epoch };
             }
@@ -303,6 +313,7 @@ impl Transactions {
             ..AddPartitionsToTxnRequest::default()
         };
 
+        // The coordinator may add the partitions even if its response is lost.
         self.state.lock().is_started = true;
         let first_error = |response: &wire::AddPartitionsToTxnResponse| {
             let results = response.results_by_topic_v3_and_below.iter();
@@ -311,6 +322,7 @@ impl Transactions {
             // OPERATION_NOT_ATTEMPTED only means that another partition failed. Report that partition's code.
             codes.find(|code| ![0, ErrorCode::OperationNotAttempted.code()].contains(code)).unwrap_or(0)
         };
+        // Errors name `send`, because that is the call that has caused this request.
         self.request_coordinator("send", || (request.clone(), ADD_PARTITIONS), first_error).await.map(drop)
     }
 
@@ -331,6 +343,7 @@ impl Transactions {
             (state.identity, state.implicit)
         };
 
+        // The older protocol first adds the group's offsets partition to the transaction.
         if !implicit {
             let request = AddOffsetsToTxnRequest {
                 transactional_id: self.id.clone(),
@@ -361,10 +374,12 @@ impl Transactions {
             codes.find(|code| *code != 0).unwrap_or(0)
         };
 
+        // TxnOffsetCommit goes to the group coordinator, not to the transaction coordinator.
         let coordinator_key = (CoordinatorKind::Group, group.group_id.as_str());
         self.request_with_retries(CALL, coordinator_key, || (request.clone(), at_most), first_error).await.map(drop)
     }
 
+    /// Like `request_with_retries`, for the transaction coordinator.
     async fn request_coordinator<R: Request>(
         &self,
         call: &'static str,
@@ -375,6 +390,9 @@ impl Transactions {
     }
 
     /// Retries a coordinator request until it succeeds, fails with a non-retriable error or exceeds `max.block.ms`.
+    ///
+    /// `call` names the producer's method in errors. `build` returns the request and its highest allowed version, where
+    /// `i16::MAX` is no limit. `code` extracts a response's error code.
     async fn request_with_retries<R: Request>(
         &self,
         call: &'static str,
@@ -385,12 +403,14 @@ impl Transactions {
         let deadline = Instant::now() + self.max_block;
         let mut failures = 0;
         loop {
-            let last = match self.attempt(kind, key, deadline, &build).await {
+            // `Err(Ok(..))` is a request without a response, and `Err(Err(..))` is an error code from FindCoordinator.
+            let last_error = match self.attempt(kind, key, deadline, &build).await {
                 Err(Ok(error)) if !error.is_retriable() => {
                     let code = error.code().unwrap_or(ErrorCode::UnknownServerError);
                     return Err(self.fail(TransactionError::Fatal { code, message: Some(error.to_string()) }));
                 }
                 Err(Ok(error)) => {
+                    // The coordinator may have moved, so the next attempt looks it up again.
                     self.cluster.invalidate_coordinator(kind, key);
                     error.to_string()
                 }
@@ -413,12 +433,14 @@ impl Transactions {
             failures += 1;
             let next = Instant::now() + self.cluster.retry_backoff(failures);
             if next >= deadline {
-                return Err(TransactionError::TimedOut { call, after: self.max_block, last });
+                return Err(TransactionError::TimedOut { call, after: self.max_block, last: last_error });
             }
             tokio::time::sleep_until(next).await;
         }
     }
 
+    /// Finds the coordinator and sends the request once. The error is itself a `Result`: `Ok` has a request error, and
+    /// `Err` has the error code and message of FindCoordinator.
     async fn attempt<R: Request>(
         &self,
         kind: CoordinatorKind,
@@ -430,6 +452,7 @@ impl Transactions {
         let broker = self.cluster.broker(node, Purpose::Data).map_err(Ok)?;
         let connection = self.cluster.connect(&broker, deadline).await.map_err(Ok)?;
         if kind == CoordinatorKind::Transaction {
+            // A cluster without the feature has level 0, the oldest protocol.
             let level = connection.versions().features().finalized.get(FEATURE).copied().unwrap_or(0);
             let mut state = self.state.lock();
             // The protocol does not change in the middle of a transaction.
@@ -453,6 +476,7 @@ impl Transactions {
                 state.bump = true;
                 state.phase = Phase::Abortable(reason.clone());
             }
+            // These leave the phase as it is, so that the call can be repeated.
             TransactionError::WrongState { .. } | TransactionError::TimedOut { .. } => {}
         }
         error
@@ -460,6 +484,7 @@ impl Transactions {
 }
 
 impl Phase {
+    /// The error for a call of the method `call` that this phase does not allow.
     fn error_for(&self, call: &'static str) -> TransactionError {
         let state = match self {
             Phase::Abortable(reason) => return TransactionError::Abortable(reason.clone()),
@@ -474,6 +499,7 @@ impl Phase {
     }
 }
 
+/// Decides what a coordinator's error code means for the method `call`.
 fn classify(code: ErrorCode, call: &'static str) -> ResponseAction {
     use ErrorCode::{
         ConcurrentTransactions, CoordinatorLoadInProgress, CoordinatorNotAvailable, FencedInstanceId,
@@ -493,6 +519,7 @@ fn classify(code: ErrorCode, call: &'static str) -> ResponseAction {
             fatal(code)
         }
         _ if code.is_retriable() => ResponseAction::Retry { find_coordinator: false, code },
+        // These fail only the current transaction. The producer can continue after an abort.
         TransactionAbortable
         | TopicAuthorizationFailed
         | GroupAuthorizationFailed
@@ -505,6 +532,7 @@ fn classify(code: ErrorCode, call: &'static str) -> ResponseAction {
     }
 }
 
+/// Groups the offsets by topic for TxnOffsetCommit. An unknown leader epoch is sent as -1.
 fn offset_topics(offsets: &[(TopicPartition, CommittedOffset)]) -> Vec<OffsetTopic> {
     let mut topics: Vec<OffsetTopic> = Vec::new();
     for (partition, committed) in offsets {

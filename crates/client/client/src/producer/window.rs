@@ -41,6 +41,7 @@ pub(super) struct SentBatch {
     pub(super) later_batches_acked: usize,
     /// The error of the last attempt.
     pub(super) last_error: Option<SendError>,
+    /// Keeps the batch's bytes reserved in `buffer.memory`. The parts of a split batch share it.
     pub(super) _permit: Arc<Permit>,
 }
 
@@ -104,12 +105,16 @@ impl Window {
     }
 
     /// Decides what may be sent next, given the limit on in-flight batches.
+    /// `identity` is the producer's current id and epoch, or `Identity::NONE` without idempotence.
     pub(super) fn next(&self, now: Instant, max_in_flight: usize, identity: Identity) -> Next {
         if self.batches.iter().any(|batch| matches!(batch.state, BatchState::Retry(_))) {
             return match self.batches.front().map(|batch| (batch.state, batch.leader_epoch)) {
                 // The backoff protects the broker that failed. A new leader gets the batch at once (KIP-951).
-                Some((BatchState::Retry(at), tried)) if at <= now || tried < self.leader_epoch => Next::RetryFront,
+                Some((BatchState::Retry(at), tried_epoch)) if at <= now || tried_epoch < self.leader_epoch => {
+                    Next::RetryFront
+                }
                 Some((BatchState::Retry(at), _)) => Next::Later(at),
+                // A later batch awaits a retry, but the front one is still in flight.
                 _ => Next::Blocked,
             };
         }
@@ -119,6 +124,7 @@ impl Window {
         // acknowledged.
         let max_in_flight =
             if identity != Identity::NONE && self.last_acked_offset.is_none() { 1 } else { max_in_flight };
+        // A new identity restarts the sequence numbers, so the batches with the old one must finish first.
         let has_old_identity = self.identity != identity && !self.batches.is_empty();
 
         // A broker recognizes a retry only among a producer's last five batches, acknowledged ones included.
@@ -150,6 +156,7 @@ impl Window {
             batch.base_sequence = self.next_sequence;
             self.next_sequence = increment_sequence(self.next_sequence, batch.count);
             batch.renumbered = true;
+            // The acknowledgements of later batches belonged to the old sequence numbers.
             batch.later_batches_acked = 0;
             // This client built the batch, so parsing it cannot fail.
             if let Ok(bytes) = batch::with_producer(&batch.bytes, identity.id, identity.epoch, batch.base_sequence) {
@@ -176,10 +183,12 @@ impl Window {
         for earlier in self.batches.range_mut(..index) {
             earlier.later_batches_acked += 1;
         }
+        // If a later batch was acknowledged first, the acknowledged sequence number is already past this batch.
         if self.identity != Identity::NONE && batch.later_batches_acked == 0 {
             self.last_acked_sequence = Some(increment_sequence(batch.base_sequence, batch.count - 1));
         }
         let last = base_offset.map(|base| base + i64::from(batch.count) - 1);
+        // `None` sorts below every offset, so an unknown offset changes nothing.
         self.last_acked_offset = self.last_acked_offset.max(last);
         Some(batch)
     }

@@ -52,10 +52,12 @@ impl Acknowledgements {
         self.0.is_empty()
     }
 
+    /// Whether all partitions with acknowledgements are among `partitions`.
     pub(super) fn is_within(&self, partitions: &Partitions) -> bool {
         self.0.keys().all(|id| partitions.contains_key(id))
     }
 
+    /// Adds a range for the partition of `acquisition`, which describes the fetch that delivered the records.
     pub(super) fn add(&mut self, acquisition: &Acquisition, range: Range) {
         self.0
             .entry(acquisition.id)
@@ -65,6 +67,7 @@ impl Acknowledgements {
     }
 
     /// Removes a partition's acknowledgements, and records a failure if `code` is an error.
+    /// The member keeps the failure for its next commit to report.
     pub(super) fn complete(&mut self, id: PartitionId, code: i16, member: &Member) {
         if let Some((partition, _)) = self.0.remove(&id).filter(|_| code != 0) {
             member.fail(&partition, ErrorCode::from_code(code));
@@ -78,10 +81,12 @@ impl Acknowledgements {
         }
     }
 
+    /// Lists all partitions of a ShareFetch, each with its acknowledgements, if it has any.
     pub(super) fn fetch_topics(&self, partitions: &Partitions) -> Vec<share_fetch_request::Topic> {
         topics!(share_fetch_request, self, partitions.keys())
     }
 
+    /// Lists only the partitions with acknowledgements, for ShareAcknowledge.
     pub(super) fn acknowledge_topics(&self) -> Vec<share_acknowledge_request::Topic> {
         topics!(share_acknowledge_request, self, self.0.keys())
     }

@@ -29,29 +29,37 @@ pub(super) fn read(
 ) -> Acquired {
     ranges.sort_unstable_by_key(|range| range.first_offset);
     let mut acquired = Acquired::default();
+    // The first offset that is in neither `records` nor `missing` yet.
     let mut next = ranges.first().map_or(0, |range| range.first_offset.max(0));
     // The broker applies the group's isolation level.
     let isolation = IsolationLevel::ReadUncommitted;
-    let mut fetched = Fetched::new(partition.clone(), batches, next, Vec::new(), isolation, check_crcs);
+    let aborted_transactions = Vec::new();
+    let mut fetched = Fetched::new(partition.clone(), batches, next, aborted_transactions, isolation, check_crcs);
+    // A record that was read ahead, because its offset is after `next`.
     let mut peeked: Option<ConsumerRecord> = None;
 
     for range in ranges {
         next = next.max(range.first_offset);
         let end = range.last_offset.saturating_add(1);
         while next < end {
+            // Each round takes one record, or finds that the offsets from `next` up to `until` have none.
             let (until, kind) = match peeked.take().map(Ok).or_else(|| fetched.next()) {
                 Some(Err(error)) => {
                     acquired.error = Some(error);
                     continue;
                 }
+                // The batch also has records that this member has not acquired.
                 Some(Ok(record)) if record.offset < next => continue,
                 Some(Ok(record)) if record.offset == next => {
                     acquired.records.push((record, range.delivery_count));
                     next += 1;
                     continue;
                 }
+                // The offsets before this record have none, for example after compaction.
                 Some(Ok(record)) => (peeked.insert(record).offset.min(end), AcknowledgeType::Gap),
+                // The batches cover these offsets without a record, as with a transaction marker.
                 None if next < fetched.next_offset() => (fetched.next_offset().min(end), AcknowledgeType::Gap),
+                // The batches end early or are corrupt, so these records may exist, and must be delivered again.
                 None => (end, AcknowledgeType::Release),
             };
             acquired.missing.push((next, until - 1, kind));

@@ -76,6 +76,7 @@ struct Member {
 }
 
 impl Member {
+    /// Records a failed acknowledgement for the next commit to report. A partition keeps its first error.
     fn fail(&self, partition: &TopicPartition, code: ErrorCode) {
         self.failures.lock().entry(partition.clone()).or_insert(code);
     }
@@ -96,6 +97,7 @@ struct SessionHandle {
 
 impl Drop for SessionHandle {
     fn drop(&mut self) {
+        // A drop cannot wait, so the completion channel has no receiver. The send fails only if the task has ended.
         let _ = self.inbox.commands.send(Command::Close(oneshot::channel().0));
     }
 }
@@ -161,6 +163,7 @@ pub struct ShareConsumer {
 /// The state of [`ShareConsumer::poll_one_leader`].
 #[derive(Debug, Default)]
 struct Rotation {
+    /// Counts the fetches, to choose the next leader.
     fetches: usize,
     /// The number of empty fetches in a row.
     empty: usize,
@@ -178,6 +181,7 @@ impl ShareConsumer {
         let cluster = Cluster::new(client, &client.bootstrap_servers, ServerKind::Broker, creates_topics);
         let member = Arc::new(Member {
             group_id: Str::from(&config.group_id),
+            // In a share group, the client chooses its own member id.
             id: Uuid::from_random(cluster.random().next_16()).to_string().into(),
             last_poll: Mutex::new(Instant::now()),
             failures: Mutex::default(),
@@ -205,6 +209,7 @@ impl ShareConsumer {
     /// Replaces the subscription. With no topics the member leaves the group.
     pub fn subscribe<T: AsRef<str>>(&mut self, topics: impl IntoIterator<Item = T>) {
         let topics: Topics = topics.into_iter().map(|topic| Arc::from(topic.as_ref())).collect();
+        // The metadata requests name exactly these topics, which never expire (`None`).
         self.member.cluster.set_interest(Interest::Topics(topics.iter().map(|topic| (topic.clone(), None)).collect()));
         self.topics.send_replace(topics);
     }
@@ -227,7 +232,9 @@ impl ShareConsumer {
     ) -> Result<Vec<ShareRecord>, ConsumerError> {
         let mut timeout = std::pin::pin!(sleep(timeout));
         loop {
+            // The heartbeat task leaves the group if this time is older than `max.poll.interval.ms`.
             *self.member.last_poll.lock() = Instant::now();
+            // A result that has already arrived is returned before more records are acquired.
             if self.error.is_none() && self.results.is_empty() {
                 self.error = self.start_fetches(max_records.clamp(1, self.member.config.max_poll_records)).err();
             }
@@ -248,8 +255,10 @@ impl ShareConsumer {
                     }
                 }
                 () = &mut timeout => return Ok(Vec::new()),
+                // A new assignment or new leaders can allow further fetches.
                 Ok(()) = self.assignment.changed() => {}
                 Ok(()) = self.metadata.changed() => {}
+                // A long poll must renew `last_poll` in time.
                 () = sleep(self.member.config.max_poll_interval / 2) => {}
             }
         }
@@ -262,6 +271,7 @@ impl ShareConsumer {
     pub async fn poll_one_leader(&mut self, max_records: usize) -> Result<Vec<ShareRecord>, ConsumerError> {
         let now = Instant::now();
         let max_wait = self.member.config.fetch_max_wait;
+        // After a pause, the earlier empty responses no longer show that the leaders have no records.
         if now - std::mem::replace(&mut *self.member.last_poll.lock(), now) > 2 * max_wait {
             self.rotation.empty = 0;
         }
@@ -269,14 +279,15 @@ impl ShareConsumer {
             return Err(error);
         }
 
+        // A cancelled call can leave a fetch in flight or a result, and this call then waits for that one.
         if self.rotation.deadline.is_none() && self.results.is_empty() {
             let mut leaders = self.partitions_by_leader()?;
             leaders.retain(|node, _| !self.sessions.get(node).is_some_and(|session| session.is_fetching));
-            let count = leaders.len();
+            let leader_count = leaders.len();
             self.rotation.fetches = self.rotation.fetches.wrapping_add(1);
-            if let Some((node, partitions)) = leaders.into_iter().nth(self.rotation.fetches % count.max(1)) {
+            if let Some((node, partitions)) = leaders.into_iter().nth(self.rotation.fetches % leader_count.max(1)) {
                 // Use a long poll only after every leader has returned an empty response.
-                let wait = if self.rotation.empty < count { Duration::ZERO } else { max_wait };
+                let wait = if self.rotation.empty < leader_count { Duration::ZERO } else { max_wait };
                 self.start_fetch(node, partitions, max_records.clamp(1, self.member.config.max_poll_records), wait);
                 self.rotation.deadline = Some(now + max_wait + SLOW_LEADER_TIMEOUT);
             }
@@ -290,6 +301,7 @@ impl ShareConsumer {
         self.sessions.entry(result.node).and_modify(|session| session.is_fetching = false);
         self.rotation.empty = if result.records.is_empty() { self.rotation.empty.saturating_add(1) } else { 0 };
         self.error = result.error;
+        // An error is returned now only if there are no records. Otherwise the next poll returns it.
         self.error.take_if(|_| result.records.is_empty()).map_or(Ok(result.records), Err)
     }
 
@@ -300,6 +312,7 @@ impl ShareConsumer {
 
     /// Releases the records that have arrived since the last poll. This counts as a delivery attempt.
     pub fn release_buffered(&mut self) {
+        // Dropping a result releases its records.
         while let Ok(result) = self.results.try_recv() {
             self.sessions.entry(result.node).and_modify(|session| session.is_fetching = false);
             self.rotation.deadline = None;
@@ -309,17 +322,22 @@ impl ShareConsumer {
 
     /// Waits until the brokers have stored all acknowledgements so far. Returns the failures since the last commit.
     pub async fn commit(&mut self) -> Result<(), AcknowledgeError> {
-        self.flush(false).await
+        let is_closing = false;
+        self.flush(is_closing).await
     }
 
     /// Commits, releases all unacknowledged records, and leaves the group.
     pub async fn close(mut self) -> Result<(), AcknowledgeError> {
-        let result = self.flush(true).await;
+        let is_closing = true;
+        let result = self.flush(is_closing).await;
+        // The heartbeat task leaves the group when this sender is dropped.
         drop(self.topics);
         let _ = tokio::time::timeout(LEAVE_TIMEOUT, self.heartbeats).await;
         result
     }
 
+    /// Makes the sessions send their acknowledgements, waits for the responses, and returns the failures since the last
+    /// commit. With `is_closing`, the sessions also close.
     async fn flush(&mut self, is_closing: bool) -> Result<(), AcknowledgeError> {
         let mut completions = Vec::new();
         for session in self.sessions.values_mut() {
@@ -327,6 +345,7 @@ impl ShareConsumer {
             // A commit must not wait for the long poll of a session that has no acknowledgements.
             if is_closing || acknowledged > session.committed {
                 let (done, completion) = oneshot::channel();
+                // If the session task has ended, `done` is dropped, and the wait below ends at once.
                 let _ =
                     session.inbox.commands.send(if is_closing { Command::Close(done) } else { Command::Commit(done) });
                 completions.push((session, acknowledged, completion));
@@ -353,6 +372,7 @@ impl ShareConsumer {
         for name in topics.iter() {
             let Some(topic) = metadata.topic(name) else { continue };
             if topic.error != ErrorCode::None && !topic.error.is_retriable() {
+                // The refresh lets a later poll see that the error is gone.
                 self.member.cluster.refresh();
                 return Err(ConsumerError::Topic { topic: name.to_string(), code: topic.error });
             }
@@ -361,6 +381,7 @@ impl ShareConsumer {
             }
         }
 
+        // Some assigned topic id is not in the metadata yet.
         if partitions.len() < assignment.values().map(Vec::len).sum::<usize>() {
             self.member.cluster.refresh();
         }
@@ -375,6 +396,7 @@ impl ShareConsumer {
         Ok(())
     }
 
+    /// Groups the assigned partitions by leader. One without a leader is left out, and causes a metadata refresh.
     fn partitions_by_leader(&mut self) -> Result<BTreeMap<NodeId, Partitions>, ConsumerError> {
         let metadata = self.metadata.borrow_and_update().clone();
         let mut by_leader: BTreeMap<NodeId, Partitions> = BTreeMap::new();
@@ -387,6 +409,7 @@ impl ShareConsumer {
         Ok(by_leader)
     }
 
+    /// Starts a fetch at this broker, unless one is in flight there. The first fetch spawns the broker's session task.
     fn start_fetch(&mut self, node: NodeId, partitions: Partitions, max_records: usize, max_wait: Duration) {
         let session = self.sessions.entry(node).or_insert_with(|| {
             let (commands, received) = mpsc::unbounded_channel();
@@ -396,6 +419,7 @@ impl ShareConsumer {
         });
         if !std::mem::replace(&mut session.is_fetching, true) {
             let fetch = Fetch { partitions, max_records, max_wait, inbox: session.inbox.clone() };
+            // The task runs until this handle closes it.
             let _ = session.inbox.commands.send(Command::Fetch(fetch));
         }
     }

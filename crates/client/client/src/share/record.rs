@@ -20,6 +20,7 @@ pub(super) struct Acquisition {
     /// The sequence number of the fetch. It distinguishes two deliveries of one record.
     pub(super) serial: u64,
     pub(super) lock_timeout: Duration,
+    /// The input of the session task that has fetched the records, and that sends their acknowledgements.
     pub(super) inbox: Arc<Inbox>,
 }
 
@@ -77,10 +78,12 @@ impl ShareRecord {
         self.send(AcknowledgeType::Renew);
     }
 
+    /// Passes an acknowledgement of this record to its session task.
     fn send(&self, kind: AcknowledgeType) {
         let inbox = &self.acquisition.inbox;
         // A closed session has released its records.
         let _ = inbox.commands.send(Command::Acknowledge(self.acquisition.clone(), self.offset, kind));
+        // A commit compares this count with the last one to find the sessions that it must wait for.
         inbox.acknowledged.fetch_add(1, Ordering::Release);
     }
 }

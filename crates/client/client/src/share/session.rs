@@ -68,8 +68,10 @@ struct Session {
     member: Arc<Member>,
     node: NodeId,
     state: State,
+    /// Counts the fetch responses. The count is the serial of the records that a response delivers.
     fetches: u64,
     failures: u32,
+    /// Logs a series of failures once it has lasted long.
     wait: LongWait,
 }
 
@@ -78,6 +80,7 @@ struct Session {
 struct State {
     connection: Option<Connection>,
     epoch: i32,
+    /// The partitions that the broker has in the session.
     partitions: Partitions,
     /// The records that the application holds, each with the serial of its latest delivery.
     unacknowledged: foldhash::HashMap<(PartitionId, Offset), u64>,
@@ -87,6 +90,7 @@ struct State {
     renewals: Acknowledgements,
 }
 
+/// Runs the session with broker `node` until it is closed. Each `Fetch` command puts one result on `results`.
 pub(super) async fn run(
     member: Arc<Member>,
     node: NodeId,
@@ -97,6 +101,7 @@ pub(super) async fn run(
         Session { member, node, state: State::default(), fetches: 0, failures: 0, wait: LongWait::default() };
     let mut flush_at = None;
     loop {
+        // Acknowledgements wait up to `LINGER`, counted from the first one, for a fetch that carries them.
         let command = if session.state.pending.is_empty() && session.state.renewals.is_empty() {
             flush_at = None;
             Ok(commands.recv().await)
@@ -104,8 +109,10 @@ pub(super) async fn run(
             timeout_at(*flush_at.get_or_insert_with(|| Instant::now() + LINGER), commands.recv()).await
         };
         match command {
+            // The linger time has passed without a fetch.
             Err(_) => session.flush().await,
             Ok(Some(Command::Acknowledge(acquisition, offset, kind))) => session.add(&acquisition, offset, kind),
+            // If the consumer is gone, the result is dropped with its records.
             Ok(Some(Command::Fetch(fetch))) => drop(results.send(session.fetch(fetch).await)),
             Ok(Some(Command::Commit(done))) => {
                 session.flush().await;
@@ -113,20 +120,25 @@ pub(super) async fn run(
             }
             Ok(Some(Command::Close(done))) => {
                 let pending = take(&mut session.state.pending);
+                // Closing releases all records, so pending renewals are not sent, and this request is no renewal
+                // (`false`).
                 session.acknowledge(pending, CLOSE_EPOCH, false).await;
                 let _ = done.send(());
                 return;
             }
+            // The consumer and all its records are gone.
             Ok(None) => return,
         }
     }
 }
 
 impl Session {
+    /// Queues the acknowledgement of one record. `acquisition` describes the fetch that delivered it.
     fn add(&mut self, acquisition: &Acquisition, offset: Offset, kind: AcknowledgeType) {
         if self.state.unacknowledged.get(&(acquisition.id, offset)) != Some(&acquisition.serial) {
             // The acquisition lock has ended, so the broker has released the record. Drop the acknowledgement, or it
             // could apply to a later delivery.
+            // A release has had its effect anyway, so it is no failure.
             if kind != AcknowledgeType::Release {
                 self.member.fail(&acquisition.partition, ErrorCode::InvalidRecordState);
             }
@@ -138,6 +150,7 @@ impl Session {
         }
     }
 
+    /// Sends the pending renewals, and then the other acknowledgements, each in its own ShareAcknowledge.
     async fn flush(&mut self) {
         for is_renewal in [true, false] {
             let waiting = take(if is_renewal { &mut self.state.renewals } else { &mut self.state.pending });
@@ -147,6 +160,8 @@ impl Session {
         }
     }
 
+    /// Sends one ShareAcknowledge with this session epoch. Failures are recorded for the member's next commit to
+    /// report.
     async fn acknowledge(&mut self, mut sent: Acknowledgements, epoch: i32, is_renew_ack: bool) {
         let Some(connection) = self.state.connection.clone() else {
             return sent.fail(ErrorCode::ShareSessionNotFound, &self.member);
@@ -172,6 +187,7 @@ impl Session {
                         sent.complete((topic.topic_id, partition.partition_index), partition.error_code, &self.member);
                     }
                 }
+                // `sent` now has only the partitions that the response omits, whose result is unknown.
                 sent.fail(ErrorCode::InvalidRecordState, &self.member);
             }
             Err(error) => {
@@ -183,11 +199,13 @@ impl Session {
 
     /// Checks the top-level error of a response, and moves to the next session epoch.
     fn advance(&mut self, code: i16, message: Option<&Str>) -> Result<(), ConsumerError> {
+        // After `i32::MAX` the epoch wraps to 1, because 0 would open a new session.
         self.state.epoch = self.state.epoch.checked_add(1).unwrap_or(OPEN_EPOCH + 1);
         error_of(code, message).map_or(Ok(()), |(code, message)| Err(self.member.group_error(code, message)))
     }
 
     /// Discards the session and fails its pending acknowledgements. The next fetch opens a new one.
+    /// `code` is their error. `None` stands for a lost connection.
     fn reset(&mut self, code: Option<ErrorCode>) {
         let ended = take(&mut self.state);
         for mut waiting in [ended.pending, ended.renewals] {
@@ -195,12 +213,14 @@ impl Session {
         }
     }
 
+    /// Sends one ShareFetch with the pending acknowledgements. The result has only an error that is not retriable.
     async fn fetch(&mut self, fetch: Fetch) -> FetchResult {
         // Listing a partition in a ShareFetch adds it to the session, so acknowledgements for partitions outside this
         // fetch must be sent separately.
         if !self.state.renewals.is_empty() || !self.state.pending.is_within(&fetch.partitions) {
             self.flush().await;
         }
+
         let (records, errors) = match self.request_records(&fetch).await {
             Ok(response) => self.read(fetch, response),
             Err(error) => {
@@ -208,16 +228,21 @@ impl Session {
                 (Vec::new(), vec![error])
             }
         };
+
         self.failures = if errors.is_empty() { 0 } else { self.failures.saturating_add(1) };
         if let Some(error) = errors.first() {
             tracing::debug!(node = self.node, %error, "share fetch failed");
             self.wait.failed("fetch from a partition leader", &format_args!("broker {}: {error}", self.node));
             let cluster = &self.member.cluster;
+            // After repeated failures, the usual broker's metadata may be outdated, so `refresh_stale` queries a random
+            // one.
             if self.failures > 1 {
                 cluster.refresh_stale()
             } else {
                 cluster.refresh()
             }
+            // The consumer fetches again as soon as it has the result, so the backoff comes before it. Records are not
+            // delayed, because their locks are running.
             if records.is_empty() {
                 let backoff = Backoff::new(INITIAL_RETRY_BACKOFF, cluster.config().retry_backoff);
                 sleep(backoff.delay(self.failures, cluster.random().next_u64())).await;
@@ -228,10 +253,12 @@ impl Session {
         FetchResult { node: self.node, records, error: errors.into_iter().find(|error| !is_retriable(error)) }
     }
 
+    /// Returns the session's connection, or connects if it is closed.
     async fn connection(&mut self) -> Result<Connection, RequestError> {
         if let Some(connection) = self.state.connection.as_ref().filter(|connection| !connection.is_closed()) {
             return Ok(connection.clone());
         }
+        // The session has ended with its connection.
         self.reset(None);
         let cluster = &self.member.cluster;
         let broker = cluster.broker(self.node, Purpose::Fetch)?;
@@ -246,12 +273,15 @@ impl Session {
         Ok(self.state.connection.insert(connection).clone())
     }
 
+    /// Sends a ShareFetch, and checks its top-level error.
     async fn request_records(&mut self, fetch: &Fetch) -> Result<ShareFetchResponse, ConsumerError> {
         let connection = self.connection().await?;
+        // The broker keeps a session's partitions until the request lists them as forgotten.
         let mut forgotten: BTreeMap<Uuid, Vec<i32>> = BTreeMap::new();
         for id in self.state.partitions.keys().filter(|id| !fetch.partitions.contains_key(id)) {
             forgotten.entry(id.0).or_default().push(id.1);
         }
+
         let config = &self.member.config;
         let int32 = |number: usize| i32::try_from(number).unwrap_or(i32::MAX);
         let request = ShareFetchRequest {
@@ -276,6 +306,8 @@ impl Session {
         Ok(response)
     }
 
+    /// Completes the acknowledgements that the fetch carried, and returns the acquired records and the partitions'
+    /// errors.
     fn read(&mut self, fetch: Fetch, response: ShareFetchResponse) -> (Vec<ShareRecord>, Vec<ConsumerError>) {
         self.fetches += 1;
         let mut sent = take(&mut self.state.pending);
@@ -296,6 +328,7 @@ impl Session {
                 let Some(partition) = fetch.partitions.get(&id).cloned() else { continue };
 
                 let code = ErrorCode::from_code(result.error_code);
+                // The former leader names the new one (KIP-951), which saves a metadata request.
                 if matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch) {
                     let leader = result.current_leader.leader_id;
                     let epoch = result.current_leader.leader_epoch;
@@ -313,12 +346,14 @@ impl Session {
                 let inbox = fetch.inbox.clone();
                 let acquisition = Arc::new(Acquisition { id, partition, serial, lock_timeout, inbox });
                 errors.extend(found.error);
+                // The application never sees an acquired offset without a record, so the session acknowledges it.
                 for range in found.missing {
                     self.state.pending.add(&acquisition, range);
                 }
                 for (record, delivery_count) in found.records {
                     self.state.unacknowledged.insert((id, record.offset), serial);
                     let acquisition = acquisition.clone();
+                    // A record that is dropped without a decision is released.
                     let outcome = AcknowledgeType::Release;
                     records.push(ShareRecord { record, delivery_count, acquisition, outcome });
                 }

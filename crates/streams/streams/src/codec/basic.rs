@@ -119,10 +119,13 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
     }
 
     fn encode(&self, field: &Field, value: &T, out: &mut Vec<u8>) -> Result<(), CodecError> {
+        // A store relies on `reads_back` and does not decode its values as a test, so each of them is read back here.
+        // Other values are read back only if they contain something that JSON may lose.
+        let is_stored_value = field.store.is_some() && !field.is_key;
         round_trip::encode(
             value,
             out,
-            field.store.is_some() && !field.is_key,
+            is_stored_value,
             |value, out| serde_json::to_writer(out, value).map_err(CodecError::invalid),
             |bytes| self.decode(field, bytes),
         )
@@ -130,6 +133,8 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
 
     fn decode(&self, field: &Field, bytes: &[u8]) -> Result<T, CodecError> {
         let value: T = serde_json::from_slice(bytes).map_err(CodecError::invalid)?;
+        // The check for numbers that were rounded or have become zero applies to the records of topics, not to what a
+        // store has already accepted.
         if field.store.is_none() {
             long_numbers::check(bytes, &value)?;
         }
@@ -215,6 +220,8 @@ impl<T, C: Codec<T>> Codec<Option<T>> for Opt<C> {
     }
 
     fn is_null(&self, value: &Option<T>) -> bool {
+        // `Some` of a type without data, as with `Opt(Ignore)`, loses nothing as null. `encode` rejects any other null
+        // inside `Some`.
         value.as_ref().is_none_or(|value| size_of::<T>() == 0 && self.0.is_null(value))
     }
 

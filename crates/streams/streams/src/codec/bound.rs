@@ -17,6 +17,7 @@ impl<T: 'static> SharedCodec<T> {
         SharedCodec(Arc::new(codec))
     }
 
+    /// Binds the codec to the place where it is used. A store's codec also gets a check of what it encodes.
     pub fn bound(&self, field: Field) -> Serde<T> {
         let check = match field.store {
             Some(_) if field.is_key => Check::Key(Arc::new(KEY_TESTS.into())),
@@ -106,13 +107,17 @@ impl<T: 'static> Serde<T> {
         Ok(Some(buffer))
     }
 
+    /// Fails if the codec cannot decode the bytes that it has written, so that no unreadable value enters a store.
     fn check_value(&self, bytes: &[u8]) -> Result<(), CodecError> {
         match self.codec.decode(&self.field, bytes) {
+            // A codec that must first fetch something cannot be tested, and is trusted.
             Ok(_) | Err(CodecError::NotReady(_)) => Ok(()),
             Err(error) => Err(error.reword(|cause| format!("the codec cannot read back what it wrote: {cause}"))),
         }
     }
 
+    /// Fails if two decoded copies of a key have different bytes, as hash maps with random seeds do. A store could not
+    /// find such a key again. A key that cannot be copied passes.
     #[cold]
     fn check_key(&self, bytes: &[u8], remaining: &AtomicIsize) -> Result<(), CodecError> {
         let copy = || {
@@ -128,15 +133,19 @@ impl<T: 'static> Serde<T> {
         let problem = format!(
             "the key codec of store {store} gives equal keys different bytes; use a `BTreeMap` or a `BTreeSet`"
         );
+        // The codec is at fault and not the record. `Unavailable` stops the task, so that the error handler cannot skip
+        // it.
         Err(CodecError::Unavailable(problem.into()))
     }
 
+    /// Adds the store's name to an encoding error, if the codec belongs to a store.
     #[cold]
     fn unwritable(&self, error: CodecError) -> CodecError {
         let Some(store) = &self.field.store else { return error };
         error.reword(|cause| format!("cannot write to store {store}: {cause}"))
     }
 
+    /// Adds the store's name and a remedy to a decoding error, if the codec belongs to a store.
     #[cold]
     fn unreadable(&self, error: CodecError) -> CodecError {
         let Field { store: Some(store), topic, .. } = &self.field else { return error };
@@ -188,6 +197,7 @@ impl<T: 'static> Serde<T> {
         self.codec.decode(&self.field, bytes).map_err(|error| self.unreadable(error))
     }
 
+    /// Like `decode_row`, where absent bytes are an absent row. `key` is only for the error.
     pub fn decode_option(&self, key: &[u8], bytes: Option<&[u8]>) -> Result<Option<T>, CodecError> {
         bytes.map(|bytes| self.decode_row(key, bytes)).transpose()
     }

@@ -29,6 +29,7 @@ type Number = (Range<usize>, f64);
 /// Fails if `value`, which was read from `json`, has zero for another number, or has a rounded number in a place whose
 /// type is not a float.
 pub(super) fn check<T: Serialize + DeserializeOwned>(json: &[u8], value: &T) -> Result<(), CodecError> {
+    // Most records have no number that could be affected, and need no scan.
     if !has_long_digit_run(json) && !has_negative_exponent(json) {
         return Ok(());
     }
@@ -37,7 +38,11 @@ pub(super) fn check<T: Serialize + DeserializeOwned>(json: &[u8], value: &T) -> 
     if long.is_empty() && tiny.is_empty() {
         return Ok(());
     }
+    // The floats that the decoded value really holds, and its number of zeros.
     let floats = round_trip::floats(value);
+
+    // A tiny number was lost if the value has fewer zeros once each is replaced with one that an `f32` holds. If the
+    // replaced text cannot be read, the loss is assumed.
     if let Some((at, _)) = tiny.first()
         && floats.zeros > 0
         && probe::<T>(&text, &tiny, PROBE_FRACTION).is_none_or(|other| round_trip::floats(&other).zeros < floats.zeros)
@@ -47,13 +52,17 @@ pub(super) fn check<T: Serialize + DeserializeOwned>(json: &[u8], value: &T) -> 
             at.start
         )));
     }
+
+    // A long number whose float is in a `serde_json::Value` was rounded there.
     let untyped = long.iter().find(|(_, float)| floats.untyped.contains(&float.to_bits())).cloned();
+    // A wrapper, such as an untagged enum, hides whether the type is a float or a `serde_json::Value`. Only the latter
+    // keeps both probe integers.
     long.retain(|(_, float)| floats.wrapped.contains(&float.to_bits()));
-    let keeps = |integer: &str| {
+    let keeps_probe = |integer: &str| {
         let written = probe::<T>(&text, &long, integer).and_then(|other| serde_json::to_string(&other).ok());
         written.is_some_and(|written| written.contains(integer))
     };
-    match untyped.as_ref().or_else(|| long.first().filter(|_| PROBE_INTEGERS.into_iter().all(keeps))) {
+    match untyped.as_ref().or_else(|| long.first().filter(|_| PROBE_INTEGERS.into_iter().all(keeps_probe))) {
         Some((at, _)) => Err(CodecError::invalid(format!(
             "`serde_json::Value` would round the number at byte {}; read it as `i128` or `Box<RawValue>` to keep \
              it, or as `f64` to round it",
@@ -75,6 +84,7 @@ fn probe<T: DeserializeOwned>(text: &str, numbers: &[Number], replacement: &str)
 }
 
 /// It has no branches, so that the compiler can vectorize it.
+/// Whether a digit is followed by `e-` or `E-`. Setting the bit 0x20 turns a letter into lower case.
 fn has_negative_exponent(json: &[u8]) -> bool {
     let from = |start: usize| json.get(start..).unwrap_or_default();
     json.iter().zip(from(1)).zip(from(2)).fold(false, |found, ((digit, letter), sign)| {
@@ -83,6 +93,8 @@ fn has_negative_exponent(json: &[u8]) -> bool {
 }
 
 /// Reads few of the bytes of most records.
+/// Whether `LONG_NUMBER_BYTES` digits or points follow each other. Such a run covers a multiple of that length, so only
+/// those positions are tested.
 fn has_long_digit_run(json: &[u8]) -> bool {
     let is_digit = |byte: &&u8| matches!(**byte, b'0'..=b'9' | b'.');
     (0..json.len()).step_by(LONG_NUMBER_BYTES).any(|at| {
@@ -96,8 +108,10 @@ fn long_and_tiny_numbers(text: &str) -> (Vec<Number>, Vec<Number>) {
     let mut at = 0;
     let mut long = Vec::new();
     let mut tiny = Vec::new();
+    // Strings are tokens too, so that the digits inside them are skipped.
     while let Some(gap) = text[at..].bytes().position(|byte| matches!(byte, b'"' | b'-' | b'0'..=b'9')) {
         at += gap;
+        // Only a string or a number is read here, so the depth limit is 0.
         let Ok(token) = Scanner::new(&text[at..], Syntax::Lenient, 0).skip() else { break };
         if !token.starts_with('"')
             && (token.len() >= LONG_NUMBER_BYTES || token.contains(['e', 'E']))
@@ -105,11 +119,14 @@ fn long_and_tiny_numbers(text: &str) -> (Vec<Number>, Vec<Number>) {
             && token.parse::<u64>().is_err()
             && let Ok(float) = token.parse::<f64>()
         {
+            // Nothing is lost if the float is written with the same digits again, or if the number is only a longer
+            // printout of that float.
             let is_kept = keeps_digits_with(token, float, |number| serde_json::Value::from(number).to_string())
                 || is_printed_float(token, float);
             if !is_kept || is_long_integer(token) {
                 long.push((at..at + token.len(), float));
             }
+            // The number has a digit other than 0 before its exponent.
             let is_nonzero =
                 token.trim_start_matches(['-', '0', '.']).starts_with(|character: char| character.is_ascii_digit());
             if is_nonzero && float as f32 == 0.0 {
@@ -125,11 +142,15 @@ fn long_and_tiny_numbers(text: &str) -> (Vec<Number>, Vec<Number>) {
 /// Integers and numbers with one or two decimal places do not count, unless further zeros are the float's own digits.
 #[doc(hidden)]
 pub fn is_printed_float(number: &str, float: f64) -> bool {
+    // The number is `digits` times ten to the power of `exponent`.
     let Some((_, digits, exponent)) = parts(number).filter(|_| float.is_finite()) else { return false };
+    // The significant digits and the decimal places, both without trailing zeros.
     let count = digits.trim_end_matches('0').len();
     let places = -exponent - (digits.len() - count) as i64;
     let is_amount = places <= AMOUNT_PLACES && !number.contains(['e', 'E']);
+    // An amount counts only if it is padded with zeros beyond its two places, and these must match the float too.
     let count = if is_amount { digits.len() } else { count };
+    // The precision in the format is the number of digits after the first one.
     (!is_amount || -exponent > AMOUNT_PLACES)
         && (1..=MAX_EXACT_DIGITS).contains(&count)
         && has_same_digits(number, &format!("{float:.*e}", count - 1))

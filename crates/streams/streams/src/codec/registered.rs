@@ -49,6 +49,7 @@ impl Registered {
 
     /// Reads any schema. It cannot write, unless its [`options`](Registered::options) select a registered schema.
     pub fn reader(client: &Client) -> Registered {
+        // One encoder is for values and one for keys. `options` tells them apart.
         let encoders = [(); 2].map(|()| Encoder::new(client.clone(), EncoderOptions::default()));
         let (client, decoder) = (client.clone(), Decoder::new(client.clone()));
         Registered { client, decoder, schema: None, can_write: false, encoders, around_wait: |wait| wait() }
@@ -58,10 +59,12 @@ impl Registered {
     /// is used, and `guid_in_header` has no effect.
     #[must_use]
     pub fn options(self, options: EncoderOptions) -> Registered {
+        // Without a schema of its own, the codec can write only with one that the registry already has.
         let can_write = self.schema.is_some() || matches!(options.selection, Selection::Latest | Selection::Id(_));
         let encoders = [false, true].map(|is_key| {
             let mut options = options.clone();
             options.is_key = is_key;
+            // A codec writes only the key or the value, so the schema's id must be there and not in a header.
             options.guid_in_header = false;
             Encoder::new(self.client.clone(), options)
         });
@@ -83,6 +86,7 @@ impl Registered {
     pub fn encode_json(&self, field: &Field, json: &str, out: &mut Vec<u8>) -> Result<(), CodecError> {
         let writer = self.writer(field)?;
         let start = out.len();
+        // `Losses::of` collects the changes that the conversion had to make to the value.
         let (encoded, mut losses) = data::Losses::of(|| writer.encode_json(json, out));
         encoded.map_err(CodecError::invalid)?;
         let Some(loss) = losses.next() else { return Ok(()) };
@@ -96,13 +100,17 @@ impl Registered {
         request: impl Future<Output = Result<T, Error>> + Send + 'static,
     ) -> Result<T, Error> {
         let (sender, receiver) = mpsc::sync_channel(1);
+        // The request runs on the shared runtime. The task's result, whether the response was received, is not used.
         requests()?.spawn(async move { sender.send(request.await).is_ok() });
         let mut response = None;
         let slot = &mut response;
+        // The channel closes without a response if the request panics.
         (self.around_wait)(&mut move || *slot = receiver.recv().ok());
         response.unwrap_or_else(|| Err(Error::Unavailable("the request has panicked".to_owned())))
     }
 
+    /// Registers or looks up the schema with which this field is written, with retries. The future borrows nothing, so
+    /// that it can run on another runtime.
     fn fetch_writer(&self, field: &Field) -> impl Future<Output = Result<Writer, Error>> + Send + use<> {
         let encoder = self.encoders[usize::from(field.is_key)].clone();
         let topic = field.topic.clone();
@@ -115,6 +123,7 @@ impl Registered {
         })
     }
 
+    /// Returns the writer for this field, and blocks for a request unless it is cached.
     fn writer(&self, field: &Field) -> Result<Writer, CodecError> {
         if !self.can_write {
             let problem = format!("the codec has no schema to write {} with; use `Registered::new`", field.topic);
@@ -124,8 +133,11 @@ impl Registered {
         cached.map_or_else(|| self.wait(self.fetch_writer(field)).map_err(stop), Ok)
     }
 
+    /// Finds the schema whose id the bytes start with, and returns it with the payload. Blocks for a request if the
+    /// schema is not cached.
     fn open<'a>(&self, bytes: &'a [u8]) -> Result<formats::Payload<'a>, CodecError> {
         loop {
+            // `None` means that no header has the schema's id.
             let id = match self.decoder.open_cached(bytes, None).map_err(CodecError::invalid)? {
                 Lookup::Ready(payload) => return Ok(payload),
                 Lookup::Missing(id) => id,
@@ -135,6 +147,7 @@ impl Registered {
                 let decoder = decoder.clone();
                 async move { decoder.fetch(id).await }
             }));
+            // An unknown or invalid schema is the record's fault. Any other error could hit a valid record.
             fetched.map_err(|error| match error {
                 Error::UnknownSchema(_) | Error::InvalidSchema(_) => CodecError::invalid(error),
                 error => stop(error),
@@ -146,10 +159,12 @@ impl Registered {
 impl<T: Serialize + DeserializeOwned> Codec<T> for Registered {
     fn encode(&self, field: &Field, value: &T, out: &mut Vec<u8>) -> Result<(), CodecError> {
         let writer = self.writer(field)?;
+        // Only a value that the format may change is read back here. A store decodes its values as a test itself.
+        let always_reads = false;
         round_trip::encode(
             value,
             out,
-            false,
+            always_reads,
             |value, out| writer.encode(value, out).map_err(CodecError::invalid),
             |bytes| self.decode(field, bytes),
         )
@@ -160,6 +175,7 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Registered {
     }
 
     fn prepare(&self, field: &Field) -> Option<Fetch> {
+        // Only a topic that the application writes needs its schema in advance.
         let fetch = (field.is_written && self.can_write).then(|| self.fetch_writer(field))?;
         let topic = field.topic.clone();
         Some(Box::pin(async move {
@@ -169,14 +185,17 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Registered {
     }
 }
 
+/// An error that stops the task, and that the error handler cannot skip.
 fn stop(error: Error) -> CodecError {
     CodecError::Unavailable(error.into())
 }
 
+/// The runtime on which the requests to the registry run.
 fn requests() -> Result<&'static Runtime, Error> {
     REQUESTS.as_ref().map_err(|error| Error::Unavailable(format!("cannot start a thread: {error}")))
 }
 
+/// Repeats a request while its error is retriable, for up to `RETRY_TIMEOUT`.
 async fn retried<T, F: Future<Output = Result<T, Error>>>(request: impl Fn() -> F) -> Result<T, Error> {
     let started = Instant::now();
     let mut backoff = Backoff::constant(RETRY_BACKOFF);

@@ -16,6 +16,8 @@ use super::CodecError;
 const SAFE_DEPTH: u32 = 60;
 
 /// Appends the bytes of `value` to `out`. With `always_reads`, every value is read back.
+/// Otherwise only a value with a risk is, which is a construct that a format may lose. `write` and `read` are the
+/// format's serializer and deserializer.
 pub(super) fn encode<T: Serialize>(
     value: &T,
     out: &mut Vec<u8>,
@@ -30,8 +32,10 @@ pub(super) fn encode<T: Serialize>(
     if !always_reads && original.risk.get().is_none() {
         return Ok(());
     }
+
+    // The decoded copy is written after the original only to compute its checksum, and its bytes are removed again.
     let end = out.len();
-    let outcome = match read(&out[start..]).and_then(|value| write(&copy.root().observe(&value), out)) {
+    let problem = match read(&out[start..]).and_then(|value| write(&copy.root().observe(&value), out)) {
         Ok(()) if original.checksum == copy.checksum => {
             out.truncate(end);
             return Ok(());
@@ -42,7 +46,7 @@ pub(super) fn encode<T: Serialize>(
     };
     out.truncate(start);
     let risk = original.risk.get().map(|risk| format!(" contains {risk} and")).unwrap_or_default();
-    Err(CodecError::invalid(format!("the value{risk} {outcome}; change the value, its type or the codec")))
+    Err(CodecError::invalid(format!("the value{risk} {problem}; change the value, its type or the codec")))
 }
 
 /// The floats of a value.
@@ -55,6 +59,7 @@ pub(super) struct Floats {
     pub zeros: usize,
 }
 
+/// Collects the floats of a value by serializing it, and discards the output.
 pub(super) fn floats<T: Serialize>(value: &T) -> Floats {
     let summary = Summary { floats: Some(RefCell::default()), ..Summary::default() };
     // The type of an input need not be writable.
@@ -62,10 +67,12 @@ pub(super) fn floats<T: Serialize>(value: &T) -> Floats {
     summary.floats.unwrap_or_default().into_inner()
 }
 
+/// What the adapter has noted about one value.
 #[derive(Default)]
 struct Summary {
     /// Covers the types, the numbers and the lengths of strings, in any order.
     checksum: Cell<u64>,
+    /// Describes the last construct that a format may lose, if there was one.
     risk: Cell<Option<&'static str>>,
     /// `None` unless [`floats`] collects them.
     floats: Option<RefCell<Floats>>,
@@ -77,6 +84,8 @@ impl Summary {
     }
 }
 
+/// What directly contains a position. `JsonValue` and `Float` instead name the type at the position, and are set only
+/// while floats are collected.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Parent {
     Some,
@@ -99,12 +108,16 @@ impl<'a> Position<'a> {
         Observed { inner, at: self }
     }
 
+    /// Adds an item to the checksum. `kind` is a number that is unique for each type of serde's data model.
     #[inline]
     fn add(self, kind: u8, content: u64) {
+        // The multiplier, 2^64 divided by the golden ratio, and the shifts spread the bits. The items are summed, so
+        // that their order does not matter.
         let mixed = (content ^ u64::from(kind) << 40).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         self.summary.checksum.set(self.summary.checksum.get().wrapping_add(mixed ^ mixed >> 29));
     }
 
+    /// Notes a construct that a format may lose, if `applies` is true.
     #[inline]
     fn flag(self, applies: bool, risk: &'static str) {
         if applies {
@@ -131,11 +144,13 @@ impl<'a> Position<'a> {
             let mut floats = floats.borrow_mut();
             match self.parent {
                 _ if number == 0.0 => floats.zeros += 1,
+                // A declared float type is meant to round.
                 Parent::Float => {}
                 Parent::JsonValue => _ = floats.untyped.insert(number.to_bits()),
                 _ => _ = floats.wrapped.insert(number.to_bits()),
             }
         }
+        // NaN has many bit patterns, which all count as the same.
         self.add(kind, if number.is_nan() { u64::MAX } else { number.to_bits() });
     }
 
@@ -188,7 +203,9 @@ fn is_hashed<I>() -> bool {
 }
 
 /// A hasher without a random seed repeats its order in each run, so stored keys have that order.
+/// The hasher is the last type argument in `type_name`.
 fn has_fixed_hasher(type_name: &str) -> bool {
+    // The search goes backwards, and finds the last comma directly inside the outermost angle brackets.
     let mut depth = 0;
     let last_comma = type_name.bytes().rposition(|byte| {
         depth += i32::from(byte == b'>') - i32::from(byte == b'<');
@@ -201,6 +218,7 @@ fn has_fixed_hasher(type_name: &str) -> bool {
 /// Sorts entries by the JSON text of their keys.
 fn sorted<K: Serialize, V>(entries: impl Iterator<Item = (K, V)>) -> impl Iterator<Item = (K, V)> {
     let mut texts = Vec::new();
+    // A key passes through the adapter, so that hashed collections inside it are sorted too. Its summary is not needed.
     let unused = Summary::default();
     let with_text = |(key, value): (K, V)| {
         let start = texts.len();
@@ -272,6 +290,7 @@ impl<'a, S: Serializer> Serializer for Observed<'a, S> {
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<S::Ok, S::Error> {
+        // The kinds 28 to 30 continue the numbers in the two tables above. Only a variant has content, its index.
         self.at.add(28, 0);
         self.inner.serialize_some(&Position { parent: Parent::Some, ..self.at }.observe(value))
     }
@@ -291,6 +310,7 @@ impl<'a, S: Serializer> Serializer for Observed<'a, S> {
     }
 
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result<S::Ok, S::Error> {
+        // 21 is the kind of `serialize_seq`, so both ways to write a sequence have the same checksum.
         let at = self.at.enter(21, 0);
         let items = items.into_iter();
         if is_hashed::<I>() {
@@ -304,6 +324,7 @@ impl<'a, S: Serializer> Serializer for Observed<'a, S> {
         self,
         entries: I,
     ) -> Result<S::Ok, S::Error> {
+        // 22 is the kind of `serialize_map`.
         let at = self.at.enter(22, 0);
         let entries = entries.into_iter();
         let observe = |(key, value)| (Position { parent: Parent::MapKey, ..at }.observe(key), at.observe(value));
@@ -315,6 +336,7 @@ impl<'a, S: Serializer> Serializer for Observed<'a, S> {
     }
 
     fn collect_str<T: Display + ?Sized>(self, value: &T) -> Result<S::Ok, S::Error> {
+        // The text is not available without formatting it, so only its kind counts.
         self.at.add(30, 0);
         self.inner.collect_str(value)
     }

@@ -43,6 +43,7 @@ impl<K, C: Codec<K>> Codec<Windowed<K>> for TimeWindowed<C> {
     }
 
     fn partition_key<'a>(&self, encoded: &'a [u8]) -> &'a [u8] {
+        // The 8 bytes of the start are left out, so that all windows of a key go to one partition.
         &encoded[..encoded.len().saturating_sub(8)]
     }
 
@@ -73,6 +74,7 @@ impl<K, C: Codec<K>> Codec<Windowed<K>> for SessionWindowed<C> {
     }
 
     fn partition_key<'a>(&self, encoded: &'a [u8]) -> &'a [u8] {
+        // The 16 bytes of the end and the start are left out, so that all sessions of a key go to one partition.
         &encoded[..encoded.len().saturating_sub(16)]
     }
 
@@ -92,6 +94,7 @@ impl<K, C: Codec<K>> Codec<Windowed<K>> for WindowStoreKey<C> {
     }
 
     fn decode(&self, field: &Field, bytes: &[u8]) -> Result<Windowed<K>, CodecError> {
+        // The sequence number is dropped.
         self.0.decode(field, split_last_i32(bytes).ok_or_else(too_short)?.0)
     }
 }

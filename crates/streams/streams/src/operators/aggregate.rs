@@ -1,4 +1,6 @@
 //! What all aggregations share: their inputs, the functions that change an aggregate, and the aggregation by key.
+//!
+//! A `Fold` applies the current record to one row, and returns false if the user's aggregator has failed.
 
 use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
@@ -99,6 +101,7 @@ pub(super) fn reducer<K, V: Data, R: AggregateOutcome>(
     reduce: impl Fn(&mut V, &V) -> R + Send + Sync + 'static,
 ) -> Adder<K, V, V> {
     Arc::new(move |row, _, value| {
+        // `None` means that the row is absent.
         match row.as_mut().map(|aggregate| reduce(Arc::make_mut(aggregate), value).try_action()).transpose()? {
             None => *row = Some(Arc::new(value.clone())),
             Some(RowAction::Delete) => *row = None,
@@ -110,6 +113,7 @@ pub(super) fn reducer<K, V: Data, R: AggregateOutcome>(
 
 /// Finds the rows that a record belongs to. There is one for each kind of window, and one without windows.
 pub(super) trait Aggregator<K, A>: Send + Sync {
+    /// Whether a record with a null value is dropped instead of aggregated.
     fn drops_null_values(&self) -> bool;
 
     /// Applies `fold` to the record's rows. `key_bytes` holds the encoded key, and may be changed. Returns false if
@@ -145,6 +149,7 @@ impl<K: Data, V: Data, A: Data> Input<K, A> for StreamInput<K, V, A> {
         initial: Initializer<A>,
         aggregator: Arc<dyn Aggregator<K, A>>,
     ) {
+        // `partition` has already named the repartition topic, so this name is not used.
         let stream = self.stream.partitioned("");
         let late = self.late.as_ref().map(|(late_node, port)| {
             stream.topology.add_parent(*late_node, node);
@@ -152,7 +157,10 @@ impl<K: Data, V: Data, A: Data> Input<K, A> for StreamInput<K, V, A> {
         });
 
         let add = self.add.clone();
+        // The codec is needed only to recognize null values, and only if those are dropped.
         let codec = aggregator.drops_null_values().then(|| self.stream.value.clone());
+        // `with_buffer` lends a reusable buffer, here for the encoded key. `drop_record` counts and logs a record with
+        // a null key or value.
         stream.connect(move |cx, key, value| {
             cx.with_buffer(|cx, buffer| {
                 if codec.as_ref().is_some_and(|codec| codec.is_null(value)) {
@@ -164,6 +172,8 @@ impl<K: Data, V: Data, A: Data> Input<K, A> for StreamInput<K, V, A> {
                     Err(error) => return cx.fail_encoding(error),
                 }
 
+                // The fold runs once for each of the record's windows. It keeps the first error, and then changes no
+                // more rows.
                 let failure = OnceCell::new();
                 let was_added = Cell::new(false);
                 let fold = |row: &mut Option<Arc<A>>| {
@@ -175,6 +185,7 @@ impl<K: Data, V: Data, A: Data> Input<K, A> for StreamInput<K, V, A> {
                         *row = initial();
                     }
                     if let Err(error) = add(row, key, value) {
+                        // A row that was created only for the failed record is removed again.
                         row.take_if(|_| is_new);
                         failure.get_or_init(|| error);
                         return false;
@@ -185,12 +196,17 @@ impl<K: Data, V: Data, A: Data> Input<K, A> for StreamInput<K, V, A> {
 
                 let is_in_time = aggregator.add(cx, key, buffer, &fold)?;
                 match failure.into_inner() {
+                    // Another window already has the record, so skipping it would leave the windows inconsistent. The
+                    // task stops.
                     Some(error) if was_added.get() => return Err(cx.fatal(FailureKind::Process, error)),
+                    // Nothing has changed, so the error handler may skip the record.
                     Some(error) => return cx.fail(FailureKind::Process, error),
                     None if is_in_time => return Ok(()),
                     None => {}
                 }
 
+                // All windows of the record have closed. It is counted as late, and goes to the stream of late records,
+                // if there is one.
                 cx.drop_late_record()?;
                 late.as_ref().map_or(Ok(()), |late| late.send(cx, key, value))
             })
@@ -210,12 +226,16 @@ pub(super) struct Aggregation<K, A> {
 impl<K: Data, A: Data> Aggregation<K, A> {
     /// Repartitions the inputs that need it, and adds the aggregate's node after them.
     pub fn add_node(&self, kind: &'static str, store: &str) -> NodeId {
+        // The first input's repartition topic has the store's name, and those of a cogroup's further inputs add their
+        // index.
         let name = |index| if index == 0 { store.to_owned() } else { format!("{store}-{index}") };
         let parents: Vec<_> =
             self.inputs.iter().enumerate().map(|(index, input)| input.partition(&name(index))).collect();
+        // A join node requires its parents to have the same number of partitions.
         if parents.len() > 1 { self.topology.add_join(kind, &parents) } else { self.topology.add_node(kind, &parents) }
     }
 
+    /// Connects every input to `aggregator`, which is at `node`.
     pub fn connect(&self, node: NodeId, key: &Serde<K>, aggregator: Arc<dyn Aggregator<K, A>>) {
         for input in self.inputs.iter() {
             input.connect(node, key.clone(), self.initial.clone(), aggregator.clone());
@@ -224,6 +244,7 @@ impl<K: Data, A: Data> Aggregation<K, A> {
 
     /// Builds the aggregation without windows.
     pub fn by_key(&self, options: Materialized, value: SharedCodec<A>) -> Table<K, A> {
+        // The store's saved definition names the operator, unless `count` or `reduce` has already done so.
         let options = options.of_operator("aggregate");
         let node = self.add_node("aggregate", &options.name);
         let codecs = self.topology.store_codecs(&options.name, self.key.clone(), value);
@@ -239,6 +260,7 @@ impl<K: Data, A: Data> Aggregator<K, A> for RowWriter<K, A> {
     }
 
     fn add(&self, cx: &mut Context, key: &K, key_bytes: &mut Vec<u8>, fold: Fold<'_, A>) -> Flow<bool> {
+        // Without windows, no record is late.
         self.update(cx, key_bytes, Some(key), fold).map(|()| true)
     }
 }

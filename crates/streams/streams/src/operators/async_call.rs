@@ -15,6 +15,7 @@ type CallFuture<R> = Pin<Box<dyn Future<Output = Result<R, BoxError>> + Send>>;
 
 struct Call<K, R> {
     key: K,
+    /// The position, the timestamp and the headers of the input record, which its result keeps.
     record: RecordContext,
     future: CallFuture<R>,
     result: Option<Result<R, BoxError>>,
@@ -29,17 +30,21 @@ struct Calls<K, R> {
 }
 
 impl<K: Data, R: Data> Calls<K, R> {
+    /// Queues a call for the current record. It starts when it is first polled.
     fn push(&self, cx: &mut Context, key: &K, future: CallFuture<R>) {
         let call = Call { key: key.clone(), record: cx.record.clone(), future, result: None };
         let queue = cx.state(self.queue);
         queue.push_back(call);
+        // The task reads no input while any operator is saturated, and does not commit while any call is pending.
         cx.saturated_operators += usize::from(queue.len() == self.concurrency);
         cx.pending_calls += 1;
     }
 
+    /// Polls the running calls, and emits the finished ones at the front of the queue.
     fn poll(&self, cx: &mut Context, queue: &mut VecDeque<Call<K, R>>) -> Flow {
         loop {
             for call in queue.iter_mut().take(self.concurrency).filter(|call| call.result.is_none()) {
+                // `with_record` makes the call's input record the current one. The waker wakes the task's thread.
                 cx.with_record(&mut call.record, |cx| {
                     if let Poll::Ready(result) =
                         call.future.as_mut().poll(&mut std::task::Context::from_waker(&cx.waker))
@@ -49,10 +54,12 @@ impl<K: Data, R: Data> Calls<K, R> {
                     Ok(())
                 })?;
             }
-            let length = queue.len();
+
+            let length_before = queue.len();
             while let Some(Call { key, mut record, result: Some(result), .. }) =
                 queue.pop_front_if(|call| call.result.is_some())
             {
+                // The operator stops being saturated when the queue falls below `concurrency`.
                 cx.saturated_operators -= usize::from(queue.len() + 1 == self.concurrency);
                 cx.pending_calls -= 1;
                 cx.with_record(&mut record, |cx| match result {
@@ -60,7 +67,8 @@ impl<K: Data, R: Data> Calls<K, R> {
                     Err(error) => cx.fail(FailureKind::Process, error),
                 })?;
             }
-            if length <= self.concurrency || queue.len() == length {
+            // Another round is needed only if emitted calls have made space for calls that were never polled.
+            if length_before <= self.concurrency || queue.len() == length_before {
                 return Ok(());
             }
         }
@@ -83,6 +91,7 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         if concurrency == 0 {
             topology.reject("`map_values_async` needs a concurrency of at least 1".to_owned());
         }
+        // A slot is a value of which each task has its own copy. The task runs the `Poll` hook while calls are pending.
         let calls = Arc::new(Calls { queue: topology.slot(), concurrency, next: output.port.clone() });
         let polled = calls.clone();
         topology

@@ -7,6 +7,7 @@ use super::stream::Partitioning;
 use crate::{BoxError, Data, Processor, ProcessorContext, Stream};
 
 type Write<K, V> = Arc<dyn Fn(&[(K, V)]) -> Result<(), BoxError> + Send + Sync>;
+/// The context of a processor that forwards nothing.
 type Silent<'a> = ProcessorContext<'a, Infallible, Infallible>;
 
 struct Batches<K, V> {
@@ -26,7 +27,7 @@ impl<K: Data, V: Data> Processor<K, V> for Batches<K, V> {
 
     fn before_commit(&mut self, cx: &mut Silent<'_>) -> Result<(), BoxError> {
         if !self.records.is_empty() {
-            // The error handler would skip one record, and lose all the others.
+            // The error handler would skip one record, and lose all the others. So `or_stop` stops the task instead.
             cx.task().or_stop((self.write)(&self.records))?;
             self.records.clear();
         }
@@ -45,6 +46,7 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         write: impl Fn(&[(K, V)]) -> Result<(), BoxError> + Send + Sync + 'static,
     ) {
         let write: Write<K, V> = Arc::new(write);
+        // The processor uses no stores, and its output stream is always empty.
         let _ = self.process(&[], move || Batches { write: write.clone(), max_records, records: Vec::new() });
     }
 }

@@ -11,6 +11,7 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         matches: impl Fn(&K, &V) -> bool + Send + Sync + 'static,
     ) -> (Stream<K, V, P>, Stream<K, V, P>) {
         let (matching, rest): (Self, Self) = (self.child_with_values("branch"), self.child_with_values("branch-rest"));
+        // The result of `matches` is the index: false selects the rest.
         let ports = [rest.port.clone(), matching.port.clone()];
         self.connect(move |cx, key, value| ports[usize::from(matches(key, value))].send(cx, key, value));
         (matching, rest)

@@ -23,6 +23,7 @@ impl<K: Data, V: Data> GroupedStream<K, V> {
         initial: impl Fn() -> A + Send + Sync + 'static,
         add: impl Fn(&mut A, &K, &V) -> R + Send + Sync + 'static,
     ) -> Cogroup<K, A> {
+        // A cogroup has no stream of late records (`None`).
         Cogroup(self.aggregation(initializer(initial), adder(add), None))
     }
 }
@@ -34,6 +35,7 @@ impl<K: Data, A: Data> Cogroup<K, A> {
         stream: &GroupedStream<K, V>,
         add: impl Fn(&mut A, &K, &V) -> R + Send + Sync + 'static,
     ) -> Cogroup<K, A> {
+        // `owns` checks that both streams belong to one topology, and records a topology error otherwise.
         if self.0.topology.owns(&stream.stream.topology) {
             self.0.inputs.push(Arc::new(StreamInput { stream: stream.clone(), add: adder(add), late: None }));
         }
@@ -54,6 +56,7 @@ impl<K: Data, A: Data> Cogroup<K, A> {
 impl<K: Data, A: Data> WindowedCogroup<K, A, FixedSize> {
     /// Keeps one aggregate for each key and window.
     pub fn aggregate(&self, store: impl Into<Materialized>, codec: impl Codec<A>) -> Table<Windowed<K>, A> {
+        // Only sessions are merged, so there is no merge function (`None`).
         self.0.by_window(self.1.spec, store.into(), SharedCodec::new(codec), None)
     }
 }

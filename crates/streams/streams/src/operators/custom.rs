@@ -9,6 +9,7 @@ use crate::{BoxError, Data, FailureKind, Stream};
 pub struct Downstream<'a, K, V> {
     cx: &'a mut Context,
     next: &'a StreamPort<K, V>,
+    /// The first error of a downstream operator. Later records are not forwarded.
     result: Flow,
 }
 
@@ -37,10 +38,12 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         name: Option<&'static str>,
         run: impl Fn(&K, &V, &mut Downstream<'_, K2, V2>) -> Result<(), BoxError> + Send + Sync + 'static,
     ) -> Stream<K2, V2, Rekeyed> {
+        // Without a name, the output belongs to this stream's node.
         let output = name.map_or_else(|| Stream::of(&self.topology, self.node), |name| self.child(name));
         self.pipe(output, move |cx, key, value, next| {
             let mut downstream = Downstream { cx, next, result: Ok(()) };
             let returned = run(key, value, &mut downstream);
+            // A downstream error stops the task, and takes precedence over the error of `run`.
             downstream.result?;
             returned.or_else(|error| cx.fail(FailureKind::Process, error))
         })

@@ -11,6 +11,7 @@ use crate::{Data, Materialized, Topology};
 /// A sweep reads the whole store, so it runs at most this often in one time to live.
 const MAX_SWEEPS: i64 = 8;
 
+/// Adds the hooks that delete expired rows, if the store has a time to live.
 pub(super) fn register<K: Data, V: Data>(
     topology: &Topology,
     node: NodeId,
@@ -24,17 +25,22 @@ pub(super) fn register<K: Data, V: Data>(
             options.name
         ));
     }
+
+    // `writer.expiring` lists the rows that expire as soon as the current record is processed. Each of these events
+    // comes after a record, so the first one deletes them.
     for event in [Hook::BeforeRecord, Hook::StreamTime, Hook::Flush] {
         let writer = writer.clone();
         topology.hook(node, event, move |cx| delete_expiring(cx, &writer, cx.stream_time - time_to_live));
     }
+
+    // A clock is a number that each task saves with its commits, so the schedule survives a restart.
     let next_sweep = topology.clock(node, format!("{}.next-sweep", options.name));
     let writer = writer.clone();
     let interval = (time_to_live / MAX_SWEEPS).max(1);
     // One record can advance the time by any amount, so the sweep comes before that record reads a row.
     topology.hook(node, Hook::BeforeRecord, move |cx| {
         let now = cx.stream_time;
-        // A later time was saved under a longer time to live.
+        // The sweep is not due yet. A time beyond one interval was saved under a longer time to live, and is ignored.
         if (now + 1..=now + interval).contains(cx.clock(next_sweep)) {
             return Ok(());
         }
@@ -45,7 +51,9 @@ pub(super) fn register<K: Data, V: Data>(
 
 /// Deletes the rows whose timestamp is before `limit`. The current record can still renew the rows at `limit`.
 fn sweep<K: Data, V: Data>(cx: &mut Context, writer: &RowWriter<K, V>, limit: i64) -> Flow {
+    // The scan reads the store, so the cache must write its rows first.
     writer.flush(cx)?;
+    // An empty start and no end select all keys.
     let mut cursor = ByteStore::keys(&[], None);
     while let Some(page) = cx.store(writer.rows.store)?.next_entries(&mut cursor)? {
         for row in page {
@@ -62,6 +70,7 @@ fn sweep<K: Data, V: Data>(cx: &mut Context, writer: &RowWriter<K, V>, limit: i6
 /// Deletes the rows of [`RowWriter::expiring`] whose timestamp is still at most `limit`.
 fn delete_expiring<K: Data, V: Data>(cx: &mut Context, writer: &RowWriter<K, V>, limit: i64) -> Flow {
     for key in std::mem::take(cx.state(writer.expiring)) {
+        // The row may have been renewed in the cache, also as a result of the previous deletion.
         writer.flush(cx)?;
         if cx.store(writer.rows.store)?.get(&key)?.is_some_and(|(timestamp, _)| timestamp <= limit) {
             delete(cx, writer, &key)?;
@@ -70,7 +79,10 @@ fn delete_expiring<K: Data, V: Data>(cx: &mut Context, writer: &RowWriter<K, V>,
     Ok(())
 }
 
+/// Deletes a row, and emits its tombstone.
 fn delete<K: Data, V: Data>(cx: &mut Context, writer: &RowWriter<K, V>, key: &[u8]) -> Flow {
+    // No input record has caused the deletion, so it runs like a punctuation at the stream time.
     let mut record = RecordContext::punctuation(cx.stream_time);
+    // The two `None`s are the new row and its bytes.
     cx.with_record(&mut record, |cx| writer.replace(cx, key, &writer.rows.key.decode(key)?, None, None))
 }

@@ -79,6 +79,7 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         &self,
         expand: impl Fn(&K, &V, &mut Emitter<'_, K2, V2>) + Send + Sync + 'static,
     ) -> Stream<K2, V2, Rekeyed> {
+        // Each task keeps the last emitted key and value in this slot, so that `emit_ref` can reuse their memory.
         let scratch = self.topology.slot();
         self.pipe(self.child("flat-map"), move |cx, key, value, next| {
             cx.with_state(scratch, |cx, scratch| {
@@ -94,6 +95,7 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         &self,
         expand: impl Fn(&V, &mut ValueEmitter<'_, K, V2>) + Send + Sync + 'static,
     ) -> Stream<K, V2, P> {
+        // Each task keeps the last emitted value in this slot, so that `emit_ref` can reuse its memory.
         let scratch = self.topology.slot();
         self.pipe(self.child("flat-map-values"), move |cx, key, value, next| {
             cx.with_state(scratch, |cx, scratch| {

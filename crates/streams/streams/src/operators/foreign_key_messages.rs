@@ -29,11 +29,13 @@ pub(super) struct Subscription<'a> {
 }
 
 impl<'a> Subscription<'a> {
+    /// The version byte, the instruction, the hash if there is one, the primary key and the partition.
     pub fn encode(&self) -> Vec<u8> {
         let head = [version_byte(SUBSCRIPTION_VERSION, self.hash), self.instruction as u8];
         [&head, hash_bytes(&self.hash), self.primary_key, &self.primary_partition.to_be_bytes()].concat()
     }
 
+    /// Returns `None` if the bytes are malformed or have another version.
     pub fn decode(bytes: &'a [u8]) -> Option<Subscription<'a>> {
         use Instruction::{AlwaysRespond, RespondIfPresent, Unsubscribe, UnsubscribeAndRespondNull};
         let mut reader = Reader(bytes);
@@ -54,6 +56,7 @@ pub(super) struct Response<'a> {
 }
 
 impl<'a> Response<'a> {
+    /// The version byte, the hash if there is one, and the right row. An absent row has no bytes.
     pub fn encode(&self) -> Vec<u8> {
         let flag = if self.value.is_some_and(<[u8]>::is_empty) { EMPTY_VALUE } else { 0 };
         [&[version_byte(RESPONSE_VERSION, self.hash) | flag], hash_bytes(&self.hash), self.value.unwrap_or_default()]
@@ -76,6 +79,8 @@ fn hash_bytes(hash: &Option<Hash>) -> &[u8] {
     hash.as_ref().map_or(&[], |hash| hash)
 }
 
+/// Reads the hash that the version byte announces. Returns `Some(None)` for a message without a hash, and `None` for
+/// another version or too few bytes.
 fn read_hash(reader: &mut Reader<'_>, version_byte: u8, expected: u8) -> Option<Option<Hash>> {
     if version_byte == expected {
         reader.array().map(Some)
@@ -87,6 +92,7 @@ fn read_hash(reader: &mut Reader<'_>, version_byte: u8, expected: u8) -> Option<
 /// Returns the key of a subscription in its store. With an empty primary key, it is the prefix of all subscriptions to
 /// the foreign key.
 pub(super) fn subscription_key(foreign_key: &[u8], primary_key: &[u8]) -> Vec<u8> {
+    // The foreign key's 4-byte length keeps it from being the prefix of a longer one.
     let mut key = Vec::with_capacity(4 + foreign_key.len() + primary_key.len());
     put_sized(&mut key, Some(foreign_key));
     key.extend_from_slice(primary_key);
@@ -124,6 +130,7 @@ pub(super) fn hash(bytes: &[u8]) -> Hash {
         h2 = (h2 ^ k2).rotate_left(31).wrapping_add(h1).wrapping_mul(5).wrapping_add(0x3849_5ab5);
     }
 
+    // The tail is padded with zeros. A zero mixes to zero, so an empty tail changes nothing.
     let mut last = [0; 16];
     last[..tail.len()].copy_from_slice(tail);
     let (k1, k2) = mix(last);

@@ -32,11 +32,13 @@ impl Topology {
             self.reject(format!("global table {} cannot be versioned or expire rows; remove the option", options.name));
         }
         let read = self.read_codecs(topic, SharedCodec::new(key), SharedCodec::new(value));
+        // The store has no changelog, so its codecs keep the source topic, and only add the store's name.
         let field = |field: &Field| Field { store: Some(options.name.as_str().into()), ..field.clone() };
         let stored = Codecs {
             key: read.key.codec.bound(field(&read.key.field)),
             value: read.value.codec.bound(field(&read.value.field)),
         };
+        // The rows keep their records' timestamps, so there is no extractor (`None`).
         GlobalTable { view: self.read_table(NodeId::GLOBAL_TABLE, topic, &options, read, stored, None).view }
     }
 }
@@ -44,6 +46,7 @@ impl Topology {
 impl<K: Data, V: Data> GlobalTable<K, V> {
     /// Returns the value of `key` to a processor.
     pub fn get<A, B>(&self, cx: &mut ProcessorContext<'_, A, B>, key: &K) -> Result<Option<V>, TaskError> {
+        // The time `i64::MAX` selects the latest row.
         Ok(self.view.get(cx.task(), key, i64::MAX)?.map(|row| Arc::unwrap_or_clone(row.value)))
     }
 }
@@ -70,6 +73,7 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         self.look_up_global(table, select, move |value, row| Some(join(value, row)))
     }
 
+    /// Builds both joins. `join` returns `None` if the record has no result.
     fn look_up_global<K2: Data, R: Data, G: Nullable<K2>, O: Data>(
         &self,
         table: &GlobalTable<K2, R>,
@@ -83,9 +87,11 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
                 return cx.drop_record();
             }
             let selected = select(key, value);
+            // The time `i64::MAX` selects the latest row.
             let row = selected.non_null().map(|key| view.get(cx, key, i64::MAX)).transpose()?.flatten();
             match join(value, row.as_ref().map(|row| &*row.value)) {
                 Some(joined) => next.send(cx, key, &joined),
+                // A null foreign key is counted and logged as a drop. A missing row is not.
                 None if selected.non_null().is_none() => cx.drop_record(),
                 None => Ok(()),
             }

@@ -31,6 +31,7 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         K: Nullable<K2>,
     {
         let stream = self.unwrap_keys().assume_partitioned();
+        // A rekeyed stream is repartitioned later, because the topic takes its name from the aggregation's store.
         let partitioned = Arc::new(if P::IS_REKEYED { OnceLock::new() } else { stream.clone().into() });
         GroupedStream { stream, key: SharedCodec::new(key), value: SharedCodec::new(value), partitioned }
     }
@@ -58,6 +59,7 @@ impl<K: Data, V: Data> GroupedStream<K, V> {
         store: impl Into<Materialized>,
         reduce: impl Fn(&mut V, &V) -> R + Send + Sync + 'static,
     ) -> Table<K, V> {
+        // Without windows, there is no stream of late records (`None`).
         self.aggregation(no_initializer(), reducer(reduce), None)
             .by_key(store.into().of_operator("reduce"), self.value.clone())
     }
@@ -73,6 +75,8 @@ impl<K: Data, V: Data> GroupedStream<K, V> {
         self.aggregation(initializer(initial), adder(add), None).by_key(store.into(), SharedCodec::new(codec))
     }
 
+    /// Makes this stream the only input of an aggregation. `late` is the node and the port of the stream that receives
+    /// late records, if there is one.
     pub(super) fn aggregation<A: Data>(
         &self,
         initial: Initializer<A>,

@@ -228,6 +228,7 @@ impl<K, V> ProcessorContext<'_, K, V> {
 
     /// Starts a timer that calls [`Processor::punctuate`] until it is cancelled.
     pub fn schedule(&mut self, schedule: Schedule) -> Timer {
+        // A stream-time timer is due from 0, so that it fires after the next record.
         let first = if schedule.event == Hook::WallClock { self.cx.wall_clock + schedule.interval } else { 0 };
         self.timers.next_id += 1;
         let timer = Timer(self.timers.next_id);
@@ -262,6 +263,7 @@ pub(super) fn with_silent_context<T>(
 
 struct Operator<K, V, T: Processor<K, V>> {
     create: Box<dyn Fn() -> T + Send + Sync>,
+    /// Each task's processor, which is created at its first call, and its timers.
     instance: Slot<(Option<T>, Timers)>,
     stores: Vec<StoreId>,
     next: StreamPort<T::Key, T::Value>,
@@ -271,8 +273,11 @@ type Method<'a, T, K, V> = &'a dyn Fn(&mut T, &mut ProcessorContext<'_, K, V>) -
 
 impl<K, V, T: Processor<K, V>> Operator<K, V, T> {
     /// Calls a method of the task's processor. Returns the method's own error inside the result.
+    /// The outer error stops the task: it is a downstream operator's error, or a `TaskError` from the method.
     fn call(&self, cx: &mut Context, method: Method<'_, T, T::Key, T::Value>) -> Flow<Option<BoxError>> {
         cx.with_buffer(|cx, headers| {
+            // The processor may change the headers for its own results. They are restored afterwards for the other
+            // operators.
             headers.clone_from(&cx.record.headers);
             let returned = cx.with_state(self.instance, |cx, (processor, timers)| {
                 timers.has_run = true;
@@ -286,14 +291,17 @@ impl<K, V, T: Processor<K, V>> Operator<K, V, T> {
         })
     }
 
+    /// Calls a method of the task's processor, and passes its error to the error handler.
     fn call_with_handler(&self, cx: &mut Context, method: Method<'_, T, T::Key, T::Value>) -> Flow {
         self.call(cx, method)?.map_or(Ok(()), |error| cx.fail(FailureKind::Process, error))
     }
 
+    /// Runs `Processor::init`, and aligns the timers that it has scheduled with the restored stream time.
     fn start(&self, cx: &mut Context) -> Flow {
         if let Some(error) = self.call(cx, &|processor, cx| processor.init(cx))? {
             return Err(cx.fatal(FailureKind::Process, error));
         }
+        // `init` alone does not make `before_commit` due.
         cx.state(self.instance).1.has_run = false;
         // The timers have already fired up to the stream time that the task restored.
         let restored = cx.stream_time;
@@ -304,14 +312,18 @@ impl<K, V, T: Processor<K, V>> Operator<K, V, T> {
         Ok(())
     }
 
+    /// Runs `Processor::before_commit` if the processor has had a record or a timer since the last call.
     fn before_commit(&self, cx: &mut Context) -> Flow {
         if !cx.state(self.instance).1.has_run {
             return Ok(());
         }
+        // There is no input record. The stream time is -1 before the first one, which is no valid timestamp.
         let mut record = RecordContext::punctuation(cx.stream_time.max(0));
         cx.with_record(&mut record, |cx| {
             let error = self.call(cx, &|processor, cx| processor.before_commit(cx))?;
+            // `call` has set the flag again.
             cx.state(self.instance).1.has_run = false;
+            // `or_stop` bypasses the error handler, so that the task does not commit.
             cx.or_stop(error.map_or(Ok(()), Err))
         })
     }
@@ -324,10 +336,12 @@ impl<K, V, T: Processor<K, V>> Operator<K, V, T> {
 
     /// Fires the due timers of one clock, earliest first. Timers that they schedule wait for the next call.
     fn fire(&self, cx: &mut Context, event: Hook, now: i64) -> Flow {
-        let last = Timer(cx.state(self.instance).1.next_id);
+        // Ids increase, so a timer that is scheduled during this call has a higher one.
+        let newest_timer = Timer(cx.state(self.instance).1.next_id);
         loop {
             let timers = cx.state(self.instance).1.scheduled.iter_mut();
-            let due = timers.filter(|timer| timer.schedule.event == event && timer.due <= now && timer.timer <= last);
+            let due =
+                timers.filter(|timer| timer.schedule.event == event && timer.due <= now && timer.timer <= newest_timer);
             let Some(first) = due.min_by_key(|timer| timer.due) else { return Ok(()) };
             first.skip_past(now);
             let timer = first.timer;
@@ -355,12 +369,15 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         for store in stores.iter() {
             topology.connect_store(node, *store);
         }
+
         let operator = Arc::new(Operator {
             create: Box::new(create),
             instance: topology.slot(),
             stores,
             next: output.port.clone(),
         });
+
+        // A hook runs in each task on an event other than a record. Each one needs its own handle of the operator.
         let [started, stream_timed, wall_timed, committed, closed] = [(); 5].map(|()| operator.clone());
         topology.hook(node, Hook::Start, move |cx| started.start(cx));
         topology.hook(node, Hook::StreamTime, move |cx| stream_timed.fire(cx, Hook::StreamTime, cx.stream_time));

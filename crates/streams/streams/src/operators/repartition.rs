@@ -47,21 +47,25 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         if P::IS_REKEYED { self.through(name.into(), key, value) } else { self.assume_partitioned() }
     }
 
+    /// Writes the stream to a repartition topic, and returns the stream that reads it back.
     pub(super) fn through(&self, options: Repartition, key: SharedCodec<K>, value: SharedCodec<V>) -> Stream<K, V> {
         let topology = &self.topology;
         if options.partitions.is_some_and(|partitions| partitions < 1) {
             topology.reject(format!("repartition {} needs at least one partition", options.name));
         }
         let (topic, name) = topology.repartition_topic(&format!("{}-repartition", options.name), options.partitions);
+        // A left or outer join that is added later sets this flag, so it is read for each record.
         let keeps_null_keys = topology.add_sink(topology.add_node("sink", &[self.node]), topic);
         let sink = Sink { topic, codecs: topology.written_codecs(&name, key, value.clone()) };
         let mut output = Stream::of(topology, topology.add_node("source", &[]));
         output.value_codec = Some(value);
+        // The records keep the timestamps with which they were written, so the extractor is empty.
         topology.read_into(&output, topic, sink.codecs.clone(), Extractor::default());
         self.connect(move |cx, key, value| {
             if sink.codecs.key.codec.is_null(key) && !keeps_null_keys.load(Relaxed) {
                 return cx.drop_record();
             }
+            // Without a route (`None`), the key chooses the partition.
             sink.write(cx, key, Some(value), None)
         });
         output

@@ -23,10 +23,14 @@ impl<K: Data, A: Data> Aggregator<K, A> for SessionAggregator<K, A> {
         false
     }
 
+    /// Merges the record and the sessions within its gap into one session. Returns false if that session is already
+    /// closed. `fold` applies the record, and returns false if the user's aggregator has failed.
     fn add(&self, cx: &mut Context, key: &K, key_bytes: &mut Vec<u8>, fold: Fold<'_, A>) -> Flow<bool> {
         let timestamp = cx.timestamp();
         let close_time = self.state.advance(cx);
         let writer = &self.state.writer;
+        // In a session store, an entry's `time` is the session's end, and its `discriminator` is the start. These are
+        // the sessions that end at most a gap before the record, and start at most a gap after it.
         let mut sessions = cx.store(self.state.store)?.fetch(key_bytes, timestamp - self.gap, i64::MAX)?;
         sessions.retain(|session| session.discriminator <= timestamp + self.gap);
         let start = sessions.iter().map(|session| session.discriminator).fold(timestamp, i64::min);
@@ -39,6 +43,7 @@ impl<K: Data, A: Data> Aggregator<K, A> for SessionAggregator<K, A> {
         let values = values.collect::<Result<Vec<_>, _>>()?;
         let mut window = Windowed { key: key.clone(), start, end };
         let key_length = key_bytes.len();
+        // Stores and emits the session with these bounds, with its end as the timestamp. A `new` of `None` deletes it.
         let mut write = |cx: &mut Context, (start, end), new: Option<&A>, old: Option<&A>| {
             window.start = start;
             window.end = end;
@@ -51,6 +56,8 @@ impl<K: Data, A: Data> Aggregator<K, A> for SessionAggregator<K, A> {
         let mut replaced = None;
         let merge = |value: &A| self.merge.as_ref().map_or(Ok(()), |merge| merge(&mut aggregate, key, value));
         let merged = values.iter().try_for_each(merge);
+        // After a failure, the sessions stay as they are. The caller reports a failure of `fold`. The record has still
+        // advanced the stream time, and is not late.
         if merged.is_err() || !fold(&mut aggregate) {
             merged.or_else(|error| cx.fail(FailureKind::Process, error))?;
             return self.state.emit_closed(cx, close_time).map(|()| true);
@@ -61,6 +68,7 @@ impl<K: Data, A: Data> Aggregator<K, A> for SessionAggregator<K, A> {
             if start == end {
                 replaced = Some(value);
             } else {
+                // The deletion has the session's aggregate as its old value.
                 write(cx, (session.discriminator, session.time), None, Some(&value))?;
             }
         }

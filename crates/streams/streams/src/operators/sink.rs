@@ -16,6 +16,7 @@ pub(super) struct Sink<K, V> {
 }
 
 impl<K: Data, V: Data> Sink<K, V> {
+    /// Adds a sink node after `parent` for a topic that the user manages.
     fn external(topology: &Topology, parent: NodeId, name: &str, key: SharedCodec<K>, value: SharedCodec<V>) -> Self {
         let topic = topology.external_topic(name);
         topology.add_sink(topology.add_node("sink", &[parent]), topic);
@@ -31,6 +32,7 @@ impl<K: Data, V: Data> Sink<K, V> {
             let route = route.unwrap_or_else(|| Route::of_key(key.map(|key| key_serde.codec.partition_key(key))));
             cx.send(self.topic, route, key, value)
         });
+        // The error handler gets a record that cannot be encoded, or that the topic would reject.
         written.or_else(|error| cx.fail(FailureKind::Encode, error.into()))
     }
 }
@@ -65,9 +67,12 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         let key_codec = SharedCodec::new(key);
         let value_codec = SharedCodec::new(value);
         self.connect(move |cx, key, value| {
+            // The task gives each topic that it has not seen before an id.
             let topic = cx.intern_topic(&choose(key, value))?;
-            let field = |is_key| Field { topic: cx.topic_name(topic).clone(), is_key, is_written: true, store: None };
-            let codecs = Codecs { key: key_codec.bound(field(true)), value: value_codec.bound(field(false)) };
+            // A codec can depend on the topic, so both are bound again for each record.
+            let field_for =
+                |is_key| Field { topic: cx.topic_name(topic).clone(), is_key, is_written: true, store: None };
+            let codecs = Codecs { key: key_codec.bound(field_for(true)), value: value_codec.bound(field_for(false)) };
             Sink { topic, codecs }.write(cx, key, Some(value), None)
         });
     }

@@ -50,11 +50,14 @@ struct StreamSource<K, V> {
 }
 
 impl<K: Data, V: Data> StreamSource<K, V> {
+    /// Checks that the record is in the partition to which the default partitioner sends its key, or a join would miss
+    /// it. `bytes` is the key as it was read.
     #[inline(never)]
     fn check_partition(&self, cx: &mut Context, key: &K, bytes: &[u8]) -> Flow {
         let serde = &self.codecs.key;
         cx.with_buffer(|cx, buffer| {
-            // Equal JSON keys can differ in spaces, escapes and order. Encoding other keys could register a schema.
+            // Equal JSON keys can differ in spaces, escapes and order, so such a key is encoded again. Other keys keep
+            // their bytes, because encoding them could register a schema.
             let may_be_json = matches!(bytes.first(), Some(b'{' | b'[' | b'"'));
             let encoded = if may_be_json { serde.encode(key, buffer).ok().flatten() } else { None };
             cx.check_partition(serde.codec.partition_key(encoded.unwrap_or(bytes)))
@@ -63,6 +66,8 @@ impl<K: Data, V: Data> StreamSource<K, V> {
 }
 
 impl<K: Data, V: Data> Source for StreamSource<K, V> {
+    /// Decodes the record into the task's slot, and returns its timestamp. `in_part` notes for the error handler
+    /// whether the key or the value has failed.
     fn decode(&self, cx: &mut Context, record: &RecordRef<'_>) -> Result<i64, CodecError> {
         let (key, value) = cx.state(self.decoded);
         if let Err(error) = self.codecs.key.decode_into(record.key, key) {
@@ -77,9 +82,11 @@ impl<K: Data, V: Data> Source for StreamSource<K, V> {
         })
     }
 
+    /// Passes the record that `decode` has left in the slot to the operators.
     fn forward(&self, cx: &mut Context, record: &RecordRef<'_>) -> Flow {
         cx.with_state(self.decoded, |cx, decoded| match decoded {
             (Some(key), Some(value)) => {
+                // `hashed_inputs` are the inputs whose keys must have been partitioned with murmur2.
                 if cx.config.checks_partitions
                     && !cx.config.hashed_inputs.is_empty()
                     && let Some(bytes) = record.key
@@ -88,6 +95,7 @@ impl<K: Data, V: Data> Source for StreamSource<K, V> {
                 }
                 self.next.send(cx, key, value)
             }
+            // This does not occur, because a successful `decode` sets both.
             _ => Ok(()),
         })
     }
@@ -111,6 +119,7 @@ impl Topology {
         value: SharedCodec<V>,
     ) -> Stream<K, V> {
         let mut stream = Stream::of(self, self.add_node("source", &[]));
+        // All topics share one extractor. It stays empty unless `with_timestamps` sets it.
         let extractor = Extractor::default();
         if topics.0.is_empty() {
             self.reject("a stream has an empty list of topics; name at least one".to_owned());
@@ -124,6 +133,7 @@ impl Topology {
         stream
     }
 
+    /// Binds codecs to a topic that is only read.
     pub(super) fn read_codecs<K: Data, V: Data>(
         &self,
         topic: &str,
@@ -160,12 +170,15 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         &self,
         extract: impl Fn(&K, &V) -> Result<i64, BoxError> + Send + Sync + 'static,
     ) -> Stream<K, V, P> {
+        // Only a stream that comes directly from a topic has an extractor.
         if let Some(extractor) = &self.extractor {
             if extractor.set(Box::new(extract)).is_err() {
                 self.topology.reject("a source has two timestamp extractors; call `with_timestamps` once".to_owned());
             }
             return self.clone();
         }
+        // `check_timestamp` fails, or warns, if a timestamp does not seem to be in milliseconds. `cx.at` forwards the
+        // record with the new timestamp.
         self.pipe(self.child_with_values("timestamps"), move |cx, key, value, next| match extract(key, value) {
             Ok(timestamp @ 0..=MAX_TIMESTAMP) => match cx.check_timestamp(timestamp) {
                 Ok(()) => cx.at(timestamp, |cx| next.send(cx, key, value)),

@@ -105,6 +105,7 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         Stream { value_codec: self.value_codec.clone(), ..self.child(kind) }
     }
 
+    /// Adds a handler that receives each record of this stream.
     pub(super) fn connect(&self, handler: impl Fn(&mut Context, &K, &V) -> Flow + Send + Sync + 'static) {
         self.port.append(Box::new(handler));
     }

@@ -2,6 +2,9 @@
 //!
 //! Each side keeps its records in a store, and looks up the other side's store. There is no test for lateness: a late
 //! record joins whatever the other store still retains.
+//!
+//! A side is outer if its records without a partner also have a result. They wait in the `unmatched` store until no
+//! partner can arrive. Arrays of two are indexed by `Side`, which puts the right side first.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -83,6 +86,7 @@ impl<K: Data, L: Data, R: Data> StreamJoin<K, L, R> {
     }
 }
 
+/// Java's names for the left store, the right store and the store of unmatched records.
 fn default_store_names(name: &str, [is_right_outer, is_left_outer]: [bool; 2]) -> [String; 3] {
     let outer = |is_outer| if is_outer { "outer-" } else { "" };
     [
@@ -100,6 +104,7 @@ struct Join<K, L, R, O> {
     left: Codecs<K, L>,
     right: Codecs<K, R>,
     stores: [StoreId; 2],
+    /// Counters that keep the records with the same key and timestamp apart in a store.
     sequences: [Clock; 2],
     is_outer: [bool; 2],
     unmatched: Option<Unmatched>,
@@ -117,6 +122,7 @@ impl<K: Data, L: Data, R: Data, O: Data> Join<K, L, R, O> {
         (self.join)(left, right).map_or(Ok(()), |joined| self.next.send(cx, key, &joined))
     }
 
+    /// Encodes a left record and joins it. `cx.with_buffers` lends two reusable buffers.
     fn on_left(&self, cx: &mut Context, key: &K, value: &L) -> Flow {
         cx.with_buffers(|cx, key_buffer, value_buffer| {
             let (key_bytes, value_bytes) =
@@ -135,9 +141,11 @@ impl<K: Data, L: Data, R: Data, O: Data> Join<K, L, R, O> {
         })
     }
 
+    /// Like `on_left`, for a right record.
     fn on_right(&self, cx: &mut Context, key: &K, value: &R) -> Flow {
         cx.with_buffers(|cx, key_buffer, value_buffer| {
             let (key_bytes, value_bytes) =
+                // Both sides have the same key codec.
                 match (self.left.key.encode(key, key_buffer), self.right.value.encode(value, value_buffer)) {
                     (Ok(key), Ok(value)) => (key, value),
                     (Err(error), _) | (_, Err(error)) => return cx.fail_encoding(error),
@@ -153,6 +161,8 @@ impl<K: Data, L: Data, R: Data, O: Data> Join<K, L, R, O> {
         })
     }
 
+    /// Joins an encoded record with its partners in the other side's store, and then adds it to its own. A `key` or a
+    /// `value` of `None` is null.
     fn on_record(
         &self,
         cx: &mut Context,
@@ -167,6 +177,7 @@ impl<K: Data, L: Data, R: Data, O: Data> Join<K, L, R, O> {
         let is_outer = self.is_outer[side as usize];
         let (key, value) = match (key, value) {
             (Some(key), Some(value)) => (key, value),
+            // A null key can have no partner, so an outer side emits the record at once.
             (None, Some(_)) if is_outer => return emit(cx, None),
             _ => return cx.drop_record(),
         };
@@ -174,6 +185,7 @@ impl<K: Data, L: Data, R: Data, O: Data> Join<K, L, R, O> {
         let (before, after) = self.windows.reach(side);
         let partners =
             cx.store(self.stores[side.other() as usize])?.fetch(key, timestamp - before, timestamp + after)?;
+        // A partner that has waited as unmatched has a match now. Each result has the later of the two timestamps.
         for partner in &partners {
             if let Some(unmatched) = self.unmatched.as_ref().filter(|_| self.is_outer[side.other() as usize]) {
                 unmatched.remove(cx, side.other(), key, partner.time)?;
@@ -181,10 +193,11 @@ impl<K: Data, L: Data, R: Data, O: Data> Join<K, L, R, O> {
             cx.at(timestamp.max(partner.time), |cx| emit(cx, Some(&partner.value)))?;
         }
 
+        // A record whose window has already passed is emitted without a partner at once. Any other waits for one.
         if let Some(unmatched) = self.unmatched.as_ref().filter(|_| is_outer && partners.is_empty()) {
             if timestamp + after < stream_time { emit(cx, None)? } else { unmatched.add(cx, side, key, value)? }
         }
-        // The record has no result, and retention hides it from later partners.
+        // The record has no result, and retention hides it from later partners, so it is counted as late.
         if !is_outer && partners.is_empty() && timestamp < cx.store(self.stores[side as usize])?.first_visible() {
             cx.drop_late_record()?;
         }
@@ -198,6 +211,7 @@ impl<K: Data, L: Data, R: Data, O: Data> Join<K, L, R, O> {
     fn release_unmatched(&self, cx: &mut Context, stream_time: i64) -> Flow {
         let Some(unmatched) = &self.unmatched else { return Ok(()) };
         for side in [Side::Left, Side::Right].into_iter().filter(|side| self.is_outer[*side as usize]) {
+            // A record's window ends this far after it. `reach` returns the distances before and after.
             let limit = stream_time - self.windows.reach(side).1 - self.windows.grace;
             unmatched.release(cx, side, limit, &|cx, key_bytes, value| {
                 let key = self.left.key.decode(key_bytes)?;
@@ -245,7 +259,8 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         options: StreamJoin<K, V, R>,
         join: impl Fn(&V, &R) -> O + Send + Sync + 'static,
     ) -> Stream<K, O> {
-        self.join_streams(other, options, [false, false], Box::new(move |left, right| Some(join(left?, right?))))
+        let is_outer = [false, false];
+        self.join_streams(other, options, is_outer, Box::new(move |left, right| Some(join(left?, right?))))
     }
 
     /// Like [`join`](Stream::join). A record of this stream without a partner is joined with `None` once its window
@@ -256,7 +271,9 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         options: StreamJoin<K, V, R>,
         join: impl Fn(&V, Option<&R>) -> O + Send + Sync + 'static,
     ) -> Stream<K, O> {
-        self.join_streams(other, options, [false, true], Box::new(move |left, right| Some(join(left?, right))))
+        let is_outer = [false, true];
+        // The right side comes first.
+        self.join_streams(other, options, is_outer, Box::new(move |left, right| Some(join(left?, right))))
     }
 
     /// Like [`left_join`](Stream::left_join), for the records of both streams.
@@ -266,9 +283,11 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         options: StreamJoin<K, V, R>,
         join: impl Fn(Option<&V>, Option<&R>) -> O + Send + Sync + 'static,
     ) -> Stream<K, O> {
-        self.join_streams(other, options, [true, true], Box::new(move |left, right| Some(join(left, right))))
+        let is_outer = [true, true];
+        self.join_streams(other, options, is_outer, Box::new(move |left, right| Some(join(left, right))))
     }
 
+    /// Builds the join: repartitions the inputs that need it, adds the stores, and connects both sides.
     fn join_streams<R: Data, O: Data>(
         &self,
         other: &Stream<K, R, impl Partitioning>,
@@ -280,6 +299,8 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         let StreamJoin { name, windows, key, left, right, store_names } = options;
         let this = self.partitioned(&format!("{name}-left"), key.clone(), left.clone());
         let other = other.partitioned(&format!("{name}-right"), key.clone(), right.clone());
+        // `owns` checks that both streams belong to one topology. An outer side has a result for a null key, so the
+        // repartition topics before it must keep such records.
         if topology.owns(&other.topology) {
             let outer_inputs = [other.node, this.node].into_iter().zip(is_outer).filter(|(_, is_outer)| *is_outer);
             for (node, _) in outer_inputs {
@@ -292,11 +313,14 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
             store_names.unwrap_or_else(|| default_store_names(&name, is_outer));
         let names = [&right_name, &left_name];
         let retention = windows.before + windows.after + windows.grace;
+        // The windows become part of each store's saved definition, so that a later change is detected.
         for store in names {
             topology.define(store, "windows", &format!("{} ms before, {} ms after", windows.before, windows.after));
         }
 
         let output = Stream::of(topology, node);
+        // A clock is a number that each task saves with its commits, and a slot is a value that it keeps in memory. The
+        // store of unmatched records is a key-value store, and has no retention (0).
         let join = Arc::new(Join {
             left: topology.store_codecs(&left_name, key.clone(), left),
             right: topology.store_codecs(&right_name, key, right),

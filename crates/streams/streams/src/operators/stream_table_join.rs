@@ -71,7 +71,8 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         K: Nullable<K2>,
         P: PartitionedByKey,
     {
-        self.look_up(table, false, move |value, row| Some(join(value, row?)))
+        let is_left = false;
+        self.look_up(table, is_left, move |value, row| Some(join(value, row?)))
     }
 
     /// Like [`join_table`](Stream::join_table), and joins a record without a row or with a null key with `None`.
@@ -84,7 +85,8 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         K: Nullable<K2>,
         P: PartitionedByKey,
     {
-        self.look_up(table, true, move |value, row| Some(join(value, row)))
+        let is_left = true;
+        self.look_up(table, is_left, move |value, row| Some(join(value, row)))
     }
 
     /// Like [`join_table`](Stream::join_table) with a versioned table, after a grace period.
@@ -98,7 +100,8 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         K: Nullable<K2>,
         P: PartitionedByKey,
     {
-        self.delay(grace, table.view.history(), false).join_table(table, join)
+        let keeps_null_keys = false;
+        self.delay(grace, table.view.history(), keeps_null_keys).join_table(table, join)
     }
 
     /// Like [`left_join_table`](Stream::left_join_table) with a versioned table, after a grace period.
@@ -112,9 +115,11 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         K: Nullable<K2>,
         P: PartitionedByKey,
     {
-        self.delay(grace, table.view.history(), true).left_join_table(table, join)
+        let keeps_null_keys = true;
+        self.delay(grace, table.view.history(), keeps_null_keys).left_join_table(table, join)
     }
 
+    /// Builds an inner or a left join. `join` returns `None` if the record has no result.
     fn look_up<K2: Data, R: Data, O: Data>(
         &self,
         table: &Table<K2, R>,
@@ -125,9 +130,11 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         K: Nullable<K2>,
     {
         let topology = &self.topology;
+        // This records a topology error if the table belongs to another topology.
         topology.owns(&table.topology);
         table.require(Need::Lookups, "a join with a stream");
         if is_left {
+            // A left join has a result for a null key, so the repartition topics before it must keep such records.
             topology.keep_null_keys(self.node);
         }
         let output = Stream::of(topology, topology.add_join("stream-table-join", &[self.node, table.node]));
@@ -138,20 +145,26 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
                 return cx.drop_record();
             }
             let timestamp = cx.timestamp();
+            // Only a versioned table uses the timestamp, to find the row that was valid then.
             let row = key.non_null().map(|key| view.get(cx, key, timestamp)).transpose()?.flatten();
             join(value, row.as_ref().map(|row| &*row.value)).map_or(Ok(()), |joined| next.send(cx, key, &joined))
         })
     }
 
+    /// Adds the buffer that holds records back for the grace period. `history` is that of the table, and is `None` if
+    /// it is not versioned.
     fn delay(&self, options: JoinGrace<K, V>, history: Option<i64>, keeps_null_keys: bool) -> Stream<K, V, P> {
         let topology = &self.topology;
         let JoinGrace { name, grace, key, value } = options;
+        // A delayed record looks up the table as it was a grace period ago, so the table must still have that version.
         if history.is_none_or(|history| history <= grace) {
             topology.reject(format!(
                 "the join with buffer {name} needs a versioned table with a history longer than its grace"
             ));
         }
         let output: Self = self.child("join-grace");
+        // A key-value store has no retention, hence 0. A clock is a number that each task saves with its commits, and a
+        // slot is a value that it keeps in memory.
         let buffer = Arc::new(GraceBuffer {
             store: topology.add_internal_store(output.node, &name, Layout::KeyValue, 0),
             codecs: topology.store_codecs(&name, key, value),
@@ -181,11 +194,13 @@ struct GraceBuffer<K, V> {
 
 type Next<'a, K, V> = &'a dyn Fn(&mut Context, &K, &V) -> Flow;
 
+/// The start of the keys with this timestamp. A negative time would sort last, so it counts as 0.
 fn time_prefix(time: i64) -> Vec<u8> {
     [&[0][..], &time.max(0).to_be_bytes()].concat()
 }
 
 impl<K: Data, V: Data> GraceBuffer<K, V> {
+    /// Buffers the current record, and passes on those whose grace period has ended.
     fn add(&self, cx: &mut Context, key: &K, value: &V, next: Next<'_, K, V>) -> Flow {
         let (key_bytes, value_bytes) = match (self.codecs.key.to_vec(Some(key)), self.codecs.value.to_vec(Some(value)))
         {
@@ -196,11 +211,13 @@ impl<K: Data, V: Data> GraceBuffer<K, V> {
             return cx.drop_record();
         }
         let due = cx.advance(self.stream_time) - self.grace;
+        // A record with a null key, or one whose grace period has already passed, is not buffered.
         match key_bytes.filter(|_| cx.timestamp() >= due) {
             Some(key_bytes) => {
                 let timestamp = cx.timestamp();
                 let sequence = cx.next_sequence(self.sequence);
                 let new = value_bytes.as_deref();
+                // The format is that of a suppression buffer, whose other fields are not used here.
                 let waiting =
                     WaitingRecord { record: cx.record.clone(), prior: None, old: None, new, buffer_time: 0 }.encode(cx);
                 cx.put(
@@ -208,6 +225,7 @@ impl<K: Data, V: Data> GraceBuffer<K, V> {
                     &[&time_prefix(timestamp)[..], &key_bytes, &sequence.to_be_bytes()].concat(),
                     Some(&waiting),
                 )?;
+                // The next scan must start early enough to find this record.
                 let scanned = cx.state(self.scanned);
                 *scanned = timestamp.min(*scanned);
             }
@@ -223,12 +241,15 @@ impl<K: Data, V: Data> GraceBuffer<K, V> {
         while let Some(page) = cx.store(self.store)?.next_entries(&mut cursor)? {
             for entry in page {
                 let mut reader = Reader(&entry.key);
+                // The record's key is between the 9 bytes of `time_prefix` and the sequence number.
                 let key = reader.take(9).and_then(|_| split_last_i32(reader.0));
                 let Some(((key, _), mut waiting)) = key.zip(WaitingRecord::decode(cx, &entry.value)) else {
                     return Err(cx.store(self.store)?.info.corrupt().into());
                 };
                 let value = self.codecs.value.decode_nullable(waiting.new).map_err(|error| error.of_key(&entry.key))?;
                 let key = self.codecs.key.decode(key)?;
+                // The record continues with its own timestamp, position and headers, and is then deleted from the
+                // buffer.
                 cx.with_record(&mut waiting.record, |cx| next(cx, &key, &value))?;
                 cx.put(self.store, &entry.key, None)?;
             }

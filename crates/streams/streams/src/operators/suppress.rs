@@ -1,4 +1,7 @@
 //! Holds back the updates of a table, and emits only the latest value of each key.
+//!
+//! A key's buffer time starts its wait. It is the timestamp of its first buffered update, or the end of its window.
+//! Its prior value is the one that downstream operators last saw.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,6 +59,7 @@ struct Index {
 impl Index {
     fn insert(&mut self, buffer_time: i64, key: Vec<u8>, value_bytes: usize) {
         let bytes = key.len() + value_bytes;
+        // An update of a buffered key replaces that key's earlier size.
         self.bytes = self.bytes + bytes - self.keys.insert((buffer_time, key), bytes).unwrap_or(0);
     }
 }
@@ -79,10 +83,12 @@ impl<K: Data, V: Data> Buffer<K, V> {
         }
     }
 
+    /// The encoded `WaitingRecord` of a key, if it is buffered.
     fn read(&self, cx: &mut Context, key: &[u8]) -> Flow<Option<Vec<u8>>> {
         Ok(cx.store(self.store)?.get(key)?.map(|(_, bytes)| bytes.to_vec()))
     }
 
+    /// Fills the index from all entries of the restored store.
     fn rebuild_index(&self, cx: &mut Context) -> Flow {
         let mut cursor = ByteStore::keys(&[], None);
         while let Some(page) = cx.store(self.store)?.next_entries(&mut cursor)? {
@@ -94,6 +100,7 @@ impl<K: Data, V: Data> Buffer<K, V> {
         Ok(())
     }
 
+    /// Buffers a change, in place of the key's earlier one.
     fn add(&self, cx: &mut Context, key: &K, change: Change<'_, V>) -> Flow {
         let Some(key_bytes) = self.codecs.key.to_vec(Some(key))? else { return cx.drop_record() };
         let encode = |value| self.codecs.value.to_vec(value).map_err(|error| error.of_key(&key_bytes));
@@ -102,6 +109,8 @@ impl<K: Data, V: Data> Buffer<K, V> {
         let new = new.as_deref();
         let old = old.as_deref();
         let stored = self.read(cx, &key_bytes)?;
+        // A key that is already buffered keeps its prior value and its buffer time, so that updates cannot delay it
+        // forever.
         let (prior, buffer_time) = match &stored {
             Some(stored) => self.decode(cx, stored).map(|waiting| (waiting.prior, waiting.buffer_time))?,
             None => (old, self.window_end.map_or(cx.timestamp(), |end| end(key))),
@@ -123,6 +132,7 @@ impl<K: Data, V: Data> Buffer<K, V> {
             };
             let ((buffer_time, key), bytes) = first.remove_entry();
             index.bytes -= bytes;
+            // A key that is not due was selected only because the buffer is full.
             if buffer_time > due && self.limits.stops_when_full {
                 return Err(StoreError::Full(cx.store(self.store)?.info.name.as_str().into()).into());
             }
@@ -130,6 +140,7 @@ impl<K: Data, V: Data> Buffer<K, V> {
         }
     }
 
+    /// Removes a key from the store, and emits its latest value with the timestamp and the headers of that update.
     fn emit(&self, cx: &mut Context, key: &[u8], next: &TablePort<K, V>) -> Flow {
         let stored = self.read(cx, key)?.unwrap_or_default();
         let mut waiting = self.decode(cx, &stored)?;
@@ -147,10 +158,12 @@ impl<K: Data, V: Data> Buffer<K, V> {
 }
 
 impl<K: Data, V: Data> View<K, V> for Buffer<K, V> {
+    /// Returns the row as downstream operators last saw it, which for a buffered key is its prior value.
     fn get(&self, cx: &mut Context, key: &K, time: i64) -> Flow<Option<Row<V>>> {
         let Some(key_bytes) = self.codecs.key.to_vec(Some(key))? else { return Ok(None) };
         let Some(stored) = self.read(cx, &key_bytes)? else { return self.parent.get(cx, key, time) };
         let prior = self.codecs.value.decode_option(&key_bytes, self.decode(cx, &stored)?.prior)?;
+        // The buffer does not keep the prior value's timestamp, hence -1.
         Ok(prior.map(|value| Row { value: Arc::new(value), timestamp: -1 }))
     }
 
@@ -163,12 +176,15 @@ impl<K: Data, V: Data> View<K, V> for Buffer<K, V> {
 impl<K: Data, V: Data> Table<K, V> {
     /// Limits the rate of updates for each key. The buffered updates are in the store named `store`.
     pub fn suppress(&self, store: &str, limits: Suppress) -> Table<K, V> {
-        self.buffer(store, limits, None)
+        let window_end = None;
+        self.buffer(store, limits, window_end)
     }
 
+    /// Adds the buffer with its store. With `window_end`, a key's wait starts at the end of its window.
     fn buffer(&self, name: &str, limits: Suppress, window_end: Option<fn(&K) -> i64>) -> Table<K, V> {
         let topology = &self.topology;
         let node = topology.add_node("suppress", &[self.node]);
+        // Without a codec, `require_codec` has recorded a topology error, and the table is only a placeholder.
         let Some(value) = self.require_codec("`suppress`") else { return self.derive(node, Arc::new(NoStore), None) };
         if self.view.history().is_some() {
             topology.reject(format!(
@@ -176,6 +192,8 @@ impl<K: Data, V: Data> Table<K, V> {
             ));
         }
         self.require(Need::OldValues, "`suppress`");
+        // The store has no retention, hence 0. A clock is a number that each task saves with its commits, and a slot is
+        // a value that it keeps in memory.
         let buffer = Arc::new(Buffer {
             parent: self.view.clone(),
             store: topology.add_internal_store(node, name, Layout::Suppress, 0),
@@ -207,6 +225,7 @@ impl<K: Data, V: Data> Table<K, V> {
     /// Like [`suppress_until_window_closes`](Table::suppress_until_window_closes), after
     /// [`wrap_keys`](Table::wrap_keys).
     pub fn suppress_until_window_closes_by(&self, store: &str, window_end: fn(&K) -> i64) -> Table<K, V> {
+        // `close_delay` is how long after its end a window closes.
         if self.close_delay.is_none() {
             self.topology
                 .reject(format!("suppression buffer {store} must follow a windowed aggregation whose windows close"));

@@ -50,7 +50,9 @@ impl<K, V> TablePort<K, V> {
 /// What an operator can require of the table before it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Need {
+    /// The rows can be read by key.
     Lookups,
+    /// Each change also has the row's previous value.
     OldValues,
     /// No cache holds changes back, so a look-up never returns a row whose change is yet to come.
     EveryUpdate,
@@ -79,6 +81,7 @@ impl<K, V> View<K, V> for NoStore {
     }
 
     fn require(&self, need: Need) -> bool {
+        // Without a store there is no cache either, so every update is passed on.
         need == Need::EveryUpdate
     }
 }
@@ -113,6 +116,7 @@ impl<K: Data, V: Data> Table<K, V> {
         Table { topology, node, port: Port::new(), view, key, value, close_delay: self.close_delay }
     }
 
+    /// Adds a handler that receives each change of this table.
     pub(super) fn connect(&self, handler: impl Fn(&mut Context, &K, Change<'_, V>) -> Flow + Send + Sync + 'static) {
         self.port.append(Box::new(handler));
     }

@@ -25,6 +25,8 @@ impl<V: Data> Codec<Delta<V>> for DeltaCodec<V> {
         delta.new.iter().try_for_each(|new| self.0.encode(field, new, out))?;
         let both = delta.new.is_some() && delta.old.is_some();
         if both {
+            // The length is a zigzag varint: twice the number, in groups of 7 bits with the lowest first, and with the
+            // high bit set in all bytes but the last.
             let end = out.len();
             let mut zigzag = (out.len() - start) << 1;
             while zigzag >= 0x80 {
@@ -32,6 +34,7 @@ impl<V: Data> Codec<Delta<V>> for DeltaCodec<V> {
                 zigzag >>= 7;
             }
             out.push(zigzag as u8);
+            // The length is known only after the value is written, so it is moved in front of it.
             out[start..].rotate_left(end - start);
         }
         delta.old.iter().try_for_each(|old| self.0.encode(field, old, out))?;
@@ -52,11 +55,13 @@ impl<V: Data> Codec<Delta<V>> for DeltaCodec<V> {
 
 type NullableBytes<'a> = Option<&'a [u8]>;
 
+/// Splits the bytes of a `Delta` into the new and the old value. Returns `None` if they are malformed.
 fn split_delta(bytes: &[u8]) -> Option<(NullableBytes<'_>, NullableBytes<'_>)> {
     match bytes.split_last()? {
         (0, old) => Some((None, Some(old))),
         (1, new) => Some((Some(new), None)),
         (2, rest) => {
+            // A 32-bit varint has at most 5 bytes, and ends with the first one whose high bit is clear.
             let (varint, values) = rest.split_at(rest.iter().take(5).position(|byte| byte & 0x80 == 0)? + 1);
             let zigzag = varint.iter().rfold(0, |length, byte| length << 7 | usize::from(byte & 0x7f));
             values.split_at_checked(zigzag >> 1).map(|(new, old)| (Some(new), Some(old)))
@@ -99,24 +104,31 @@ impl<K: Data, V: Data> Table<K, V> {
         let deltas = Stream::of(&self.topology, self.topology.add_node("table-group-by", &[self.node]));
         let grouped = GroupedTable { deltas, key: SharedCodec::new(key), value: SharedCodec::new(value) };
         let next = grouped.deltas.port.clone();
+        // This codec only compares group keys. `unstored` leaves out the checks for bytes that enter a store.
         let key_serde = grouped.key.bound(self.key.field.clone()).unstored();
         let value_codec = grouped.value.clone();
         self.connect(move |cx, key, change| {
+            // In a versioned table, a write that is older than the latest version does not change the groups.
             if !change.is_latest {
                 return cx.drop_late_record();
             }
+            // Returns a row's group and value. A row that is absent or has a null value has neither.
             let select = |row: Option<&V>| {
                 let selected = cx.or_stop(row.map(|row| select(key, row)).transpose());
                 selected.map(|selected| selected.filter(|(_, value)| !value_codec.is_null(value)).unzip())
             };
+
             let (new_group, new) = select(change.new)?;
             let (old_group, mut old) = select(change.old)?;
             let [new_key, old_key] = [&new_group, &old_group].map(|group| group.as_ref().and_then(G::non_null));
+            // A row that changes its group leaves the old one in a delta of its own. Otherwise one delta has both
+            // values. Keys need not implement `Eq`, so their bytes are compared.
             if let Some(old_key) = old_key
                 && key_serde.to_vec(Some(old_key))? != key_serde.to_vec(new_key)?
             {
                 next.send(cx, old_key, &Delta { new: None, old: old.take() })?;
             }
+            // An old value that was in no group must not be subtracted.
             new_key.map_or(Ok(()), |new_key| next.send(cx, new_key, &Delta { new, old: old_key.and(old) }))
         });
         grouped
@@ -169,6 +181,7 @@ impl<K: Data, V: Data> GroupedTable<K, V> {
         )
     }
 
+    /// Repartitions the deltas by their group, and applies each one to that group's row in the store.
     fn build<A: Data>(
         &self,
         options: Materialized,
@@ -185,21 +198,26 @@ impl<K: Data, V: Data> GroupedTable<K, V> {
             stored_table(topology, topology.add_node("table-aggregate", &[deltas.node]), &options, codecs);
         deltas.connect(move |cx, key, delta| {
             let apply = |row: &mut Option<Arc<A>>| -> Result<(), BoxError> {
+                // A group without a row has nothing to subtract from.
                 if let (Some(old), true) = (&delta.old, row.is_some()) {
                     subtract(row, key, old)?;
                 }
                 if let Some(new) = &delta.new {
+                    // The row is absent for a new group, or if the subtractor has just deleted it.
                     *row = row.take().or_else(|| initial());
                     add(row, key, new)?;
                 }
                 Ok(())
             };
+            // A fold reports only whether it has succeeded, so its error is kept here.
             let failure = Cell::new(Ok(()));
             let fold = |row: &mut Option<Arc<A>>| apply(row).map_err(|error| failure.set(Err(error))).is_ok();
             cx.with_buffer(|cx, buffer| match writer.rows.key.encode(key, buffer)? {
                 Some(key_bytes) => writer.update(cx, key_bytes, Some(key), &fold),
                 None => cx.drop_record(),
             })?;
+            // Skipping a delta would leave the aggregate wrong, so the error bypasses the error handler and stops the
+            // task.
             cx.or_stop(failure.into_inner())
         });
         table

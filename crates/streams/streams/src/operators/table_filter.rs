@@ -18,6 +18,7 @@ struct Filter<K, V> {
 impl<K, V> View<K, V> for Filter<K, V> {
     fn get(&self, cx: &mut Context, key: &K, time: i64) -> Flow<Option<Row<V>>> {
         let Some(row) = self.parent.get(cx, key, time)? else { return Ok(None) };
+        // `or_stop` stops the task after an error of the predicate.
         Ok(cx.or_stop((self.keep)(key, &row.value))?.then_some(row))
     }
 
@@ -47,7 +48,8 @@ impl<K: Data, V: Data> Table<K, V> {
     }
 
     fn filter_boxed(&self, keep: Predicate<K, V>) -> Table<K, V> {
-        // In a versioned table every tombstone matters, because it has a timestamp.
+        // With old values, the filter can skip tombstones for rows that never matched. `require` returns whether the
+        // parent provides them. In a versioned table every tombstone matters, because it has a timestamp.
         let skips_absent_rows = self.view.require(Need::OldValues) && self.view.history().is_none();
         let filter = Arc::new(Filter { parent: self.view.clone(), keep });
         let table =
@@ -57,6 +59,7 @@ impl<K: Data, V: Data> Table<K, V> {
             let keeps = |row: Option<&V>| cx.or_stop(row.map_or(Ok(false), |row| (filter.keep)(key, row)));
             let new = if keeps(change.new)? { change.new } else { None };
             let old = if keeps(change.old)? { change.old } else { None };
+            // The row was not in the result and still is not, so no tombstone is needed.
             if skips_absent_rows && new.is_none() && old.is_none() {
                 return Ok(());
             }

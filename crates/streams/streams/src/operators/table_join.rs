@@ -34,6 +34,7 @@ struct Join<K, L, R, O> {
 }
 
 impl<K, L, R, O> View<K, O> for Join<K, L, R, O> {
+    /// Computes the joined row from the latest rows of both tables (`i64::MAX`). It has the later of their timestamps.
     fn get(&self, cx: &mut Context, key: &K, _: i64) -> Flow<Option<Row<O>>> {
         let left = self.left.get(cx, key, i64::MAX)?;
         let right = self.right.get(cx, key, i64::MAX)?;
@@ -46,6 +47,7 @@ impl<K, L, R, O> View<K, O> for Join<K, L, R, O> {
         if need == Need::OldValues {
             self.sends_old_values.store(true, Relaxed);
         }
+        // `&` does not short-circuit, so both tables learn of the need.
         self.left.require(need) & self.right.require(need)
     }
 }
@@ -53,11 +55,14 @@ impl<K, L, R, O> View<K, O> for Join<K, L, R, O> {
 /// One side of a join, which looks up rows of type `Other`.
 struct Side<K, Other, O> {
     other: Arc<dyn View<K, Other>>,
+    /// Whether this side's rows have a result without a partner.
     is_outer: bool,
     next: TablePort<K, O>,
 }
 
 impl<K, Other, O> Side<K, Other, O> {
+    /// Joins a change of this side with the other side's latest row, and emits the result. `join` takes this side's row
+    /// first.
     fn on_change<This>(
         &self,
         cx: &mut Context,
@@ -66,10 +71,12 @@ impl<K, Other, O> Side<K, Other, O> {
         sends_old_values: bool,
         join: &JoinFn<'_, This, Other, O>,
     ) -> Flow {
+        // In a versioned table, a write that is older than the latest version does not change the join.
         if !change.is_latest {
             return cx.drop_late_record();
         }
         let row = self.other.get(cx, key, i64::MAX)?;
+        // Without a partner, only an outer side has a result, and only if its row exists or existed.
         if row.is_none() && !(self.is_outer && change.new.or(change.old).is_some()) {
             return Ok(());
         }
@@ -116,6 +123,7 @@ impl<K: Data, V: Data> Table<K, V> {
         kind: JoinKind,
         join: impl Fn(Option<&V>, Option<&R>) -> Result<Option<O>, BoxError> + Send + Sync + 'static,
     ) -> Table<K, O> {
+        // Whether the left rows, and the right rows, have a result without a partner.
         let is_outer = [kind != JoinKind::Inner, kind == JoinKind::Outer];
         let join = move |left: Option<&V>, right: Option<&R>| match (left, right, is_outer) {
             (Some(_), Some(_), _) | (Some(_), _, [true, _]) | (_, Some(_), [_, true]) => join(left, right),
@@ -124,13 +132,16 @@ impl<K: Data, V: Data> Table<K, V> {
         self.join_tables(other, is_outer, Box::new(join))
     }
 
+    /// Builds the join. `is_outer` is for the left side, and then for the right one.
     fn join_tables<R: Data, O: Data>(
         &self,
         other: &Table<K, R>,
         is_outer: [bool; 2],
         join: Joiner<V, R, O>,
     ) -> Table<K, O> {
+        // This records a topology error if the tables belong to different topologies.
         self.topology.owns(&other.topology);
+        // An outer side needs old values to know whether a deleted row had a result. Both needs require a store.
         self.require(if is_outer[0] { Need::OldValues } else { Need::Lookups }, "a join of tables");
         other.require(if is_outer[1] { Need::OldValues } else { Need::Lookups }, "a join of tables");
         let left = self.view.clone();
@@ -138,6 +149,7 @@ impl<K: Data, V: Data> Table<K, V> {
         let joined = Arc::new(Join { left: left.clone(), right: right.clone(), join, sends_old_values: false.into() });
         // A look-up must not see a cached row whose change is yet to come: the join would miss a tombstone.
         joined.require(Need::EveryUpdate);
+        // The joined values have no codec (`None`) until they are materialized.
         let table = self.derive(self.topology.add_join("table-join", &[self.node, other.node]), joined.clone(), None);
 
         let side = Side { other: right, is_outer: is_outer[0], next: table.port.clone() };
@@ -145,6 +157,7 @@ impl<K: Data, V: Data> Table<K, V> {
         self.connect(move |cx, key, change| {
             side.on_change(cx, key, change, shared.sends_old_values.load(Relaxed), &shared.join)
         });
+        // The right side passes its own row first, so the arguments are swapped back.
         let side = Side { other: left, is_outer: is_outer[1], next: table.port.clone() };
         other.connect(move |cx, key, change| {
             side.on_change(cx, key, change, joined.sends_old_values.load(Relaxed), &|right, left| {

@@ -17,6 +17,7 @@ struct Wrapped<K, K2, V> {
 
 impl<K, K2, V> View<K2, V> for Wrapped<K, K2, V> {
     fn get(&self, cx: &mut Context, key: &K2, time: i64) -> Flow<Option<Row<V>>> {
+        // A key that wraps no key of the parent has no row.
         (self.unwrap)(key).map_or(Ok(None), |key| self.parent.get(cx, key, time))
     }
 

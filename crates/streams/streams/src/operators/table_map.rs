@@ -18,6 +18,7 @@ struct Mapped<K, V, V2> {
 impl<K, V, V2> View<K, V2> for Mapped<K, V, V2> {
     fn get(&self, cx: &mut Context, key: &K, time: i64) -> Flow<Option<Row<V2>>> {
         let Some(row) = self.parent.get(cx, key, time)? else { return Ok(None) };
+        // `or_stop` stops the task after an error of the mapper.
         let value = cx.or_stop((self.map)(key, &row.value))?;
         Ok(value.map(|value| Row { value: Arc::new(value), timestamp: row.timestamp }))
     }
@@ -52,6 +53,7 @@ impl<K: Data, V: Data> Table<K, V> {
 
     fn map_boxed<V2: Data>(&self, map: Mapper<K, V, V2>) -> Table<K, V2> {
         let mapped = Arc::new(Mapped { parent: self.view.clone(), map });
+        // The mapped values have no codec (`None`) until they are materialized.
         let table = self.derive(self.topology.add_node("table-map-values", &[self.node]), mapped.clone(), None);
         let next = table.port.clone();
         self.connect(move |cx, key, change| {

@@ -33,14 +33,20 @@ impl<K: Data, V: Data> Table<K, V> {
         for store in stores.iter() {
             self.topology.connect_store(node, *store);
         }
+        // The result can neither be looked up nor has a codec until it is materialized.
         let table = self.derive(node, Arc::new(NoStore), None);
         let next = table.port.clone();
+        // A processor's context needs a port, although this one cannot forward.
         let unused = Port::new();
         self.connect(move |cx, key, change| {
             cx.with_buffer(|cx, headers| {
+                // `transform` may change the headers for its own result. They are restored afterwards for the other
+                // operators.
                 headers.clone_from(&cx.record.headers);
                 match with_silent_context(cx, &unused, &stores, |cx| transform(cx, key, change.new)) {
                     Ok(new) => next.send(cx, key, Change { new: new.as_ref(), old: None, is_latest: change.is_latest }),
+                    // A `TaskError`, such as that of a store, stops the task. Any other error goes to the error
+                    // handler.
                     Err(error) => match error.downcast::<TaskError>() {
                         Ok(fatal) => Err(*fatal),
                         Err(error) => cx.fail(FailureKind::Process, error),

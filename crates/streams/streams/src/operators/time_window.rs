@@ -1,5 +1,8 @@
 //! Tumbling, hopping and unlimited windows. A window is `[start, start + size)`, and is open while its end is after
 //! the close time.
+//!
+//! The close time is the operator's stream time minus the grace period. In a window's key, the sequence number after
+//! the start is always 0.
 
 use std::sync::Arc;
 
@@ -22,6 +25,7 @@ impl<K: Data, A: Data> Aggregator<K, A> for TimeAggregator<K, A> {
         false
     }
 
+    /// Applies `fold` to each open window that contains the record. Returns false if there is none.
     fn add(&self, cx: &mut Context, _: &K, key: &mut Vec<u8>, fold: Fold<'_, A>) -> Flow<bool> {
         let timestamp = cx.timestamp();
         let close_time = self.state.advance(cx);
@@ -32,7 +36,9 @@ impl<K: Data, A: Data> Aggregator<K, A> for TimeAggregator<K, A> {
         while start <= timestamp {
             key.truncate(key_length);
             put_window_suffix(key, start, 0);
+            // The cache may hold the write back, but the store's time, from which retention counts, must advance now.
             cx.store(self.state.store)?.observe(start);
+            // Without a decoded key (`None`), the writer decodes it if an operator needs it.
             self.state.writer.update(cx, key, None, fold)?;
             start += self.advance;
         }
@@ -51,6 +57,7 @@ impl<K: Data, A: Data> Aggregator<K, A> for UnlimitedAggregator<K, A> {
         false
     }
 
+    /// Applies `fold` to the one window. Returns false for a record before its start.
     fn add(&self, cx: &mut Context, _: &K, key: &mut Vec<u8>, fold: Fold<'_, A>) -> Flow<bool> {
         if cx.timestamp() < self.start {
             return Ok(false);

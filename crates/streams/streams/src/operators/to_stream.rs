@@ -9,6 +9,8 @@ impl<K: Data, V: Data> Table<K, V> {
         let mut stream = Stream::of(&self.topology, self.topology.add_node("to-stream", &[self.node]));
         stream.value_codec = self.value.as_ref().map(|value| SharedCodec::new(Opt(value.codec.clone())));
         let next = stream.port.clone();
+        // The stream passes a reference to an `Option`, so the value must be copied. Each task keeps the last copy in
+        // this slot, and reuses its memory.
         let scratch = self.topology.slot::<Option<V>>();
         self.connect(move |cx, key, change| {
             let Some(new) = change.new else { return next.send(cx, key, &None) };

@@ -19,12 +19,16 @@ pub(super) fn stored_table<K: Data, V: Data>(
     options: &Materialized,
     codecs: Codecs<K, V>,
 ) -> (Table<K, V>, Arc<RowWriter<K, V>>) {
+    // Only a versioned store has a retention, which is its history.
     let (layout, retention) = options.key_value_layout();
+    // The store's saved definition names the operator, unless the caller has already done so.
     let options = &options.clone().of_operator("table");
     let store = topology.add_store(Some(node), options, layout, retention, Some(codecs.erased()));
+    // The last argument allows a cache. All tasks share a global store, so it has none.
     let rows = Rows::new(topology, &store, codecs.key.clone(), codecs.value.clone(), !store.is_global);
     let port = Port::new();
     let writer = RowWriter::new(topology, node, options, rows.clone(), Some(port.clone()));
+    // This adds the deletion of expired rows, if the store has a time to live.
     expire::register(topology, node, options, &writer);
     let topology = topology.clone();
     let value = Some(codecs.value);
@@ -41,6 +45,8 @@ struct TableSource<K, V> {
 }
 
 impl<K: Data, V: Data> Source for TableSource<K, V> {
+    /// Decodes the record into the task's slot, and returns its timestamp. `in_part` notes for the error handler
+    /// whether the key or the value has failed.
     fn decode(&self, cx: &mut Context, record: &RecordRef<'_>) -> Result<i64, CodecError> {
         let (key, value) = cx.state(self.decoded);
         if record.key.is_some() {
@@ -61,16 +67,22 @@ impl<K: Data, V: Data> Source for TableSource<K, V> {
                 ));
             }
         }
-        // The record's own timestamp is on another clock than the extracted ones, and could expire rows or close windows.
+        // Only a tombstone or a null key gets here if there is an extractor. The record's own timestamp is on another
+        // clock than the extracted ones, and could expire rows or close windows, so it gets the stream time.
         Ok(if self.extract.is_some() { cx.stream_time.max(0) } else { record.timestamp })
     }
 
+    /// Writes the record that `decode` has left in the slot to the store.
     fn forward(&self, cx: &mut Context, record: &RecordRef<'_>) -> Flow {
         cx.with_state(self.decoded, |cx, (key, value)| {
+            // After a null key or value, the slot still has that of an earlier record. So the record decides what is
+            // null.
             let (Some(_), Some(key)) = (record.key, key) else { return cx.drop_record() };
             // Look-ups encode their keys, so the stored key must be encoded in the same way.
             cx.with_buffer(|cx, buffer| match self.writer.rows.key.encode(key, buffer)? {
                 Some(key_bytes) => {
+                    // `hashed_inputs` are the inputs whose keys must have been partitioned with murmur2, or a join
+                    // would miss them.
                     if !cx.config.hashed_inputs.is_empty() {
                         cx.check_partition(self.codecs.key.codec.partition_key(key_bytes))?;
                     }
@@ -81,10 +93,13 @@ impl<K: Data, V: Data> Source for TableSource<K, V> {
         })
     }
 
+    /// Whether the timestamps come from the rows, so that a tombstone has none.
     fn has_row_times(&self) -> bool {
         self.extract.is_some()
     }
 
+    /// Extracts the timestamp of a later record, by which the task orders a tombstone before it. Returns `None` if the
+    /// record is no valid row.
     fn row_time(&self, record: &RecordRef<'_>) -> Option<i64> {
         let mut key = None;
         let mut value = None;
@@ -109,6 +124,7 @@ impl Topology {
         let key = SharedCodec::new(key);
         let value = SharedCodec::new(value);
         let stored = self.store_codecs(&options.name, key.clone(), value.clone());
+        // The rows keep their records' timestamps, so there is no extractor (`None`).
         self.read_table("table", topic, &options, self.read_codecs(topic, key, value), stored, None)
     }
 
@@ -132,6 +148,8 @@ impl Topology {
         self.read_table("table", topic, &options, self.read_codecs(topic, key, value), stored, Some(Box::new(extract)))
     }
 
+    /// Adds a node of this `kind` that reads `topic` into a store. `read` are the topic's codecs, and `stored` those of
+    /// the store. `extract` returns a row's timestamp.
     pub(super) fn read_table<K: Data, V: Data>(
         &self,
         kind: &'static str,
@@ -142,7 +160,8 @@ impl Topology {
         extract: Option<ExtractFn<K, V>>,
     ) -> Table<K, V> {
         let node = self.add_node(kind, &[]);
-        // The store keeps the records' own bytes, whichever codec reads them.
+        // The store keeps the records' own bytes, whichever codec reads them. So its saved definition names no value
+        // codec, and another codec does not count as a change of the store.
         self.define(&options.name, "value codec", "the topic's");
         let (table, writer) = stored_table(self, node, options, stored);
         let is_versioned = options.key_value_layout().0 == Layout::Versioned;
@@ -170,6 +189,7 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         let value = SharedCodec::new(value);
         let keyed = self.unwrap_keys::<K2>();
         if P::IS_REKEYED {
+            // The repartition topic must carry deletions too, so the values become options, and `None` is a tombstone.
             let codec = value.clone();
             let updates = keyed.map_values(move |value| value.non_null().filter(|row| !codec.is_null(row)).cloned());
             let updates = updates.partitioned(&options.name, key.clone(), SharedCodec::new(Opt(value.clone())));
@@ -193,6 +213,7 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
 }
 
 impl<K: Data, V: Data> Stream<K, V> {
+    /// Writes each record to a new table's store. `row` returns a value's row, or `None` for a deletion.
     fn store_updates<V2: Data>(
         &self,
         options: &Materialized,
@@ -216,6 +237,7 @@ impl<K: Data, V: Data> Table<K, V> {
         let codecs = topology.store_codecs(&options.name, self.key.codec.clone(), SharedCodec::new(value));
         let (table, writer) = stored_table(topology, topology.add_node("materialize", &[self.node]), &options, codecs);
         self.connect(move |cx, key, change| writer.put(cx, key, change.new));
+        // A windowed table keeps the delay after which its windows close, which `suppress_until_window_closes` needs.
         Table { close_delay: self.close_delay, ..table }
     }
 }

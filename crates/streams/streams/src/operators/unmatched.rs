@@ -32,10 +32,13 @@ pub(super) struct Unmatched {
 /// Receives the key and the value of a record that found no partner. The current timestamp is the record's.
 pub(super) type Release<'a> = &'a dyn Fn(&mut Context, &[u8], &[u8]) -> Flow;
 
+/// The timestamp comes first, so that a scan finds the records in time order.
 fn store_key(timestamp: i64, side: Side, key: &[u8]) -> Vec<u8> {
     [&timestamp.to_be_bytes()[..], &[side as u8], key].concat()
 }
 
+/// Reads the flag, the number of elements, and each element with its length. An element starts with a byte for its
+/// side, which is dropped. Returns `None` if the bytes are corrupt.
 fn decode_list(bytes: &[u8]) -> Option<Vec<&[u8]>> {
     let mut reader = Reader(bytes);
     reader.u8().filter(|flag| *flag == VARIABLE_SIZE_LIST)?;
@@ -60,17 +63,21 @@ impl Unmatched {
     /// Forgets the records that have found a partner.
     pub fn remove(&self, cx: &mut Context, side: Side, key: &[u8], timestamp: i64) -> Flow {
         let key = store_key(timestamp, side, key);
+        // The check avoids a changelog tombstone for a record that was never held.
         if cx.store(self.store)?.get(&key)?.is_some() { cx.put(self.store, &key, None) } else { Ok(()) }
     }
 
     /// Releases the records of `side` whose timestamp is before `limit`, in timestamp order.
     pub fn release(&self, cx: &mut Context, side: Side, limit: i64, release: Release<'_>) -> Flow {
         let released = &mut cx.state(self.released)[side as usize];
+        // The store has no records of this side before the limit of the previous call.
         if limit <= *released {
             return Ok(());
         }
+        // The scan covers the time from the previous limit to this one.
         let mut cursor = ByteStore::keys(&std::mem::replace(released, limit).to_be_bytes(), Some(&limit.to_be_bytes()));
         while let Some(page) = cx.store(self.store)?.next_entries(&mut cursor)? {
+            // A key has 8 bytes of timestamp, the side at index 8, and the record's key from index 9.
             for entry in page.iter().filter(|entry| entry.key.get(8) == Some(&(side as u8))) {
                 let Some((timestamp, values)) = Reader(&entry.key).i64().zip(decode_list(&entry.value)) else {
                     return Err(cx.store(self.store)?.info.corrupt().into());

@@ -13,18 +13,23 @@ pub(super) struct WaitingRecord<'a> {
     /// The value before the last update. Only Java uses it.
     pub old: Option<&'a [u8]>,
     pub new: Option<&'a [u8]>,
+    /// The time at which a key's wait in a suppression buffer starts. A grace buffer does not use it.
     pub buffer_time: i64,
 }
 
 impl<'a> WaitingRecord<'a> {
+    /// Writes the record's context, the prior, old and new values, and the buffer time. `put_sized` writes a length and
+    /// the bytes, or -1 for null.
     pub fn encode(&self, cx: &Context) -> Vec<u8> {
         let mut out = Vec::with_capacity(128);
         let record = &self.record;
         put_i64(&mut out, record.timestamp);
         put_i64(&mut out, record.offset);
+        // A record from a punctuation has no topic.
         put_sized(&mut out, Some(record.topic.map_or("", |topic| cx.topic_name(topic)).as_bytes()));
         out.extend_from_slice(&cx.partition.to_be_bytes());
         out.extend_from_slice(&(Headers(&record.headers).count() as i32).to_be_bytes());
+        // The headers are already in this format.
         out.extend_from_slice(&record.headers);
         put_sized(&mut out, self.prior);
         if self.old.is_some() && self.old == self.prior {
@@ -50,6 +55,7 @@ impl<'a> WaitingRecord<'a> {
             Headers::append(&mut headers, reader.sized()??, reader.sized()?);
         }
         let prior = reader.sized()?;
+        // `SAME_AS_PRIOR` is negative, so it is skipped like null.
         let _old = reader.sized()?;
         let new = reader.sized()?;
         let record = RecordContext { topic, offset, timestamp, headers };

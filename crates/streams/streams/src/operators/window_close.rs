@@ -1,4 +1,8 @@
 //! The stream time of a windowed aggregation, and the final results that it emits when windows close.
+//!
+//! The close time is the stream time minus the grace period, and for sessions also minus the gap. A window is closed
+//! once its time in the store (its start, or a session's end) plus `span` is at most the close time. A `Clock` is a
+//! number that each task saves with its commits, and that starts at -1.
 
 use std::sync::Arc;
 
@@ -37,6 +41,8 @@ struct IdleStart {
 }
 
 impl<K: Data, A: Data> WindowState<K, A> {
+    /// Creates the state of the operator at `node`. With an idle timeout, it also adds the hook that closes windows by
+    /// the wall clock.
     pub fn new(
         topology: &Topology,
         node: NodeId,
@@ -61,6 +67,7 @@ impl<K: Data, A: Data> WindowState<K, A> {
     /// Advances the stream time to the current record. Returns the close time.
     pub fn advance(&self, cx: &mut Context) -> i64 {
         if self.spec.idle_timeout.is_some() {
+            // A record ends the idle period.
             *cx.state(self.idle) = None;
         }
         cx.advance(self.stream_time) - self.spec.close_delay()
@@ -74,14 +81,18 @@ impl<K: Data, A: Data> WindowState<K, A> {
         }
 
         *cx.clock(self.emitted) = close_time;
+        // The windows that have just closed are those whose time in the store is above `after` and at most `until`.
         let after = previous - self.spec.span();
         let until = close_time - self.spec.span();
+        // Hopping windows start at multiples of `advance`. If the range has none, the flush and the scan are not
+        // needed.
         if let Shape::Hopping { advance, .. } = self.spec.shape
             && after.div_euclid(advance) == until.div_euclid(advance)
         {
             return Ok(());
         }
 
+        // The scan reads the store, so the cache must write its rows first.
         self.writer.flush(cx)?;
         let mut cursor = ByteStore::times(after + 1, until);
         while let Some(page) = cx.store(self.store)?.next_timed(&mut cursor)? {
@@ -89,20 +100,25 @@ impl<K: Data, A: Data> WindowState<K, A> {
                 let value = self.writer.rows.value.decode_row(&key, &entry.value)?;
                 let key = entry.window(self.layout, self.key.decode(&key)?);
                 let timestamp = if self.layout == Layout::Session { key.end } else { entry.timestamp };
+                // This is the window's only result, so it has no old value.
                 cx.at(timestamp, |cx| self.port.send(cx, &key, Change::latest(Some(&value), None)))?;
             }
         }
         Ok(())
     }
 
+    /// Advances the stream time with the wall clock once the input has been idle for `timeout`, and emits the windows
+    /// that this closes.
     fn advance_if_idle(&self, cx: &mut Context, timeout: i64) -> Flow {
         let wall_clock = cx.wall_clock;
         let stream_time = *cx.clock(self.stream_time);
+        // The task is not idle while it has lag, and has no windows before its first record.
         if cx.has_lag || stream_time < 0 {
             *cx.state(self.idle) = None;
             return Ok(());
         }
 
+        // The lag is unknown. The idle period continues, but closes no window.
         let Some(caught_up_since) = cx.caught_up_since else { return Ok(()) };
         let start = *cx.state(self.idle).get_or_insert(IdleStart { wall_clock, stream_time });
         let idle_time = wall_clock - start.wall_clock;
@@ -116,6 +132,7 @@ impl<K: Data, A: Data> WindowState<K, A> {
 
         *cx.clock(self.stream_time) = advanced;
         let close_time = advanced - self.spec.close_delay();
+        // No input record has caused these results, so they are emitted like a punctuation.
         cx.with_record(&mut RecordContext::punctuation(advanced), |cx| self.emit_closed(cx, close_time))
     }
 }

@@ -79,6 +79,7 @@ impl<K: Data, V: Data, W> WindowedStream<K, V, W> {
         })
     }
 
+    /// Builds the aggregation. `merge` combines two sessions, and is `None` for other windows.
     fn build<A: Data>(
         &self,
         options: Materialized,
@@ -87,6 +88,7 @@ impl<K: Data, V: Data, W> WindowedStream<K, V, W> {
         add: Adder<K, V, A>,
         merge: Option<Adder<K, A, A>>,
     ) -> Table<Windowed<K>, A> {
+        // If `late_records` has not been called, this marks it as too late to call.
         let late = self.late.get_or_init(|| None).as_ref().map(|late| (late.node, late.port.clone()));
         self.grouped.aggregation(initial, add, late).by_window(self.windows.spec, options, codec, merge)
     }
@@ -194,6 +196,7 @@ impl<K: Data, A: Data> Aggregation<K, A> {
     ) -> Table<Windowed<K>, A> {
         let topology = &self.topology;
         let options = options.of_operator("aggregate");
+        // The windows become part of the store's saved definition, so that a later change is detected.
         topology.define(&options.name, "windows", &spec.shape.to_string());
         if let Some(problem) = spec.problem() {
             topology.reject(format!("the windows of store {} are invalid: {problem}", options.name));
@@ -207,9 +210,11 @@ impl<K: Data, A: Data> Aggregation<K, A> {
         let store = topology.add_store(Some(node), &options, layout, retention, Some(codecs.erased()));
 
         let is_unlimited = matches!(spec.shape, Shape::Unlimited { .. });
+        // Sliding windows and sessions scan the store for each record, and would miss the rows in a cache.
         let is_cacheable = is_unlimited || matches!(spec.shape, Shape::Hopping { .. });
         let rows = Rows::new(topology, &store, store_key, codecs.value.clone(), is_cacheable);
         let port = Port::new();
+        // With final results only, the writer gets no port. `WindowState` then emits each window when it closes.
         let writer =
             RowWriter::new(topology, node, &options, rows.clone(), (!spec.emits_on_close).then(|| port.clone()));
         let state = WindowState::new(topology, node, &store, spec, codecs.key.clone(), writer, port.clone());
@@ -224,6 +229,7 @@ impl<K: Data, A: Data> Aggregation<K, A> {
 
         let view: Arc<dyn View<Windowed<K>, A>> = if spec.emits_on_close { Arc::new(FinalResults(rows)) } else { rows };
         let topology = topology.clone();
+        // An unlimited window never closes, so `suppress_until_window_closes` must reject it.
         let close_delay = (!is_unlimited).then(|| spec.close_delay());
         Table { topology, node, port, view, key, value: Some(codecs.value), close_delay }
     }

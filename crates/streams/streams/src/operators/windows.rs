@@ -120,6 +120,7 @@ impl WindowSpec {
     }
 
     /// A window is closed once its time in the store plus this span is at most the close time.
+    /// That time is a window's start, or a session's end. Sliding windows and sessions include their end, which adds 1.
     pub fn span(&self) -> i64 {
         match self.shape {
             Shape::Hopping { size, .. } => size,
@@ -129,15 +130,18 @@ impl WindowSpec {
         }
     }
 
+    /// How long the store must keep a window, counted from its time in the store.
     pub fn minimum_retention(&self) -> i64 {
         match self.shape {
             Shape::Hopping { size, .. } => size + self.grace,
+            // A new window is built from an earlier one that can start up to twice the difference before the record.
             Shape::Sliding { difference } => 2 * difference + self.grace,
             Shape::Session { gap } => gap + self.grace,
             Shape::Unlimited { .. } => self.span(),
         }
     }
 
+    /// Why these windows are invalid, if they are.
     pub fn problem(&self) -> Option<&'static str> {
         match self.shape {
             Shape::Hopping { size: 0, .. } => Some("the size must be at least 1 ms"),

@@ -1,4 +1,7 @@
 //! Compares the stores of the topology with the definitions that the group's commits have saved.
+//!
+//! A store's definition lists its aspects, such as its operator, windows and codecs. A commit's metadata also has a
+//! mark for each internal topic that it relies on, with the topic's start and end offsets.
 
 use std::collections::BTreeSet;
 
@@ -14,13 +17,16 @@ const MAX_DEFINITION_BYTES: usize = 2800;
 const STORE_OVERHEAD_BYTES: usize = 110;
 
 /// Runs before the instance joins its group. Only all commits together show that a store was renamed.
+/// Fails if a store has changed or seems to be renamed, unless `state.changed.action` accepts that.
 pub(super) fn check_application(instance: &Instance, commits: &Commits) -> Result<(), Fault> {
     warn_of_size(instance);
     let metadata = last_metadata(instance, commits);
     let current: Vec<_> = instance.plan.subtopologies.iter().flat_map(|subtopology| &subtopology.definitions).collect();
+    // The mark of a store's changelog, even if the commit was made in another cluster.
     let mark =
         |metadata: &str, store: &str| instance.any_saved_mark(metadata, &format!("{}-{store}-changelog", instance.id));
 
+    // A store whose changelog ends at 0 has no rows yet, so only its layout must stay the same.
     let mut empty = BTreeSet::new();
     let mut saved = BTreeSet::new();
     for &text in &metadata {
@@ -34,15 +40,18 @@ pub(super) fn check_application(instance: &Instance, commits: &Commits) -> Resul
 
     let old_names: BTreeSet<&str> = saved.iter().map(|definition| definition.store.as_str()).collect();
     let new_names: BTreeSet<&str> = current.iter().map(|definition| definition.store.as_str()).collect();
-    // A commit from version 0.1, or one without space for a store's definition, still has its mark.
+    // A commit from version 0.1, or one without space for a store's definition, still has its mark. A store with a
+    // mark is therefore not new.
     let is_new = |store: &&str| !old_names.contains(*store) && metadata.iter().all(|text| mark(text, store).is_none());
     let removed = Vec::from_iter(old_names.difference(&new_names).copied()).join(", ");
     let added = Vec::from_iter(new_names.iter().copied().filter(is_new)).join(", ");
 
     let mut problems = changes(&(&saved | &empty), &current);
     match (removed.is_empty(), added.is_empty()) {
+        // One store is gone and another is new, which looks like a rename that would lose the state.
         (false, false) => problems.push(format!("store {removed} is gone, and store {added} would start empty")),
         (false, true) => tracing::warn!("store {removed} is no longer used; delete its changelog if it is not needed"),
+        // Without saved stores this may be the first start, at which every store is new.
         (true, false) if !saved.is_empty() => tracing::warn!("store {added} is new, and lacks the earlier input"),
         (true, _) => {}
     }
@@ -66,6 +75,7 @@ pub(super) fn check_task(instance: &Instance, subtopology: usize, saved: &BTreeS
 
 /// Follows the commits from the source topics through the repartition topics that they have marked. The group also
 /// keeps the offsets of topics that are no longer used.
+/// Returns the metadata of the commits that were reached.
 fn last_metadata<'a>(instance: &Instance, commits: &'a Commits) -> Vec<&'a str> {
     let sources = instance.subtopologies.iter().flat_map(|subtopology| &subtopology.source_topics);
     let mut pending: Vec<&str> = sources.map(String::as_str).collect();
@@ -75,6 +85,7 @@ fn last_metadata<'a>(instance: &Instance, commits: &'a Commits) -> Vec<&'a str> 
         unseen.remove(topic);
         for (_, commit) in commits.iter().filter(|(input, _)| &*input.topic == topic) {
             found.push(commit.metadata.as_str());
+            // A topic that this commit has marked is in use, so its commits are followed too.
             pending.extend(unseen.extract_if(.., |name| instance.any_saved_mark(&commit.metadata, name).is_some()));
         }
     }
@@ -82,6 +93,7 @@ fn last_metadata<'a>(instance: &Instance, commits: &'a Commits) -> Vec<&'a str> 
 }
 
 /// The store, the aspect, the saved value and the current value, for each aspect that differs.
+/// The saved value is `None` if the saved definition lacks the aspect.
 fn differences<'a>(
     saved: &'a BTreeSet<Definition>,
     current: &[&'a Definition],
@@ -96,6 +108,8 @@ fn differences<'a>(
     found
 }
 
+/// Describes the differences that make a store's rows invalid. Another function may be harmless, and an aspect that was
+/// not saved proves nothing, so `doubts` reports those.
 fn changes(saved: &BTreeSet<Definition>, current: &[&Definition]) -> Vec<String> {
     let certain = differences(saved, current).into_iter().filter(|(_, aspect, ..)| *aspect != Definition::FUNCTION);
     certain
@@ -105,6 +119,7 @@ fn changes(saved: &BTreeSet<Definition>, current: &[&Definition]) -> Vec<String>
         .collect()
 }
 
+/// Describes the differences that only cause a warning: an aspect that was not saved, or another function.
 fn doubts(saved: &BTreeSet<Definition>, current: &[&Definition]) -> BTreeSet<String> {
     let doubt = |(store, aspect, old, _): (&str, &str, Option<&String>, &String)| match old {
         None => Some(format!("store {store} was built without {aspect}")),
@@ -113,11 +128,12 @@ fn doubts(saved: &BTreeSet<Definition>, current: &[&Definition]) -> BTreeSet<Str
     differences(saved, current).into_iter().filter_map(doubt).collect()
 }
 
+/// Stops the instance if there are problems, unless `state.changed.action` accepts them.
 fn decide(instance: &Instance, problems: &[String]) -> Result<(), Fault> {
     if problems.is_empty() || instance.config.accepts_changed_stores {
         return Ok(());
     }
-    // A reset does not reach these stores.
+    // A reset does not reach stores on disk that have no changelog, so the remedy must also name their directory.
     let is_local =
         instance.plan.stores.iter().any(|store| store.changelog.is_none() && !store.in_memory && !store.is_global);
     let local = if is_local { ", delete their `state.dir`" } else { "" };
@@ -131,6 +147,7 @@ fn decide(instance: &Instance, problems: &[String]) -> Result<(), Fault> {
     ))))
 }
 
+/// Warns if the definitions of a sub-topology's stores may not fit into the metadata of a commit.
 fn warn_of_size(instance: &Instance) {
     for (index, subtopology) in instance.plan.subtopologies.iter().enumerate() {
         let bytes: usize =

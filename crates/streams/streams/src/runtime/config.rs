@@ -117,10 +117,12 @@ pub struct StreamsConfig {
 impl StreamsConfig {
     /// The defaults, with a list of bootstrap servers or with the configuration of the connections.
     pub fn new(client: impl Into<ClientConfig>) -> StreamsConfig {
+        // Parsing requires `bootstrap.servers`. The caller's `client` then replaces the parsed connection settings.
         let placeholder = [("bootstrap.servers", "localhost:9092")];
         let consumer = ConsumerConfig::from_properties(CONSUMER_DEFAULTS.into_iter().chain(placeholder));
         let producer = ProducerConfig::from_properties(PRODUCER_DEFAULTS.into_iter().chain(placeholder));
         let client = client.into();
+        // `from_properties` also returns warnings, which are not needed for the defaults.
         StreamsConfig {
             consumer: ConsumerConfig { client: client.clone(), ..consumer.expect("the defaults are valid").0 },
             producer: ProducerConfig { client, ..producer.expect("the defaults are valid").0 },
@@ -198,16 +200,19 @@ impl StreamsConfig {
         self.guarantee == Guarantee::ExactlyOnce
     }
 
+    /// The configured commit interval, or the default for the guarantee.
     pub(super) fn effective_commit_interval(&self) -> Duration {
         self.commit_interval.unwrap_or(Duration::from_millis(if self.is_exactly_once() { 100 } else { 1000 }))
     }
 
     /// The host and the port of `application.server`.
+    /// Returns `None` if it is not set or is malformed.
     pub(super) fn endpoint(&self) -> Option<(&str, u16)> {
         let (host, port) = self.application_server.as_ref()?.rsplit_once(':')?;
         Some((host, port.parse().ok()?)).filter(|_| !host.is_empty())
     }
 
+    /// Validates the settings. `application_id` is the topology's.
     pub(super) fn check(&self, application_id: &str) -> Result<(), ConfigError> {
         if !(1..=MAX_THREADS).contains(&self.threads) {
             return Err(invalid("num.stream.threads", &self.threads.to_string(), &format!("1 to {MAX_THREADS}")));
@@ -224,6 +229,7 @@ impl StreamsConfig {
         if let Some(id) = self.application_id.as_ref().filter(|id| *id != application_id) {
             return Err(invalid("application.id", id, &format!("the id of the topology, {application_id}")));
         }
+        // A transaction stays open for a whole commit interval, so the coordinator would abort each one.
         if self.is_exactly_once() && self.effective_commit_interval() >= self.producer.transaction_timeout {
             let problem =
                 "with exactly-once processing, `commit.interval.ms` must be less than `transaction.timeout.ms`";

@@ -21,6 +21,7 @@ impl Availability {
     /// Records whether a request was `sent` and whether batches are still `is_blocked`. Returns the time at which the
     /// availability timeout passes, if that is in the future.
     fn update(&mut self, sent: bool, is_blocked: bool, now: Instant, timeout: Duration) -> Option<Instant> {
+        // A sent request restarts the period, even if further batches are blocked.
         if sent || !is_blocked {
             self.blocked_since = None;
         }
@@ -45,6 +46,7 @@ impl Sender {
     ) -> Option<Instant> {
         let config = &self.shared.config;
         let timeout = config.availability_timeout;
+        // A timeout of 0 turns the feature off, and only adaptive partitioning uses its result.
         if timeout.is_zero() || !config.adaptive_partitioning {
             return None;
         }
@@ -52,6 +54,8 @@ impl Sender {
         let is_full = leader.in_flight >= config.max_in_flight;
         let has_batches = leader.active.iter().any(|&window_id| self.windows[window_id].queue.has_waiting());
         let was_avoided = leader.availability.is_avoided;
+        // Batches that only wait for `linger.ms` are not blocked. The in-flight limit or a missing connection blocks
+        // them.
         let next_check = leader.availability.update(sent, has_batches && (is_full || !is_connected), now, timeout);
         if leader.availability.is_avoided != was_avoided {
             self.publish_availability();

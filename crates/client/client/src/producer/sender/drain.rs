@@ -1,4 +1,6 @@
 //! Drains the partition queues: takes one batch per partition of a broker, assigns its sequence number and encodes it.
+//!
+//! A partition's window holds its batches that are in flight or await a retry.
 
 use std::sync::Arc;
 
@@ -12,6 +14,7 @@ use crate::producer::window::{BatchState, Next, SentBatch};
 
 impl Sender {
     /// Takes the next batches of a broker's partitions, one each, as many as fit into a request.
+    /// Returns the window index and the serial number of each batch.
     pub(in crate::producer) fn collect(&mut self, node: NodeId, now: Instant) -> Vec<(usize, u64)> {
         let Some(leader) = self.leaders.get_mut(&node) else { return Vec::new() };
         let active = leader.active.clone();
@@ -24,6 +27,8 @@ impl Sender {
             let Some((serial, bytes)) = self.take(window_id, now) else { continue };
             collected.push((window_id, serial));
             size += bytes;
+            // Another full batch could exceed `max.request.size`. The next request starts with the next partition, so
+            // that none starves.
             if size + self.shared.config.batch_size > self.shared.config.max_request_size {
                 if let Some(leader) = self.leaders.get_mut(&node) {
                     leader.drain_start = begin + step + 1;
@@ -35,6 +40,7 @@ impl Sender {
     }
 
     /// Marks a partition's next batch as sent, and returns its serial number and size.
+    /// Returns `None` if the partition cannot send now.
     fn take(&mut self, window_id: usize, now: Instant) -> Option<(u64, usize)> {
         let identity = self.identity?;
         let max_in_flight = self.shared.config.max_in_flight;
@@ -43,6 +49,7 @@ impl Sender {
                 let window = &mut self.windows[window_id];
                 let front = window.batches.front_mut()?;
                 front.state = BatchState::Sent;
+                // If this attempt fails, a later leader epoch lets the retry skip its backoff.
                 front.leader_epoch = window.leader_epoch;
                 // An error for this attempt is about the new sequence number.
                 front.renumbered = false;
@@ -51,6 +58,7 @@ impl Sender {
             }
             Next::New => {
                 // A request is being sent anyway, so include this batch even if its `linger.ms` has not passed.
+                // `permitted` checks that the transaction, if there is one, allows the batch.
                 if self.windows[window_id].queue.readiness(now, Duration::ZERO, true) != Readiness::Ready
                     || self.permitted(window_id, now) != Due::At(now)
                 {
@@ -64,12 +72,15 @@ impl Sender {
     }
 
     /// Finishes a batch: assigns its sequence number, compresses it and computes its checksum.
+    /// Adds it to the window as sent, and returns its serial number and size. If it cannot be built, fails its records
+    /// and returns `None`.
     fn seal(&mut self, window_id: usize, open: OpenBatch, identity: Identity) -> Option<(u64, usize)> {
         let OpenBatch { serial, builder, completion: _, permit, created, .. } = open;
         let count = builder.count();
         let uncompressed_size = builder.size();
         let window = &mut self.windows[window_id];
 
+        // `Identity::NONE` stands for a producer without idempotence, whose batches have no sequence numbers.
         let base_sequence =
             if identity == Identity::NONE { batch::NO_SEQUENCE } else { window.assign_sequence(identity, count) };
         let built = builder.producer(identity.id, identity.epoch, base_sequence).build();
@@ -85,11 +96,14 @@ impl Sender {
             }
         };
 
+        // The topic's estimated compression ratio decides how many records later batches take.
         if let Some(topic) = window.queue.topic.upgrade() {
             topic.record_compression(uncompressed_size, bytes.len());
         }
+        // The sender must wake up when this batch reaches `delivery.timeout.ms`.
         let expiry = created + self.shared.config.delivery_timeout;
         self.next_expiry = Some(self.next_expiry.map_or(expiry, |known| known.min(expiry)));
+
         let size = bytes.len();
         window.batches.push_back(SentBatch {
             serial,

@@ -1,11 +1,17 @@
 //! Gets the producer id, and bumps the epoch when the sequence numbers have a gap (KIP-360).
+//!
+//! A window holds a partition's sequence numbers and its unacknowledged batches. `list` puts a partition back among
+//! those that the sender checks for batches.
 
 use super::{Event, Sender};
 use crate::producer::identity::{self, InitProducerIdError};
 
 impl Sender {
+    /// Requests a producer id in a background task, once there are batches to send. The result arrives as
+    /// `Event::Identity`.
     pub(super) fn request_identity(&mut self) {
         let has_batches = self.leaders.values().any(|leader| !leader.active.is_empty()) || !self.leaderless.is_empty();
+        // A transactional producer gets its id from `init_transactions`.
         if self.shared.transactions.is_some() || self.is_requesting_identity || !has_batches {
             return;
         }
@@ -15,6 +21,8 @@ impl Sender {
         let events = self.events.clone();
         tokio::spawn(async move {
             let mut fetched = identity::fetch(&cluster).await;
+            // The sender requests an id again as soon as it gets a retriable error, so this backoff is what paces the
+            // attempts.
             if fetched.as_ref().is_err_and(InitProducerIdError::is_retriable) {
                 tokio::time::sleep(cluster.retry_backoff(1)).await;
                 fetched = identity::fetch(&cluster).await;
@@ -30,9 +38,11 @@ impl Sender {
         let transactional = self.shared.transactions.is_some();
         for window_id in std::mem::take(&mut self.unresolved) {
             let window = &mut self.windows[window_id];
+            // The remaining batches can still show whether the broker has written the failed one.
             if window.unresolved && !window.batches.is_empty() {
                 self.unresolved.push(window_id);
             } else if std::mem::take(&mut window.unresolved) {
+                // If the last assigned sequence number was acknowledged, the broker has every batch before it.
                 if !window.follows_last_acked(window.next_sequence) && !transactional {
                     self.pending_bumps.push(window_id);
                 }
@@ -57,6 +67,7 @@ impl Sender {
         };
 
         self.identity = Some(bumped);
+        // Only the windows with a gap are renumbered. The others switch to the new epoch once they are empty.
         for window_id in std::mem::take(&mut self.pending_bumps) {
             self.windows[window_id].renumber(bumped);
             self.list(window_id);

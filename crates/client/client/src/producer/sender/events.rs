@@ -1,4 +1,6 @@
 //! Handles the producer's commands and the results of the tasks that the sender spawned.
+//!
+//! A window holds a partition's batches that are in flight or await a retry, and refers to its queue of unsent ones.
 
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -23,6 +25,7 @@ impl Sender {
                         tracing::debug!(node, %error, "cannot reach a partition leader");
                         self.record_connect_error(node, &error);
                         self.report("connect to a partition leader", &error);
+                        // The partitions may have moved to another leader.
                         self.shared.cluster.refresh();
                         Link::Down
                     }
@@ -35,6 +38,7 @@ impl Sender {
                 self.is_requesting_identity = false;
                 self.identity = Some(identity);
             }
+            // The sender still has no identity, so its next round requests one again.
             Event::Identity(Err(error)) if error.is_retriable() => {
                 self.is_requesting_identity = false;
                 match &error {
@@ -42,6 +46,7 @@ impl Sender {
                     InitProducerIdError::Rejected(code) => self.report("get a producer id", code),
                 }
             }
+            // No batch can be sent without a producer id.
             Event::Identity(Err(error)) => {
                 self.is_requesting_identity = false;
                 self.fail_waiting(&|partition| match &error {
@@ -49,6 +54,8 @@ impl Sender {
                     InitProducerIdError::Rejected(code) => SendError::Refused { partition, code: *code, message: None },
                 });
             }
+            // This is the outcome of AddPartitionsToTxn. A failure fails the transaction, and with it all waiting
+            // batches.
             Event::Added(window_ids, outcome) => {
                 self.is_adding_partitions = false;
                 match outcome {
@@ -65,6 +72,7 @@ impl Sender {
     }
 
     /// Reports a failure if the oldest batch has been waiting for a long time.
+    /// The report goes to a command-line tool's user. `operation` follows "cannot" in the message.
     fn report(&self, operation: &str, cause: &dyn Display) {
         if let Some(oldest) = self.windows.iter().filter_map(|window| window.oldest()).min() {
             long_wait::report(oldest, operation, cause);
@@ -85,6 +93,8 @@ impl Sender {
 
     pub(super) fn handle_command(&mut self, command: Command) {
         match command {
+            // The producer sends this after `init_transactions` and after each transaction, so the state of the
+            // previous transaction is discarded.
             Command::Identity(identity, number) => {
                 self.identity = Some(identity);
                 self.transaction = number;
@@ -98,6 +108,8 @@ impl Sender {
             Command::Abort(done) => {
                 self.aborting = true;
                 self.pending_adds.clear();
+                // `fail_waiting` visits only windows, so partitions that have just got their first records need one
+                // first.
                 self.register_newly_active();
                 self.fail_waiting(&|_| SendError::Aborted);
                 // The caller may have stopped waiting.
@@ -107,6 +119,7 @@ impl Sender {
     }
 
     /// Fails every batch that has not been sent or waits to be sent again.
+    /// Batches in flight stay until their responses arrive. `error` builds the error for a partition.
     pub(super) fn fail_waiting(&mut self, error: &dyn Fn(TopicPartition) -> SendError) {
         for window in &mut self.windows {
             let partition = window.queue.partition.clone();

@@ -1,4 +1,6 @@
 //! Expiry of batches after `delivery.timeout.ms`, and of topic metadata after `metadata.max.idle.ms`.
+//!
+//! A window holds a partition's batches that are in flight or await a retry, and refers to its queue of unsent ones.
 
 use std::sync::Arc;
 
@@ -12,6 +14,7 @@ use crate::producer::identity::Identity;
 impl Sender {
     /// Fails the batches that are older than `delivery.timeout.ms`.
     pub(super) fn expire(&mut self, now: Instant) {
+        // No batch is due to expire yet.
         if self.next_expiry.is_none_or(|at| at > now) {
             self.schedule_expiry();
             return;
@@ -22,10 +25,10 @@ impl Sender {
         let mut oldest: Option<Instant> = None;
         for window_id in 0..self.windows.len() {
             self.expire_partition(window_id, cutoff);
-            let left = self.windows[window_id].oldest();
-            oldest = match (oldest, left) {
-                (Some(oldest), Some(left)) => Some(oldest.min(left)),
-                (oldest, left) => oldest.or(left),
+            let oldest_remaining = self.windows[window_id].oldest();
+            oldest = match (oldest, oldest_remaining) {
+                (Some(oldest), Some(oldest_remaining)) => Some(oldest.min(oldest_remaining)),
+                (oldest, oldest_remaining) => oldest.or(oldest_remaining),
             };
         }
         self.next_expiry = oldest.map(|oldest| oldest + timeout);
@@ -39,12 +42,14 @@ impl Sender {
         }
     }
 
+    /// Fails a partition's batches that were created at or before `cutoff`, whether sent or queued.
     fn expire_partition(&mut self, window_id: usize, cutoff: Instant) {
         let timeout = self.shared.config.delivery_timeout;
         let idempotent = self.identity.is_some_and(|identity| identity != Identity::NONE);
         let window = &mut self.windows[window_id];
         let partition = window.queue.partition.clone();
 
+        // `last` is the error of the last attempt. A batch that was never sent has none.
         let timed_out = |last: Option<SendError>| {
             let last = last.map(Box::new);
             BatchOutcome::Failed(SendError::TimedOut { partition: partition.clone(), after: timeout, last })
@@ -56,6 +61,7 @@ impl Sender {
         if let Some(transactions) = &self.shared.transactions
             && window.oldest().is_some_and(|at| at <= cutoff)
         {
+            // A timeout has no error code (`None`), so the transaction becomes abortable and the producer stays usable.
             transactions.failed(None, "records expired before they were delivered");
         }
 
@@ -76,8 +82,9 @@ impl Sender {
 
     /// Keeps the metadata of active topics from expiring.
     pub(in crate::producer) fn renew(&mut self, now: Instant) {
-        let keep = self.shared.config.metadata_max_idle;
-        if now.duration_since(self.renewed) < keep / RENEWALS {
+        let max_idle = self.shared.config.metadata_max_idle;
+        // Extending the expiry `RENEWALS` times in each idle period is enough, and saves doing it for each request.
+        if now.duration_since(self.renewed) < max_idle / RENEWALS {
             return;
         }
         self.renewed = now;
@@ -87,6 +94,6 @@ impl Sender {
             .flat_map(|leader| &leader.active)
             .map(|&window_id| self.windows[window_id].queue.partition.topic.clone())
             .collect();
-        self.shared.cluster.want_topics(used.iter(), Some(keep));
+        self.shared.cluster.want_topics(used.iter(), Some(max_idle));
     }
 }
