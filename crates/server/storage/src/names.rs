@@ -119,6 +119,8 @@ fn directory_with(partition: &TopicPartition, id: Uuid, suffix: &str) -> String 
     format!("{topic}{rest}")
 }
 
+/// Classifies a subdirectory. A deleted, future or stray one is named `<topic>-<partition>.<id><suffix>`, and its id
+/// has 32 hexadecimal digits.
 pub(crate) fn parse_directory(name: &str) -> DirectoryName {
     for suffix in [DELETE_SUFFIX, FUTURE_SUFFIX, STRAY_SUFFIX] {
         // A topic may be called "x-delete", but then a partition number follows. A real suffix follows an id.
@@ -143,6 +145,8 @@ pub(crate) fn parse_renamed_partition(name: &str) -> Option<TopicPartition> {
     parse_partition(name.rsplit_once('.')?.0)
 }
 
+/// Parses `<topic>-<partition>`. The number must have no sign and no leading zeros, so that a partition has only one
+/// name.
 pub(crate) fn parse_partition(name: &str) -> Option<TopicPartition> {
     let (topic, number) = name.rsplit_once('-')?;
     let canonical = !number.is_empty()

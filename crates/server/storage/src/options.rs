@@ -85,6 +85,7 @@ impl LogOptions {
     /// The default of `producer.id.expiration.ms`.
     pub const DEFAULT_PRODUCER_ID_EXPIRATION_MS: i64 = 24 * 60 * 60 * 1000;
 
+    /// Returns true if `flush.messages` or `flush.ms` is set. Both default to `i64::MAX`.
     pub(crate) fn has_flush_rule(&self) -> bool {
         self.flush_messages.min(self.flush_ms) < i64::MAX
     }

@@ -39,7 +39,9 @@ impl IndexBuilder {
     }
 
     /// The offset index, the time index, the producer snapshot, the leader epochs and the transaction index.
+    /// `end` has the producer snapshot and the epochs at the end of the segment.
     pub fn finish(mut self, end: StartState, aborted: &AbortedList) -> [Bytes; 5] {
+        // The time index must end with the segment's largest timestamp.
         self.index.add_largest();
         let offsets = index::encode(&self.index.offsets);
         let times = index::encode(&self.index.times);
@@ -64,6 +66,8 @@ impl RemoteIndex {
         }
         let mut offsets = index::decode::<OffsetEntry>(offsets);
         let times = index::decode::<TimeEntry>(times);
+        // Thin out dense indexes to save memory: keep one offset entry per `INTERVAL`, and about as many time entries.
+        // A lookup then only starts at an earlier batch.
         offsets.dedup_by(|entry, kept| entry.position - kept.position < INTERVAL);
         offsets.shrink_to_fit();
         let times = times.iter().copied().step_by((times.len() / (offsets.len() + 1)).max(1)).collect();
@@ -108,6 +112,8 @@ impl AbortedList {
         AbortedList { offsets, ..AbortedList::default() }
     }
 
+    /// Adds the entries of a segment's transaction index whose markers are in `markers`, and that overlap the list's
+    /// offsets. An entry's last offset is that of its marker.
     pub(crate) fn extend(&mut self, index: &[AbortedTransaction], markers: &Range<Offset>) {
         let first = index.partition_point(|entry| entry.last_offset < markers.start.max(self.offsets.start));
         for entry in &index[first..] {
@@ -117,6 +123,8 @@ impl AbortedList {
             if entry.first_offset < self.offsets.end {
                 self.entries.push(*entry);
             }
+            // If the last stable offset had passed the range at this marker, every transaction that overlaps the range
+            // had ended.
             self.is_complete = entry.last_stable_offset >= self.offsets.end;
         }
     }

@@ -17,6 +17,7 @@ pub(crate) fn on_threads<T: Sync, R: Send>(threads: usize, items: &[T], work: im
         for _ in 0..threads.min(items.len()) {
             scope.spawn(|| {
                 loop {
+                    // Each thread takes the next free item. The map by index restores their order.
                     let index = next.fetch_add(1, Ordering::Relaxed);
                     let Some(item) = items.get(index) else { break };
                     let result = work(item);

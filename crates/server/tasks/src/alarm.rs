@@ -22,10 +22,11 @@ impl Alarm {
                 return Poll::Ready(());
             }
             let mut timer = self.0.lock();
+            // A timer that is due too late is replaced. An earlier one stays, and only causes an extra wake-up.
             timer.take_if(|(due, _)| *due > deadline);
             let (_, sleep) = timer.get_or_insert_with(|| (deadline, Box::pin(sleep_until(deadline))));
             if sleep.as_mut().poll(context).is_ready() {
-                // The waits that relied on this timer must set another one.
+                // The timer has fired. Wake the task again, so that the waits that relied on it set another one.
                 *timer = None;
                 context.waker().wake_by_ref();
             }

@@ -28,7 +28,7 @@ impl Wakeup {
         self.simulated.notify_one();
     }
 
-    /// Returns false if the loop must end.
+    /// Waits for a wake-up, at most for `longest`. Returns false if the loop must end.
     fn wait(&self, longest: Duration) -> bool {
         let mut is_due = self.is_due.lock();
         if !*is_due {
@@ -54,21 +54,27 @@ pub type Step = Box<dyn FnMut() -> Option<Duration> + Send>;
 
 /// Starts an event loop. The receiver completes when the loop has ended and `step` is dropped.
 pub fn spawn_loop(name: &str, wakeup: Arc<Wakeup>, mut step: Step) -> io::Result<oneshot::Receiver<()>> {
+    // Nothing is ever sent. Dropping `running` completes the receiver.
     let (running, ended) = oneshot::channel::<()>();
     #[cfg(feature = "simulation")]
     if let Some(here) = crate::executor::here() {
         let name = name.to_owned();
         super::spawn(async move {
             while let Some(wait) = step() {
+                // Wait at least a microsecond, so that virtual time can advance. A timeout and a wake-up both lead to
+                // the next step.
                 super::timeout(wait.max(Duration::from_micros(1)), wakeup.simulated.notified()).await;
+                // Simulate a thread that is busy or stalled before its next step.
                 here.loop_delay(&name).await;
             }
+            // `step` is dropped first, so its state is gone when the receiver completes.
             drop((step, running));
         });
         return Ok(ended);
     }
 
-    let (watched, thread_ended) = oneshot::channel::<()>();
+    // This task lives as long as the thread. If the runtime shuts down first, it drops the guard, which ends the loop.
+    let (thread_running, thread_ended) = oneshot::channel::<()>();
     let guard = EndsWithRuntime(wakeup.clone());
     super::spawn(async move {
         let _guard = guard;
@@ -77,9 +83,10 @@ pub fn spawn_loop(name: &str, wakeup: Arc<Wakeup>, mut step: Step) -> io::Result
 
     let runtime = tokio::runtime::Handle::current();
     runtime::spawn_thread(name, move || {
+        // With the runtime's context, the steps can spawn tasks and set timers.
         let _inside = runtime.enter();
         while step().is_some_and(|wait| wakeup.wait(wait)) {}
-        drop((step, running, watched));
+        drop((step, running, thread_running));
     })?;
     Ok(ended)
 }

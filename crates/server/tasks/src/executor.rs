@@ -39,10 +39,12 @@ struct Shared {
 
 struct State {
     random: Random,
+    /// The last id that was given to a task, a timer or a piece of blocking work.
     next: u64,
     /// A task that is being polled is `None`.
     tasks: BTreeMap<u64, (Owner, Option<Task>)>,
     ready: Vec<u64>,
+    /// By due time and id, as is `blocking`.
     timers: BTreeMap<(Duration, u64), Waker>,
     blocking: BTreeMap<(Duration, u64), (Owner, Work)>,
     /// Owners that are paused, as by SIGSTOP.
@@ -82,6 +84,7 @@ pub fn here() -> Option<Here> {
 }
 
 /// Leaves the executor when it is dropped.
+/// It holds the previous context, which it restores.
 pub struct Inside(Option<Here>);
 
 impl Drop for Inside {
@@ -124,6 +127,7 @@ impl Here {
     /// The delay before the next step of an event loop. Its thread may be busy with an fsync, or stalled.
     pub(crate) fn loop_delay(&self, name: &str) -> Sleep {
         let state = self.shared.state.lock();
+        // One step in four is delayed.
         let is_busy = state.random.next_u64().is_multiple_of(4);
         let delay = Duration::from_micros(if is_busy { state.random.next_u64() % QUICK_US } else { 0 });
         let stalled = state.stalled.get(&(self.owner, name.to_owned())).copied().unwrap_or_default();
@@ -149,16 +153,19 @@ impl Here {
         state.ready.push(id);
     }
 
+    /// Schedules the work to run after a random time, which stands for the disk's latency.
     pub fn spawn_blocking(&self, work: impl FnOnce() + Send + 'static) {
         let mut state = self.shared.state.lock();
-        let most = if state.random.next_u64().is_multiple_of(50) { SLOW_US } else { QUICK_US };
-        let takes = Duration::from_micros(state.random.next_u64() % most);
-        let key = (self.shared.clock.monotonic() + takes, state.next());
+        // One piece of work in 50 meets a slow disk.
+        let max_us = if state.random.next_u64().is_multiple_of(50) { SLOW_US } else { QUICK_US };
+        let duration = Duration::from_micros(state.random.next_u64() % max_us);
+        let key = (self.shared.clock.monotonic() + duration, state.next());
         state.blocking.insert(key, (self.owner, Box::new(work)));
     }
 }
 
 impl State {
+    /// Returns a new id. Ids ascend, so they also order the entries that are due at the same time.
     fn next(&mut self) -> u64 {
         self.next += 1;
         self.next
@@ -190,6 +197,7 @@ impl Future for Sleep {
 
 impl Drop for Sleep {
     fn drop(&mut self) {
+        // The waker is dropped after the lock is released.
         let timer = self.timer.take().and_then(|key| self.shared.state.lock().timers.remove(&key));
         drop(timer);
     }
@@ -198,6 +206,7 @@ impl Drop for Sleep {
 impl Executor {
     pub fn new(seed: u64, clock: Clock) -> Executor {
         let state = State {
+            // The constant makes this random sequence differ from others with the same seed.
             random: Random::seeded(seed ^ 0xe8ec),
             next: 0,
             tasks: BTreeMap::new(),
@@ -214,6 +223,7 @@ impl Executor {
     }
 
     /// From here on, until the result is dropped, this thread works for this owner.
+    /// Its tasks are not isolated, so a hung disk can block them.
     pub fn enter(&self, owner: Owner) -> Inside {
         self.enter_thread(owner, false)
     }
@@ -224,6 +234,7 @@ impl Executor {
     }
 
     /// Polls one ready task, chosen by the seed. Returns false if none is ready.
+    /// A task that cannot run, because its owner is paused or hung, is set aside, which also counts as a step.
     pub fn step(&self) -> bool {
         let (id, owner, is_isolated, mut task) = {
             let mut state = self.0.state.lock();
@@ -235,6 +246,7 @@ impl Executor {
             let index = (state.random.next_u64() % count) as usize;
             let id = state.ready.remove(index);
             let state = &mut *state;
+            // The task has ended or was killed since it was woken.
             let Some((owner, task)) = state.tasks.get_mut(&id) else { return true };
             if let Some(held) = state.paused.get_mut(owner) {
                 held.tasks.push(id);
@@ -242,6 +254,7 @@ impl Executor {
             }
 
             let is_isolated = state.isolated.contains(&id);
+            // `true` means that the hung disk blocks the owner's worker threads too.
             if let Some((true, held)) = state.hung.get_mut(owner).filter(|_| !is_isolated) {
                 held.tasks.push(id);
                 return true;
@@ -251,13 +264,15 @@ impl Executor {
             (id, *owner, is_isolated, task)
         };
 
+        // Poll without the lock, because the task may spawn or wake others.
         let _inside = self.enter_thread(owner, is_isolated);
         let waker = Waker::from(Arc::new(WakeTask { task: id, shared: self.0.clone() }));
         let done = task.as_mut().poll(&mut Context::from_waker(&waker)).is_ready();
 
         let mut state = self.0.state.lock();
         match state.tasks.get_mut(&id) {
-            Some((_, place)) if !done => *place = Some(task),
+            Some((_, slot)) if !done => *slot = Some(task),
+            // The task has finished, or was killed while it ran. Its destructors may need the lock.
             _ => {
                 state.tasks.remove(&id);
                 state.isolated.remove(&id);
@@ -276,7 +291,7 @@ impl Executor {
         [timer, blocking].into_iter().flatten().min()
     }
 
-    /// Fires the expired timers, and runs the blocking work that is due.
+    /// Fires the expired timers, and runs at most one piece of blocking work that is due.
     pub fn ring(&self) {
         let now = self.0.clock.monotonic();
         loop {
@@ -332,6 +347,7 @@ impl Executor {
         self.release(owner, hung.map(|(_, held)| held));
     }
 
+    /// Makes the tasks that were held back ready, and their blocking work due at once.
     fn release(&self, owner: Owner, held: Option<Held>) {
         let (mut state, Some(held)) = (self.0.state.lock(), held) else { return };
         state.ready.extend(held.tasks);
@@ -348,6 +364,7 @@ impl Executor {
 
     /// Drops all tasks, timers and blocking work of an owner.
     pub fn kill(&self, owner: Owner) {
+        // Put the work that is held back into the queues, where the loop below finds it.
         self.thaw(owner);
         self.resume(owner);
         let _inside = self.enter(owner);
@@ -358,6 +375,7 @@ impl Executor {
             let work: Vec<_> = state.blocking.iter().filter(|(_, work)| work.0 == owner).map(|(key, _)| *key).collect();
             let tasks: Vec<_> = tasks.iter().filter_map(|id| state.tasks.remove(id)).collect();
             let work: Vec<_> = work.iter().filter_map(|key| state.blocking.remove(key)).collect();
+            // The tasks and the work are dropped at the end of the iteration, without the lock.
             drop(state);
             if tasks.is_empty() && work.is_empty() {
                 return;

@@ -21,6 +21,7 @@ impl TaskGroup {
     /// Like [`TaskGroup::spawn`], for tasks that open busy connections. They are spread over the node's runtimes.
     pub fn spawn_spread(&self, task: impl Future<Output = ()> + Send + 'static) {
         let target = runtime::next_runtime();
+        // A task is spawned on the runtime that is entered. `None` means that the node has only one.
         let _entered = target.as_ref().map(Handle::enter);
         self.spawn(task);
     }
@@ -45,11 +46,13 @@ impl TaskGroup {
     /// receiver gets an error if the work was skipped or panicked.
     pub fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> oneshot::Receiver<T> {
         let (sender, result) = oneshot::channel();
+        // `stop` waits until this token is dropped.
         let tracked = self.tracker.token();
         let stop = self.stop.clone();
         super::spawn_blocking(move || {
             let _tracked = tracked;
-            // Skipped work is dropped before `stop` returns, because it may hold the lock of a log directory.
+            // Skipped work must be dropped before `stop` returns, because it may hold the lock of a log directory. As a
+            // later local variable, it is dropped before the token.
             let work = work;
             if !stop.is_cancelled() {
                 // The caller may not wait for the result.

@@ -10,6 +10,8 @@ use super::BoxFuture;
 pub async fn run_isolated(name: &str, task: BoxFuture<'static, ()>) -> io::Result<()> {
     #[cfg(feature = "simulation")]
     if let Some(here) = crate::executor::here() {
+        // Each end of the channel sees when the other is dropped: the task stops if this call is dropped, and the call
+        // returns when the task ends.
         let (mut running, ended) = oneshot::channel::<()>();
         here.isolated().spawn(async move {
             tokio::select! {
@@ -22,6 +24,8 @@ pub async fn run_isolated(name: &str, task: BoxFuture<'static, ()>) -> io::Resul
         let _ = ended.await;
         return Ok(());
     }
+
+    // As above, a dropped call closes the channel. The value that is sent reports whether the runtime could be built.
     let (mut sender, ended) = oneshot::channel();
     runtime::spawn_thread(name, move || {
         let result = tokio::runtime::Builder::new_current_thread().enable_all().build().map(|runtime| {

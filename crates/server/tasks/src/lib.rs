@@ -107,6 +107,7 @@ pub async fn timeout<T>(limit: Duration, future: impl Future<Output = T>) -> Opt
 
 /// The result of a future, or `None` at the deadline.
 pub async fn timeout_at<T>(deadline: Instant, future: impl Future<Output = T>) -> Option<T> {
+    // Poll in order, so that a ready result wins over the deadline, and a simulation stays repeatable.
     tokio::select! {
         biased;
         result = future => Some(result),
@@ -121,11 +122,13 @@ pub fn millis(setting: impl Into<i64>) -> Duration {
 
 /// The time until the wall clock shows the next multiple of `period`. Timers that expire together share a wake-up.
 pub fn until_multiple(wall_ms: i64, period: Duration) -> Duration {
+    // The period counts as at least one millisecond, to avoid a division by zero.
     period.saturating_sub(millis(wall_ms.rem_euclid((period.as_millis() as i64).max(1))))
 }
 
 /// Runs futures in this task, all at once. The results are in the order of the futures.
 pub async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
+    // Each slot has a future and, once it has finished, its result. A finished future is not polled again.
     let mut slots: Vec<_> = futures.into_iter().map(|future| (Box::pin(future), None)).collect();
     std::future::poll_fn(|context| {
         for (future, result) in slots.iter_mut().filter(|(_, result)| result.is_none()) {

@@ -46,6 +46,7 @@ fn operations<W: Crashing>(seed: u64) -> u64 {
     world.disk().operations() - before
 }
 
+/// Cuts the power if it is still on, restarts the workload, and returns its checked state.
 fn lose_power<W: Crashing>(world: &mut W) -> W::Found {
     world.disk().restore_power();
     world.recover();
@@ -53,6 +54,7 @@ fn lose_power<W: Crashing>(world: &mut W) -> W::Found {
 }
 
 /// Cuts the power at one operation of the work, then at one of the recovery.
+/// `cut` and `inside` are the numbers of disk operations before the first and the second cut.
 fn cut_power<W: Crashing>(seed: u64, cut: u64, inside: u64) -> Run {
     let mut world = W::new(seed);
     let disk = world.disk().clone();
@@ -66,9 +68,11 @@ fn cut_power<W: Crashing>(seed: u64, cut: u64, inside: u64) -> Run {
         disk.fail_after(inside, Fault::PowerCut);
         world.recover();
         let was_cut_twice = !disk.is_powered();
+        // If the recovery had fewer operations, the second cut is still pending.
         disk.clear_faults();
 
         let found = if was_cut_twice { lose_power(&mut world) } else { world.look() };
+        // Recovery must be idempotent.
         assert_eq!(lose_power(&mut world), found, "another recovery comes to something else");
         // The recovered state must accept further work.
         world.work();
@@ -115,6 +119,7 @@ pub fn cut_power_everywhere<W: Crashing>(seeds: Range<u64>, stride: u64) {
         for cut in 0..operations::<W>(seed) {
             // Vary the start with the cut, so that every operation of the recovery is covered.
             let mut inside = cut % stride;
+            // Stop when the cut comes after the last operation of the recovery.
             while cut_power::<W>(seed, cut, inside).was_cut_twice {
                 inside += stride;
                 cut_twice += 1;
@@ -127,7 +132,8 @@ pub fn cut_power_everywhere<W: Crashing>(seeds: Range<u64>, stride: u64) {
 /// The same cuts under the same seed leave the same trace.
 pub fn same_seed_does_the_same<W: Crashing>(seed: u64) {
     let cut = operations::<W>(seed) / 2;
-    let [once, again] = [(); 2].map(|()| cut_power::<W>(seed, cut, 0));
+    let first_recovery_operation = 0;
+    let [once, again] = [(); 2].map(|()| cut_power::<W>(seed, cut, first_recovery_operation));
     assert!(once.was_cut_twice);
     assert_eq!(once.trace, again.trace);
 }

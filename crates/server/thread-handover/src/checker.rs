@@ -23,6 +23,7 @@ thread_local! {
     static PLANTED: Cell<&'static str> = const { Cell::new("") };
 }
 
+/// Returns true if the running check has enabled this deliberate bug.
 pub(crate) fn planted(bug: &str) -> bool {
     PLANTED.get() == bug
 }
@@ -33,7 +34,8 @@ pub(crate) fn explore(scenario: fn()) {
     config.failure_persistence = FailurePersistence::Print;
     config.silence_warnings = true;
 
-    let scheduler = Bounded { search: DfsScheduler::new(Some(MAX_INTERLEAVINGS), false), preemptions: 0 };
+    let allow_random_data = false;
+    let scheduler = Bounded { search: DfsScheduler::new(Some(MAX_INTERLEAVINGS), allow_random_data), preemptions: 0 };
     let interleavings = Runner::new(scheduler, config).run(scenario);
     assert!(interleavings < MAX_INTERLEAVINGS, "the exploration is incomplete");
 }
@@ -45,6 +47,7 @@ pub(crate) fn finds(bug: &'static str, symptom: &str, scenario: fn()) {
     PLANTED.set("");
 
     let panic = result.expect_err("no interleaving shows the planted bug");
+    // A panic's payload is a `String` if its message was formatted, and otherwise a `&str`.
     let formatted = panic.downcast_ref::<String>().map(String::as_str);
     let message = formatted.or(panic.downcast_ref::<&str>().copied()).unwrap_or_default();
     assert!(message.contains(symptom), "{bug} failed for another reason: {message}");
@@ -63,6 +66,7 @@ impl Scheduler for Bounded {
     }
 
     fn next_task(&mut self, runnable: &[&Task], current: Option<TaskId>, is_yielding: bool) -> Option<TaskId> {
+        // A switch counts as a preemption only if the current thread could have continued.
         let can_continue = runnable.iter().any(|task| Some(task.id()) == current);
         if can_continue && self.preemptions == MAX_PREEMPTIONS {
             return current;

@@ -55,22 +55,27 @@ impl OffsetWaiters {
     pub async fn wait_for<T>(&self, end: Offset, check: impl Fn() -> Option<T>) -> T {
         let mut entry: Option<Entry<'_>> = None;
         poll_fn(|context| {
+            // Enter the list at the first poll, and again if the future has moved to a task with another waker.
             let is_entered = entry.as_ref().is_some_and(|entry| entry.task == TaskId::of(context.waker()));
             if !is_entered {
+                // A planted bug is a deliberate one that only tests enable.
                 if planted("check-before-entering") && check().is_none() {
                     entry = Some(self.enter(end, context.waker()));
                     return Poll::Pending;
                 }
                 entry = Some(self.enter(end, context.waker()));
             }
+            // The check follows the entry, so a change after it finds the waker in the list.
             check().map_or(Poll::Pending, Poll::Ready)
         })
         .await
     }
 
+    /// Inserts a waker after all entries with the same or a lower offset. Dropping the result removes it.
     fn enter(&self, end: Offset, waker: &Waker) -> Entry<'_> {
         let mut list = self.list.lock();
         let index = list.partition_point(|(key, _)| key.0 <= end);
+        // One more than the previous entry's number, so that the keys stay sorted and unique.
         let number = index.checked_sub(1).map_or(0, |before| list[before].0.1 + 1);
         let key = (end, number);
 
@@ -80,6 +85,7 @@ impl OffsetWaiters {
     }
 
     /// Wakes the requests whose records end at or before this offset.
+    /// They stay in the list until their futures are dropped.
     #[inline]
     pub fn wake_up_to(&self, offset: Offset) {
         if !self.has_any.load(Ordering::Relaxed) {

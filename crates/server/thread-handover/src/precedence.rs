@@ -15,6 +15,7 @@ pub struct Precedence(Arc<Shared>);
 #[derive(Debug, Default)]
 struct Shared {
     fetches: AtomicUsize,
+    /// The tasks that wait in `over` before they send a produce response.
     producers: Mutex<Wakers>,
 }
 
@@ -36,12 +37,14 @@ impl Precedence {
             }
             self.0.producers.lock().add(context.waker());
 
-            // The last fetch may have run before the waker was there.
+            // The last fetch may have run before the waker was there, so check again. A planted bug is a deliberate one
+            // that only tests enable.
             if !planted("no-second-check") && self.is_over() { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
     }
 
+    /// Counts one more woken fetch, until the result is dropped.
     pub(crate) fn grant(&self) -> Preceding {
         self.0.fetches.fetch_add(1, Ordering::SeqCst);
         Preceding(self.0.clone())
@@ -50,6 +53,7 @@ impl Precedence {
 
 impl Drop for Preceding {
     fn drop(&mut self) {
+        // This was the last fetch, so the produce responses may be sent.
         if self.0.fetches.fetch_sub(1, Ordering::SeqCst) == 1 {
             let producers = std::mem::take(&mut *self.0.producers.lock());
             producers.wake();

@@ -59,9 +59,11 @@ impl<S> Published<S> {
         debug_assert!(offsets.last_stable <= offsets.high_watermark, "uncommitted records are stable: {offsets:?}");
         debug_assert!(offsets.high_watermark <= offsets.log_end, "high watermark above log end: {offsets:?}");
 
+        // A planted bug is a deliberate one that only tests enable.
         if planted("high-watermark-before-log-end") {
             self.high_watermark.store(offsets.high_watermark, Ordering::Release);
         }
+
         // The highest first: a reader that sees one offset rise also sees those that must not be below it.
         // The lock is still held, so the copies of two changes cannot mix.
         self.log_end.store(offsets.log_end, Ordering::Release);

@@ -44,6 +44,7 @@ impl SyncRequests {
     }
 
     /// Ends an fsync, and wakes the waiters. If this returns true, the caller must run another.
+    /// `synced_offset` returns the offset up to which the log is durable, and runs under the lock.
     #[must_use]
     pub fn finish(&self, synced_offset: impl FnOnce() -> Offset) -> bool {
         let mut state = self.state.lock();
@@ -51,7 +52,9 @@ impl SyncRequests {
 
         // The offset is reset even if it was not reached: after a truncation it never would be.
         let requested = std::mem::take(&mut state.requested);
+        // `requested` is 0 without a request, and the synced offset can be negative after a truncation.
         let runs_again = requested > synced_offset().max(0) && !state.has_failed;
+        // A planted bug is a deliberate one that only tests enable.
         if planted("request-between-decision-and-end") {
             drop(state);
             state = self.state.lock();

@@ -41,6 +41,8 @@ pub enum Next<L> {
 }
 
 impl<L> Turns<L> {
+    /// Decides, while no round runs, whether these logs start one. They do if more than `FEW` logs would be fsynced
+    /// directly at once, or if one of them prefers a round.
     fn start(&mut self, logs: Vec<L>, prefers_round: fn(&L) -> bool) -> Next<L> {
         let is_round = !logs.is_empty() && (self.taken + logs.len() > FEW || logs.iter().any(prefers_round));
         self.round = is_round.then(Vec::new);
@@ -56,7 +58,9 @@ impl<L> SyncTurns<L> {
     }
 
     /// These logs of a directory need an fsync.
+    /// `prefers_round` returns true for a log that a round makes durable faster, even if it is alone.
     pub fn schedule(&self, directory: usize, mut logs: Vec<L>, prefers_round: fn(&L) -> bool) -> Next<L> {
+        // A directory index that is out of range has no limit and no rounds.
         let Some(turns) = self.0.get(directory) else { return Next::Alone(logs) };
         let mut turns = turns.lock();
         let Some(round) = &mut turns.round else { return turns.start(logs, prefers_round) };
@@ -77,6 +81,7 @@ impl<L> SyncTurns<L> {
         debug_assert!(turns.round.is_some(), "a round ends that was not started");
 
         again.extend(turns.round.iter_mut().flat_map(std::mem::take));
+        // A planted bug is a deliberate one that only tests enable.
         if planted("arrival-between-rounds") {
             drop(turns);
             turns = self.0[directory].lock();
@@ -90,6 +95,7 @@ impl<L> SyncTurns<L> {
     }
 
     /// Takes a turn in a directory. If there is none, it returns false, and [`SyncTurns::end`] returns the log later.
+    /// `log` is called only if the log must wait.
     pub fn take(&self, directory: usize, log: impl FnOnce() -> L) -> bool {
         let Some(turns) = self.0.get(directory) else { return true };
         let mut turns = turns.lock();
@@ -114,6 +120,7 @@ impl<L> SyncTurns<L> {
 
         turns.waiting.extend(again);
         let next = turns.waiting.pop_front();
+        // The turn passes to the next log, and becomes free only if none waits.
         turns.taken -= usize::from(next.is_none());
         next
     }

@@ -58,8 +58,11 @@ impl Waiter {
         .await;
     }
 
+    /// Records a change, and wakes the sleeping calls. `key` is the watch that has fired, if any. With `precedence`,
+    /// the producer that caused the change delays its response until this waiter has run.
     fn wake(&self, key: Option<WatchKey>, precedence: Option<&Precedence>) {
         let mut state = self.0.lock();
+        // This is always true, unless a test has planted the deliberate bug.
         state.has_change = !planted("only-sleepers-are-woken") || state.sleepers > 0;
         state.changed_watches.extend(key);
 
@@ -81,6 +84,7 @@ impl Drop for Sleeper<'_> {
             state.wakers = Wakers::default();
         }
 
+        // The waiter runs, so the producer may respond. That can wake its task, so it happens without the lock.
         let preceding = state.preceding.take();
         drop(state);
         drop(preceding);
@@ -136,6 +140,7 @@ impl Waiters {
         }
     }
 
+    /// Wakes every waiter, and removes the watches, which end with their first change.
     fn wake_all(&self, precedence: Option<&Precedence>) {
         let mut list = self.list.lock();
         list.retain(|(waiter, key)| {

@@ -24,12 +24,15 @@ pub(crate) struct CopySource<'s> {
     pub topic_id: Uuid,
     pub epoch: LeaderEpoch,
     pub offsets: Range<Offset>,
+    /// The log's high watermark.
     /// -1 if it is unknown.
     pub high_watermark: Offset,
+    /// Passes each slice with these records to the given callback.
     pub each_slice: &'s dyn Fn(Visit<'_>) -> Result<(), StorageError>,
 }
 
 /// The offsets and the bytes from the first intact batch at or after `position` to the last one.
+/// Returns `None` if there is no intact batch. The slice includes any corrupt bytes between the intact ones.
 pub(super) fn intact_batches(
     dir: &PartitionDirectory,
     segment: &Arc<Segment>,
@@ -38,6 +41,8 @@ pub(super) fn intact_batches(
     let failed = |error| segment.failed("read", error);
     let mut file = BatchFile::open(&dir.disk, &dir.file(&segment.name(names::LOG))).map_err(failed)?;
     file.seek(position);
+
+    // Both are pairs of an offset and a file position: the start of the first intact batch, and the end of the last.
     let mut first = None;
     let mut end = (0, 0);
     while let (position, Some(found)) = (file.position(), file.next_found().map_err(failed)?) {
@@ -48,7 +53,7 @@ pub(super) fn intact_batches(
             first.get_or_insert((batch.base_offset(), position));
             end = (batch.next_offset(), position + bytes.len() as u64);
         } else {
-            // The length of a corrupt batch may be wrong too.
+            // The length of a corrupt batch may be wrong too, so search from the next byte on.
             let Some(next) = file.find_intact(position + 1).map_err(failed)? else { break };
             file.seek(next);
         }

@@ -64,6 +64,7 @@ impl GapLimits {
         self.known.max(self.inherited)
     }
 
+    /// The higher of each limit.
     pub(super) fn merge(self, other: GapLimits) -> GapLimits {
         GapLimits { known: self.known.max(other.known), inherited: self.inherited.max(other.inherited) }
     }
@@ -73,6 +74,7 @@ impl GapLimits {
         format!("{}{}-{}{}", names::GAPS_PREFIX, self.known, self.inherited, names::DELETED)
     }
 
+    /// The limits in the name of a marker file, or `None` for any other name.
     fn parse(name: &str) -> Option<GapLimits> {
         let (known, inherited) =
             name.strip_prefix(names::GAPS_PREFIX)?.strip_suffix(names::DELETED)?.split_once('-')?;
@@ -80,6 +82,7 @@ impl GapLimits {
     }
 
     /// The limits that a partition directory records. A crash during a change leaves two files.
+    /// Returns `None` if there is no marker file.
     pub(crate) fn in_files(files: &[Entry]) -> Option<GapLimits> {
         files.iter().filter_map(|file| GapLimits::parse(&file.name)).reduce(GapLimits::merge)
     }
@@ -114,6 +117,7 @@ impl GapMarker {
         }
     }
 
+    /// Stores `known` last, because a reader that finds it non-negative relies on `inherited` too.
     fn set(&self, limits: GapLimits) {
         self.inherited.store(limits.inherited, Ordering::SeqCst);
         self.known.store(limits.known, Ordering::SeqCst);
@@ -128,6 +132,8 @@ impl Log {
     /// The offsets below which this log may have gaps.
     pub fn gap_limits(&self) -> Result<GapLimits, StorageError> {
         let mut limits = self.recorded_gap_limits()?;
+        // Compaction explains the inherited gaps. A purged offset above 0 shows that compaction has removed tombstones
+        // or markers from this log, even if the topic is not compacted any more.
         if limits.known < limits.inherited && (self.options.load().compact || self.purged_offset()? > 0) {
             limits = limits.after_compaction();
         }
@@ -141,17 +147,20 @@ impl Log {
 
     /// Raises the limits to those of any marker file that an operator has created in the directory.
     pub fn adopt_gap_markers(&self) -> Result<(), StorageError> {
+        // Load the log's own limits, which the comparison below needs.
         self.recorded_gap_limits()?;
         let entries = self.dir.list()?;
         let Some(found) = GapLimits::in_files(&entries) else { return Ok(()) };
         // A mistyped offset must not allow gaps in the records that are still to come.
         let end = self.log_end_offset();
+        // An operator's marker raises only `known`. A limit of 0 raises nothing.
         let limits = GapLimits { known: found.known.min(end), inherited: 0 };
         if limits.known <= self.gaps.get().known {
             return Ok(());
         }
 
         self.with_writer(|_| {
+            // With the operator's files in the list, `raise_gap_limits` replaces them too.
             let markers = self.dir.list()?.into_iter().map(|entry| entry.name).filter(|name| is_gap_marker(name));
             *self.gaps.files.lock() = Some(markers.collect());
             self.raise_gap_limits(limits)
@@ -163,7 +172,7 @@ impl Log {
         Ok(self.recorded_gap_limits()?.judge(offset, self.log_start_offset()) != GapVerdict::Lost)
     }
 
-    /// Like `allows_gap_before`, for a read. Also records a gap that has no known cause.
+    /// Like `allows_gap_before`, for a read. Also records a gap that has no known cause, for `take_passed_gap`.
     pub(super) fn passes_gap(&self, gap: Range<Offset>) -> Result<bool, StorageError> {
         let is_allowed = self.allows_gap_before(gap.end)?;
         if is_allowed && self.gap_limits()?.judge(gap.end, self.log_start_offset()) == GapVerdict::Unconfirmed {
@@ -176,18 +185,22 @@ impl Log {
     #[inline]
     pub fn take_passed_gap(&self) -> Option<Offset> {
         let passed = &self.gaps.passed;
+        // The load avoids a write in the usual case. Another caller may take the value before the swap.
         (passed.load(Ordering::Relaxed) >= 0).then(|| passed.swap(-1, Ordering::Relaxed)).filter(|offset| *offset >= 0)
     }
 
+    /// The limits in the marker file. The first call lists the directory.
     fn recorded_gap_limits(&self) -> Result<GapLimits, StorageError> {
         let limits = self.gaps.get();
         if limits.known >= 0 {
             return Ok(limits);
         }
+        // The listing may wait for the disk, so this thread hands off its other tasks.
         Disk::block_in_place(|| {
             let mut files = self.gaps.files.lock();
             if files.is_none() {
                 let entries = self.dir.list()?;
+                // Without a marker, any offset below the log end at load time may be in an inherited gap.
                 self.gaps.set(GapLimits::in_files(&entries).unwrap_or(GapLimits { known: 0, ..limits }));
                 *files = Some(entries.into_iter().map(|entry| entry.name).filter(|name| is_gap_marker(name)).collect());
             }
@@ -204,6 +217,7 @@ impl Log {
     /// Creates the file for a log that has none, when it is opened for writing. It needs no fsync and no retry, because
     /// a missing file only allows more gaps.
     pub(super) fn create_gap_marker(&self) -> Result<(), StorageError> {
+        // The metadata log never has gaps, so it needs no marker.
         if *self.dir.partition.topic == *CLUSTER_METADATA || !self.gap_markers()?.is_empty() {
             return Ok(());
         }
@@ -217,13 +231,15 @@ impl Log {
         Ok(())
     }
 
-    /// The caller holds the writer's lock.
+    /// Raises the limits durably, and never lowers one. The caller holds the writer's lock.
     pub(super) fn raise_gap_limits(&self, limits: GapLimits) -> Result<(), StorageError> {
         let raised = self.gap_limits()?.merge(limits);
         if raised == self.gaps.get() {
             return Ok(());
         }
+
         self.blocking(|| {
+            // The new marker is durable before the old ones are removed, so a crash leaves at least one.
             let name = raised.file_name();
             self.dir.open(&name, Open::Create)?;
             self.dir.sync_directory()?;

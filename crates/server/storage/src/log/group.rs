@@ -38,9 +38,11 @@ pub(super) struct PendingBatch {
     /// `None` for a batch of [`Source::Fetched`].
     body: Option<Bytes>,
     position: u64,
+    /// Whether the batch starts or ends a transaction.
     applied: Applied,
     /// For a transaction marker: the last stable offset after it, without the batches that are queued later.
     last_stable: Option<Offset>,
+    /// Reverts the batch's change to the producer state if the write fails.
     undo: Option<Undo>,
 }
 
@@ -68,6 +70,7 @@ pub(super) enum Source<'r> {
 }
 
 impl Source<'_> {
+    /// Appends the bytes of the batches to the ring buffer of the tail cache, which serves readers at the log end.
     fn copy(self, batches: &[PendingBatch], ring: &mut VecDeque<u8>) {
         match self {
             Source::Queue => {
@@ -105,6 +108,8 @@ impl OpenLog {
         origin: Origin,
         options: &LogOptions,
     ) -> Result<(), StorageError> {
+        // A batch without a producer id, or a marker that can be ignored while memory is full, leaves the state
+        // unchanged.
         let (applied, undo) = if self.tracks_producer(options, header, origin) {
             let marker = end_marker(header, body)?;
             let (applied, undo) = self.producers.apply(header, marker, origin)?;
@@ -126,6 +131,7 @@ impl OpenLog {
     /// Fails the queued batches, and reverts their changes to the producer state.
     #[cold]
     pub(super) fn reject_queue(&mut self, error: StorageError) {
+        // The changes must be reverted newest first.
         for batch in self.queue.fail(error).into_iter().rev() {
             if let Some(undo) = batch.undo {
                 self.producers.undo(undo);
@@ -136,12 +142,14 @@ impl OpenLog {
 
 impl Log {
     /// Writes the queued batches, unless the log directory has gone offline. Their tickets get the outcome.
+    /// A ticket is the handle through which a request learns whether its batch was written.
     #[inline]
     pub(super) fn write_queue(&self, open: &mut OpenLog, options: &LogOptions) {
         if open.queue.is_empty() {
             return;
         }
         match self.dir.check() {
+            // The tickets also get any error, so the result is not needed.
             Ok(()) => drop(self.write_group(open, Source::Queue, options)),
             Err(error) => open.reject_queue(error),
         }
@@ -157,12 +165,16 @@ impl Log {
         if open.queue.is_empty() {
             return Ok(());
         }
+        // If the write is likely to wait for the disk, this worker first hands its other tasks to another thread.
         if self.is_slow() {
             return Disk::block_in_place(|| self.write_and_publish(open, source, options));
         }
+
+        // Otherwise the runtime's watchdog wakes another worker if the write blocks after all.
         runtime::watch_write(|| self.write_and_publish(open, source, options))
     }
 
+    /// Does the work of `write_group`, and reports the outcome to the tickets.
     fn write_and_publish(
         &self,
         open: &mut OpenLog,
@@ -170,6 +182,7 @@ impl Log {
         options: &LogOptions,
     ) -> Result<(), StorageError> {
         if let Err(error) = self.write_to_segment(open, source, options) {
+            // Remember the rejections, so that a new producer's next batch is not appended ahead of its failed one.
             for batch in open.queue.batches() {
                 self.record_failed_batch(&batch.header, &error);
             }
@@ -182,6 +195,7 @@ impl Log {
         self.publish_written(open, source, options);
         match &result {
             Ok(()) => open.queue.succeed(),
+            // The batches stay in the producer state, because they are in the log.
             Err(error) => drop(open.queue.fail(error.clone())),
         }
         result
@@ -196,6 +210,7 @@ impl Log {
         length <= MAX_CACHED_WRITE
     }
 
+    /// Appends the queued batches to the active segment's file. Readers do not see them yet.
     fn write_to_segment(
         &self,
         open: &mut OpenLog,
@@ -204,7 +219,9 @@ impl Log {
     ) -> Result<(), StorageError> {
         let start = open.active.size;
         let end = open.next_position();
+        // The write is timed, to predict whether the next one will block.
         let began = self.begin_write();
+        // A busy log gets zeros after its last batch, which make later writes and fsyncs faster.
         let zeros = self.preallocate_and_pad(&mut open.active, end, began.time, options)?;
 
         let written = match source {
@@ -222,19 +239,20 @@ impl Log {
         Ok(())
     }
 
-    /// A failed write may have left a part of its bytes in the file.
+    /// Removes the bytes that a failed write may have left in the file, and returns the error to report for the write.
     #[cold]
     fn truncate_failed_write(&self, open: &mut OpenLog, error: io::Error) -> StorageError {
         if let Err(error) = open.active.file.set_len(open.active.size) {
-            // The content of the file is unknown now.
+            // The content of the file is unknown, so the log directory goes offline.
             let error = open.active.segment.failed("truncate", error);
             self.dir.health().fail(&error);
         }
+        // The truncation has also removed the padding and the preallocated blocks.
         open.active.preallocation.reset();
         let error = open.active.segment.failed("append to", error);
 
-        // Only an fsync of the segment prevents those bytes from reappearing after a crash. If the fsync fails, it
-        // takes the directory offline.
+        // Only an fsync of the segment prevents those bytes from reappearing after a crash, so the log must stop
+        // relying on fsyncs of the directory's journal. If the fsync fails, it takes the directory offline.
         let _ = self.blocking(|| self.stop_journaling());
         error
     }
@@ -243,17 +261,21 @@ impl Log {
     fn update_epochs_and_aborts(&self, open: &OpenLog) -> Result<(), StorageError> {
         let batches = open.queue.batches();
         let latest = self.latest_epoch();
+        // An ordinary batch neither starts a leader epoch nor ends a transaction.
         let is_ordinary =
             |batch: &PendingBatch| Some(batch.header.leader_epoch()) == latest && batch.last_stable.is_none();
         if batches.iter().all(is_ordinary) {
             return Ok(());
         }
 
+        // Both updates run even if the first one fails.
         let assigned = self.assign_epochs(batches);
         let indexed = index_aborted_transactions(open);
         assigned.and(indexed).inspect_err(|error| self.dir.health().fail(error))
     }
 
+    /// Adds the batches' new leader epochs to the epoch cache, and writes `leader-epoch-checkpoint` unless the disk is
+    /// full.
     fn assign_epochs(&self, batches: &[PendingBatch]) -> Result<(), StorageError> {
         let latest = self.latest_epoch();
         if batches.iter().all(|batch| Some(batch.header.leader_epoch()) == latest) {
@@ -280,6 +302,7 @@ impl Log {
         let end_offset = last.header.next_offset();
         debug_assert_eq!(first.position, start.position, "the segment has changed under its queue");
 
+        // `segment.ms` counts from the timestamp of the segment's first batch.
         if start.position == 0 {
             active.first_timestamp = Some(first.header.max_timestamp()).filter(|&timestamp| timestamp >= 0);
         }
@@ -293,6 +316,7 @@ impl Log {
 
         let length = end.position - start.position;
         let cached_bytes = if self.should_cache(length) { length as usize } else { 0 };
+        // `publish` changes the state that readers see, under its lock.
         let segment_count = self.publish(|state, transactions| {
             debug_assert!(first.header.base_offset() >= state.end.offset, "an append overlaps the log");
             debug_assert!(
@@ -300,6 +324,7 @@ impl Log {
                 "an append is not at the log end"
             );
 
+            // The tail cache records where each write ends. An empty one first needs the start of this write.
             if state.tail.is_empty() {
                 state.tail = Tail::at(state.end.offset, start.position);
             }
@@ -320,6 +345,7 @@ impl Log {
             );
             state.segments.len()
         });
+        // Charge the log's memory usage to the node's accounts.
         Counted::update(&mut open.counted, &options.memory, &open.producers, index_memory, segment_count);
     }
 }
@@ -338,6 +364,7 @@ fn write_batches(file: &File, batches: &[PendingBatch], zeros: u64, position: u6
     write_padded(file, list[..batches.len()].as_flattened(), zeros, position)
 }
 
+/// Writes the pieces at `position`, followed by `zeros` bytes of padding.
 #[inline]
 fn write_padded(file: &File, pieces: &[IoSlice<'_>], zeros: u64, position: u64) -> io::Result<()> {
     if zeros == 0 {
@@ -349,7 +376,9 @@ fn write_padded(file: &File, pieces: &[IoSlice<'_>], zeros: u64, position: u64) 
     file.write_all_at(&list, position)
 }
 
+/// Adds the transactions that the queued markers abort to the active segment's transaction index.
 fn index_aborted_transactions(open: &OpenLog) -> Result<(), StorageError> {
+    // A canary is a deliberate bug that only tests enable.
     if canary::planted("aborted-entry-skipped") {
         return Ok(());
     }
@@ -370,6 +399,8 @@ fn index_aborted_transactions(open: &OpenLog) -> Result<(), StorageError> {
     Ok(())
 }
 
+/// Records the start or the end of a transaction, from which the last stable offset is derived. `segment` is the base
+/// offset of the batch's segment.
 fn track_transaction(transactions: &mut Transactions, batch: &PendingBatch, segment: Offset) {
     match batch.applied {
         Applied::Plain => {}

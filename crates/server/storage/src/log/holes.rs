@@ -11,12 +11,15 @@ use crate::segment::{Headers, Segment, Step};
 impl Log {
     /// Returns the holes in offset order. `missing` is the base offset of a segment that is known to lack records; the
     /// gap there counts even if compaction could explain it. Fails if a segment ends inside a batch.
+    /// A hole is a range of offsets between a segment's last batch and the next segment that has no known cause.
     pub fn holes(&self, missing: Offset) -> Result<Vec<Range<Offset>>, StorageError> {
+        // The gap limits are the offsets below which compaction or another known cause may have left gaps.
         let limits = self.gap_limits()?;
         let state = self.state.load();
         let mut holes = Vec::new();
         for (index, pair) in state.segments.windows(2).enumerate() {
             let offsets = pair[0].base_offset..pair[1].base_offset;
+            // Segments whose gap would be explained anyway need not be read.
             if limits.judge(offsets.end, state.log_start) != GapVerdict::Explained || offsets.contains(&missing) {
                 let end = end_of(&pair[0], state.size_of(index), offsets.end)?;
                 holes.push(end.max(state.log_start)..offsets.end);
@@ -30,11 +33,13 @@ impl Log {
     pub fn has_removed_segment(&self) -> bool {
         let state = self.state.load();
         let mut closed = state.segments.windows(2).filter(|pair| pair[1].base_offset > state.log_start);
+        // `file` reports a missing file as corruption.
         closed.any(|pair| matches!(pair[0].file(), Err(StorageError::Corrupt { .. })))
     }
 }
 
 /// The offset after the last batch of a closed segment.
+/// `next_base` is the base offset of the next segment.
 fn end_of(segment: &Segment, size: u64, next_base: Offset) -> Result<Offset, StorageError> {
     // The index of a shortened segment can point past its end.
     let indexed = segment.position_before(next_base - 1)?;

@@ -31,23 +31,26 @@ pub(super) fn repair_indexes(
         files.binary_search_by(|file| file.name.cmp(&name)).ok().map(|index| files[index].length)
     };
 
-    let (Some(offsets), Some(times)) = (length(names::OFFSET_INDEX), length(names::TIME_INDEX)) else {
+    let (Some(offset_index_bytes), Some(time_index_bytes)) = (length(names::OFFSET_INDEX), length(names::TIME_INDEX))
+    else {
         return rebuild(segment, options);
     };
 
     let entry_length = OffsetEntry::LENGTH as u64;
-    let offsets_fit = offsets.is_multiple_of(entry_length) && offsets / entry_length <= segment.size() / SMALLEST_BATCH;
-    if offsets_fit && time_index_is_valid(dir, segment, times, next_offset)? {
+    let offsets_fit = offset_index_bytes.is_multiple_of(entry_length)
+        && offset_index_bytes / entry_length <= segment.size() / SMALLEST_BATCH;
+    if offsets_fit && time_index_is_valid(dir, segment, time_index_bytes, next_offset)? {
         return Ok(());
     }
 
     // A power failure leaves an index that was not fsynced empty, which is as harmless as a missing one.
-    if !offsets_fit || times > 0 {
+    if !offsets_fit || time_index_bytes > 0 {
         tracing::warn!(partition = %dir.partition, segment = segment.base_offset, "rebuilding an invalid index");
     }
     rebuild(segment, options)
 }
 
+/// Returns true if the time index, a file of `length` bytes, ends in entries that this segment can have.
 fn time_index_is_valid(
     dir: &PartitionDirectory,
     segment: &Segment,
@@ -63,6 +66,7 @@ fn time_index_is_valid(
     }
 
     let name = segment.name(names::TIME_INDEX);
+    // The last two entries are enough to check that the end of the index ascends.
     let mut tail = vec![0; length.min(2 * TimeEntry::LENGTH as u64) as usize];
     let position = length - tail.len() as u64;
     let read = dir.open(&name, Open::Read)?.read_exact_at(&mut tail, position);
@@ -85,6 +89,7 @@ fn rebuild(segment: &Segment, options: &LogOptions) -> Result<(), StorageError> 
     let mut index = MemoryIndex::default();
     let mut headers = Headers::new(segment.file()?, 0, segment.size());
     while let Step::Batch(position, header) = headers.next().map_err(|error| segment.failed("read", error))? {
+        // The index stores offsets relative to the segment, and cannot represent a lower one.
         if header.base_offset() < segment.base_offset {
             break;
         }

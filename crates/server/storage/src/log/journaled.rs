@@ -1,8 +1,12 @@
-//! Tracks a log's membership in its directory's journal (`journal`).
+//! Tracks a log's membership in its directory's journal (`journal`), a write-ahead log that all its logs share.
+//!
+//! A *round* copies the new bytes of many logs into entries of the journal, and makes them durable with one fsync. A
+//! *token* identifies one segment in those entries, and a *marker* is an empty file beside the segment with the token
+//! in its name.
 //!
 //! A log joins the journal with a direct fsync. From then on, rounds copy what it appends to that segment. Before a
 //! segment changes in any other way, the log fsyncs it, so that the entries are not needed, and durably withdraws them,
-//! so that they are not replayed.
+//! so that they are not replayed after a crash.
 
 use std::io;
 use std::sync::Arc;
@@ -43,14 +47,12 @@ impl Default for Journaled {
 
 #[derive(Clone, Copy, Debug)]
 enum Membership {
+    /// The log is fsynced directly.
     Out,
     /// A round has requested the log, so it joins with its next fsync.
     Wanted,
     /// The segment is durable up to this batch.
-    In {
-        token: u64,
-        durable: BatchEnd,
-    },
+    In { token: u64, durable: BatchEnd },
 }
 
 /// The bytes that a log has appended since it was last durable.
@@ -67,18 +69,21 @@ pub(crate) struct Unsynced {
 }
 
 impl Unsynced {
+    /// Reads the bytes from the segment. `bytes` must have their length.
     pub(crate) fn read(&self, bytes: &mut [u8]) -> io::Result<()> {
         self.file.read_exact_at(bytes, self.after.location.position)
     }
 }
 
 /// The number of bytes between two positions, if a round may copy them.
+/// That requires both positions to be in the same segment.
 fn journaled_length(durable: FilePosition, end: Option<FilePosition>) -> Option<u64> {
     let end = end.filter(|end| end.segment == durable.segment)?;
     end.position.checked_sub(durable.position).filter(|length| *length <= MAX_JOURNALED_BYTES)
 }
 
 impl Log {
+    /// The shared state of the log directory that holds this log, which includes its journal.
     pub(crate) fn health(&self) -> Arc<Health> {
         self.dir.health()
     }
@@ -97,6 +102,7 @@ impl Log {
     }
 
     /// Returns the bytes that a round of this directory must copy, or `None` if the log needs an fsync of its own.
+    /// A log outside the journal then joins with that fsync.
     pub(crate) fn unsynced_part(&self, directory: &Arc<Health>) -> Option<Unsynced> {
         let mut membership = self.journaled.membership.lock();
         let Membership::In { token, durable } = *membership else {
@@ -106,6 +112,7 @@ impl Log {
 
         let (end_offset, end, segment) =
             self.state.peek(|state| (state.end.offset, state.last_batch(), state.active().cloned()));
+        // The log may have moved to another directory, or been deleted, since it requested the fsync.
         let end = end.filter(|_| self.is_in(directory) && !self.is_deleted())?;
         let length = journaled_length(durable.location, Some(end.location))?;
         drop(membership);
@@ -119,6 +126,7 @@ impl Log {
         Some(Unsynced { token, after: durable, length: length as usize, end_offset, end, file })
     }
 
+    /// The name by which the journal's entries identify the segment of these bytes.
     pub(crate) fn segment_name(&self, part: &Unsynced) -> SegmentName {
         let base_offset = part.after.location.segment;
         SegmentName { partition: self.partition().clone(), topic_id: self.topic_id(), base_offset }
@@ -147,6 +155,7 @@ impl Log {
 
     /// Records that the segments of this state are fsynced. The caller holds `sync_lock`, and fsyncs the directory
     /// next.
+    /// A log that a round has requested joins the journal here.
     pub(super) fn record_flushed(&self, state: &LogState) -> Result<(), StorageError> {
         let mut membership = self.journaled.membership.lock();
         match (&mut *membership, state.last_batch()) {
@@ -164,11 +173,14 @@ impl Log {
         match (former, state.last_batch()) {
             // The log has rolled. If it is still busy, the next round requests it again.
             (Membership::In { token, durable }, _) => self.dir.remove(&marker_name(durable.location.segment, token)),
+            // The log was `Wanted`. It joins only if this process has appended a batch that entries can continue.
             (_, Some(durable)) => self.join_journal(durable),
             (_, None) => Ok(()),
         }
     }
 
+    /// Joins the journal with a segment that is fsynced up to `durable`. If disk space or file descriptors are scarce,
+    /// the log stays outside and continues with direct fsyncs.
     fn join_journal(&self, durable: BatchEnd) -> Result<(), StorageError> {
         let health = self.dir.health();
         if health.space_level() >= SpaceLevel::Scarce
@@ -200,6 +212,7 @@ impl Log {
 
     /// Like `leave_journal`, for a caller that also holds `sync_lock`.
     pub(super) fn leave_journal_locked(&self, offset: Offset) -> Result<(), StorageError> {
+        // A canary is a deliberate bug that only tests enable.
         if !self.has_used_journal() || canary::planted("journal-outlives-truncation") {
             return Ok(());
         }
@@ -212,6 +225,7 @@ impl Log {
     /// fails, the next startup finds no segment for them and keeps a needless copy.
     pub(super) fn withdraw_if_possible(&self, health: &Health) {
         if self.has_used_journal() {
+            // `Offset::MAX` selects the entries of all segments.
             let _ = health.journal.withdraw(health, self.partition(), Offset::MAX);
         }
     }
@@ -219,6 +233,7 @@ impl Log {
     /// Fsyncs the segment and removes its marker. The entries stay valid, and a later round can request the log again.
     pub(super) fn stop_journaling(&self) -> Result<(), StorageError> {
         let _sync_guard = self.sync_lock.lock();
+        // `Offset::MAX` selects the journaled segment, whichever it is.
         self.end_membership(Offset::MAX)
     }
 
@@ -234,7 +249,8 @@ impl Log {
         self.end_membership(Offset::MAX)
     }
 
-    /// Does nothing unless the journaled segment starts before this offset. The caller holds `sync_lock`.
+    /// Leaves the journal: fsyncs the journaled segment, and removes its marker durably. Does nothing unless that
+    /// segment starts before this offset. The caller holds `sync_lock`.
     fn end_membership(&self, offset: Offset) -> Result<(), StorageError> {
         let mut membership = self.journaled.membership.lock();
         let Membership::In { token, durable } = *membership else { return Ok(()) };
@@ -247,6 +263,7 @@ impl Log {
 
         self.dir.check()?;
         let state = self.state.load();
+        // Records above the flushed offset may be durable only in the journal. `seal` fsyncs the segment.
         if let Some(segment) = state.segments.iter().find(|segment| segment.base_offset == base_offset)
             && self.flushed_offset() < state.end.offset
         {

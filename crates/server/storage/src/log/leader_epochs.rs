@@ -40,6 +40,7 @@ pub(super) fn read_epochs(
             |reason: &String| tracing::warn!(path = %path.display(), reason, "cannot read leader-epoch-checkpoint");
         Epochs::decode(content).inspect_err(warn).ok()
     });
+    // The first line is the version and the second the number of entries. A file with fewer lines counts as empty.
     let has_count = content.is_some_and(|content| content.trim_ascii().contains(&b'\n'));
     match &in_file {
         Some(epochs) if has_count => Ok((epochs.clone(), in_file)),
@@ -49,6 +50,7 @@ pub(super) fn read_epochs(
 
 /// Adds the epochs before the first entry. After a crash, the log start offset can be older than the file, which was
 /// already truncated to a later one.
+/// The earlier epochs come from the batches.
 pub(super) fn with_earlier_epochs(
     epochs: Epochs,
     segments: &[Arc<Segment>],
@@ -83,6 +85,7 @@ impl Log {
     /// The latest leader epoch of the log's batches.
     #[inline]
     pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
+        // A log without epochs stores `i64::MIN`, for which the conversion fails.
         LeaderEpoch::try_from(self.latest_epoch.load(Ordering::Acquire)).ok()
     }
 
@@ -92,13 +95,14 @@ impl Log {
         let log_end = self.log_end_offset();
         let drops_higher_epochs =
             self.change_epochs(|epochs| (epochs.latest() > Some(epoch), epochs.assign(epoch, log_end)))?;
-        // Higher epochs were dropped, and must not come back from the file.
+        // Higher epochs were dropped, and must not come back from the file, so write it durably.
         if drops_higher_epochs { self.write_epochs(true) } else { Ok(()) }
     }
 
     /// The largest epoch that is not above this one, and its end offset.
     pub fn epoch_end_offset(&self, epoch: LeaderEpoch) -> Result<EpochEnd, StorageError> {
         let log_end = self.log_end_offset();
+        // The latest epoch ends at the log end, so the usual query need not load the file.
         if epoch >= 0 && self.latest_epoch() == Some(epoch) && self.log_start_offset() < log_end {
             return Ok(EpochEnd { epoch, end_offset: log_end });
         }
@@ -115,6 +119,7 @@ impl Log {
         self.with_epochs(|epochs| epochs.entries().to_vec())
     }
 
+    /// Runs `query` on the epochs. The first use loads them.
     pub(super) fn with_epochs<T>(&self, query: impl FnOnce(&Epochs) -> T) -> Result<T, StorageError> {
         if let EpochsOnDemand::Loaded { epochs, .. } = &*self.epochs.read() {
             return Ok(query(epochs));
@@ -123,6 +128,7 @@ impl Log {
     }
 
     /// Runs `work` on the epochs. Its second return value is whether it changed them.
+    /// A change is made only in memory. `write_epochs` writes it to the file.
     pub(super) fn change_epochs<T>(&self, work: impl FnOnce(&mut Epochs) -> (T, bool)) -> Result<T, StorageError> {
         let mut slot = self.epochs.write();
         if let EpochsOnDemand::Latest(_) = *slot {
@@ -136,16 +142,18 @@ impl Log {
         Ok(result)
     }
 
+    /// Reads the epochs from their file, or else from the batches, and limits them to the log's offsets.
     fn load_epochs(&self) -> Result<EpochsOnDemand, StorageError> {
         let state = self.state.load();
         let (mut epochs, in_file) = read_epochs(&self.dir, &state.segments)?;
         let has_files = !state.segments.is_empty();
-        // The batches can rebuild a lost file only until tiering deletes their segments.
+        // The batches can rebuild a lost file only until tiering deletes their segments, so mark it to be written
+        // again.
         let changed = has_files && in_file.as_ref() != Some(&epochs);
 
         epochs.truncate_start(state.log_start);
         epochs.truncate_end(state.end.offset);
-        // A process that was killed may have left the file in the page cache.
+        // A process that was killed may have left the file only in the page cache, so it counts as not fsynced.
         Ok(EpochsOnDemand::Loaded { epochs: Box::new(epochs), changed, unsynced: has_files })
     }
 
@@ -156,7 +164,8 @@ impl Log {
         let slot = self.epochs.upgradable_read();
         let EpochsOnDemand::Loaded { epochs, changed, unsynced } = &*slot else { return Ok(()) };
         let is_synced = if *changed {
-            // Recovery cannot rebuild the epochs of remote records from the batches.
+            // Recovery cannot rebuild the epochs of remote records from the batches, so a log that has any always
+            // fsyncs.
             let durably = durably || self.log_start_offset() < self.local_start_offset();
             runtime::Disk::block_in_place(|| self.dir.write(names::EPOCHS, &epochs.encode(), durably))?;
             durably

@@ -26,6 +26,7 @@ pub struct LogLimits {
     /// The limit for the in-memory indexes and the enlarged tail caches together.
     pub index_bytes: usize,
     /// A log may enlarge its tail cache while the indexes and tail caches together stay within this many bytes.
+    /// A tail cache holds a log's last small writes for readers at the log end.
     pub tail_bytes: usize,
     /// With this many segments, only large ones roll.
     pub segments: usize,
@@ -57,6 +58,7 @@ struct NodeAccounts {
 impl LogAccounts {
     /// Creates the accounts as children of `parent`.
     pub fn new(parent: &Account, limits: LogLimits) -> LogAccounts {
+        // A `read_mostly` account suits usage that changes rarely and is checked often.
         let producers = ProducerMemory::new(parent.add("producers", Account::read_mostly(limits.producer_bytes)));
         let indexes = parent.add("indexes", Account::read_mostly(limits.index_bytes));
         let tails = indexes.add("tail_caches", Account::read_mostly(limits.tail_bytes));
@@ -85,12 +87,16 @@ impl LogAccounts {
         self.node.tails.used()
     }
 
+    /// Reserves the memory for one enlarged tail cache. Returns `None` if the indexes and the tail caches together
+    /// would then exceed the limit for tail caches.
     pub(super) fn lease_tail(&self) -> Option<TailLease> {
         let NodeAccounts { indexes, tails, .. } = &*self.node;
         if indexes.is_above(tails.limit().checked_sub(LEASED_BYTES)?) {
             return None;
         }
 
+        // The permit enforces the limit of the tail caches. The charge counts the same bytes in the total with the
+        // indexes.
         let permit = tails.try_acquire(LEASED_BYTES)?;
         Some(TailLease { _permit: permit, _charge: indexes.charge(LEASED_BYTES) })
     }
@@ -131,6 +137,7 @@ impl LogAccounts {
         self.node.producers.flooded_topics(now)
     }
 
+    /// Records that a partition of this topic evicts idle producers, so that `flooded_topics` reports the topic.
     pub(super) fn record_producer_eviction(&self, now: Duration) {
         self.node.producers.record_eviction(&self.topic, now);
     }
@@ -185,6 +192,7 @@ pub(crate) struct Counted {
 
 impl Counted {
     /// Replaces the log's charges if they have changed.
+    /// `segments` is the number of the log's segments.
     pub(super) fn update(
         counted: &mut Option<Counted>,
         accounts: &LogAccounts,
@@ -192,6 +200,7 @@ impl Counted {
         index_bytes: usize,
         segments: usize,
     ) {
+        // If the log's options name other accounts, dropping the old value releases its charges there.
         let counted = match counted {
             Some(counted) if counted.accounts == *accounts => counted,
             _ => counted.insert(Counted::new(accounts)),
@@ -255,10 +264,12 @@ impl Log {
     }
 
     /// Moves the active segment's index entries to their files, except for the last few. Waits for the disk.
+    /// This frees their memory.
     pub fn evict_index(&self) -> Result<(), StorageError> {
         self.dir.check()?;
         let active = self.lock_writer().opened().map(|open| (self.truncation_count(), open.active.segment.clone()));
         let Some((truncations, segment)) = active else { return Ok(()) };
+        // The files are written without the writer's lock, so skip that if the log was truncated or moved meanwhile.
         self.unless_truncated(truncations, || segment.write_index().map(|()| segment.evict_index()))?;
         if let Some(open) = self.lock_writer().opened() {
             self.count_memory(open);

@@ -191,12 +191,14 @@ pub struct Log {
     writes_to_cache: AtomicU8,
     /// A [`Tiering`].
     tiering: AtomicU8,
+    /// The store is the object store that holds the remote segments.
     /// A tiered log is compacted only below this offset, so that its copies in the store have every record.
     tiered_end: AtomicI64,
     /// The latest of `epochs`, or `i64::MIN`.
     latest_epoch: AtomicI64,
     /// The number of producers in the producer state, as of the last write.
     producer_count: AtomicUsize,
+    /// That file of the log directory lets the next startup detect a log that has lost records or segments.
     /// The end offset that `vltava-run` records for this log.
     recorded_end: AtomicI64,
     /// The address of the segment list that `vltava-run` was last written from. Every change of the segments replaces
@@ -205,11 +207,13 @@ pub struct Log {
     /// The segments that `vltava-run` lists.
     listed: Mutex<recorded_end::SegmentListHash>,
     state: Published,
+    /// Recently rejected batches, which later batches of the same producer must not overtake.
     rejections: admission::Rejections,
     topic_id: topic_id::TopicId,
     epochs: RwLock<EpochsOnDemand>,
     /// The segments are fsynced up to this offset.
     synced: AtomicI64,
+    /// The log's membership in its directory's journal, a write-ahead log that makes many logs durable with one fsync.
     journaled: journaled::Journaled,
     /// Everything before this offset is fsynced, and recovery must not truncate it.
     recovery_point: AtomicI64,
@@ -222,9 +226,13 @@ pub struct Log {
     last_sync_ms: AtomicI64,
     /// The active segment may end in zeros.
     is_padded: AtomicBool,
+    /// Where recent reads of old records ended, to recognize a client that fetches the same batch again.
     bookmarks: bookmarks::Bookmarks,
+    /// The offset below which compaction has removed tombstones or transaction markers.
     purged: compaction::PurgedFile,
+    /// The offsets below which the log may have gaps.
     gaps: gaps::GapMarker,
+    /// Why the log start offset has advanced.
     start: start::Start,
     /// Counts checkpoints, and is held during one.
     checkpoints: Mutex<u8>,
@@ -258,6 +266,7 @@ impl Log {
     }
 
     /// An existing, consistent log. Its files are opened at the first use.
+    /// `directory` is the log directory, and `health` is the state that all its logs share.
     pub(crate) fn from_summary(
         disk: &Disk,
         directory: &Path,
@@ -270,13 +279,17 @@ impl Log {
         health.add_log();
         let path = directory.join(names::partition_directory(&partition));
         let dir = Arc::new(PartitionDirectory::new(disk.clone(), partition, path, health));
+
         let segments: Arc<[Arc<Segment>]> = summary
             .segments
             .iter()
             .map(|&(base_offset, size)| Arc::new(Segment::new(dir.clone(), base_offset, size)))
             .collect();
+        // The log ends at the end of its last segment's file.
         let location = summary.segments.last().map(|&(segment, position)| state::FilePosition { segment, position });
+
         let mut transactions = Transactions::default();
+        // Only the first open transaction limits the last stable offset. The others are loaded with the producer state.
         transactions.reset(summary.first_open_transaction.into_iter());
         let mut state = LogState {
             segments,
@@ -287,6 +300,8 @@ impl Log {
             tail: Tail::default(),
             last_append: None,
         };
+        // The high watermark starts at the first offset on the disk, and the caller advances it. In a tiered log, that
+        // offset can be above the log start offset.
         state.high_watermark = Mark::without_position(state.local_start());
         state.last_stable = transactions.last_stable(&state);
 
@@ -354,6 +369,7 @@ impl Log {
     #[inline(always)]
     fn check_space_for(&self, origin: Origin) -> Result<(), StorageError> {
         match origin.rejected_at() {
+            // The catalog is exempt, because its records are needed to free space.
             Some(level) if *self.dir.partition.topic != *CATALOG_TOPIC => self.dir.check_space(level),
             _ => self.dir.check(),
         }
@@ -379,6 +395,7 @@ impl Log {
 
     /// Replaces the options.
     pub fn update_options(&self, options: Arc<LogOptions>) {
+        // The flag is never cleared. It only lets `needs_sync` skip loading the options of a log that never had a rule.
         self.has_flush_rule.fetch_or(options.has_flush_rule(), Ordering::AcqRel);
         self.options.store(options);
     }
@@ -430,6 +447,7 @@ impl Log {
     /// Raises the high watermark, clamped between log start and log end. Returns true if it rose. Only a truncation
     /// lowers it.
     pub fn advance_high_watermark(&self, offset: Offset) -> bool {
+        // Check without the lock first, and again under it.
         if offset <= self.high_watermark() {
             return false;
         }
@@ -456,6 +474,7 @@ impl Log {
 
     /// The producers, for DescribeProducers.
     pub fn active_producers(&self) -> Result<Vec<ActiveProducer>, StorageError> {
+        // A log without segments has no producers, and opening it for writing would create its files.
         if self.segment_count() == 0 {
             return Ok(Vec::new());
         }
@@ -464,6 +483,7 @@ impl Log {
 
     /// Returns true if the producer has an open transaction with this epoch in this log.
     pub fn has_open_transaction(&self, producer_id: i64, epoch: i16) -> Result<bool, StorageError> {
+        // A log without segments has no producers, and opening it for writing would create its files.
         if self.segment_count() == 0 {
             return Ok(false);
         }
@@ -472,6 +492,8 @@ impl Log {
 
     /// Starts verifying that a producer's transaction includes this partition. Pass the guard to the append once the
     /// coordinator has confirmed it. Returns `None` if the transaction is already open here and needs no verification.
+    /// `sequence` is the first sequence number of the batch. `supports_epoch_bump` is true for a producer that gets a
+    /// new epoch with each transaction (transaction version 2).
     pub fn begin_verification(
         &self,
         producer_id: i64,
@@ -482,8 +504,10 @@ impl Log {
         let now = self.monotonic_ms();
         // The queue need not be written: its batches are already in the producer state.
         let mut writer = self.lock_writer();
+        // Remember a rejection, so that the producer's next batch is not accepted ahead of this one.
         let on_error = |error: &StorageError| self.record_rejection(producer_id, sequence, error);
         let open = self.opened_with_queue(&mut writer).inspect_err(on_error)?;
+        // An unknown producer is rejected if there is no memory for it, or if it may have an earlier rejected batch.
         self.admit_producer(open, &self.options.load().memory, producer_id, sequence).inspect_err(on_error)?;
         let guard = open.producers.begin_verification(producer_id, epoch, sequence, supports_epoch_bump, now);
         self.count_memory(open);
@@ -498,6 +522,7 @@ impl Log {
     /// Expires producers that were idle for `producer.id.expiration.ms`. Call it periodically: idleness is detected
     /// from one call to the next.
     pub fn expire_producers(&self) {
+        // Without an idle limit of the caller's, only the configured one applies.
         self.expire_producers_after(i64::MAX);
     }
 
@@ -512,8 +537,10 @@ impl Log {
             self.count_memory(open);
             self.producer_count.store(open.producers.len(), Ordering::Relaxed);
         } else if let Some(idle) = writer.idle() {
+            // An idle log has closed its files but kept its producers. It has no index in memory.
             idle.producers.expire(now, expired_before);
-            self.count(&mut idle.counted, &idle.producers, 0);
+            let index_bytes = 0;
+            self.count(&mut idle.counted, &idle.producers, index_bytes);
             self.producer_count.store(idle.producers.len(), Ordering::Relaxed);
         }
     }

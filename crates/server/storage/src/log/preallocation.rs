@@ -52,6 +52,7 @@ pub(crate) struct Preallocation {
 }
 
 impl Preallocation {
+    /// Counts a write. The log is busy if its last `busy_threshold` writes took at most a second.
     fn count_write(&mut self, now: Duration, busy_threshold: u32) {
         if self.writes == 0 {
             self.since = now;
@@ -63,6 +64,7 @@ impl Preallocation {
         }
     }
 
+    /// Returns true if the current count of writes began more than a second ago.
     fn is_quiet(&self, now: Duration) -> bool {
         now.saturating_sub(self.since) > SECOND
     }
@@ -82,25 +84,29 @@ impl Log {
         now: Duration,
         options: &LogOptions,
     ) -> Result<u64, StorageError> {
-        let length = self.padded_length(active, end, now, options).unwrap_or(end);
-        self.reserve(active, length)?;
-        if length > end {
-            active.preallocation.padded = length;
+        let file_length = self.padded_length(active, end, now, options).unwrap_or(end);
+        self.reserve(active, file_length)?;
+        if file_length > end {
+            active.preallocation.padded = file_length;
             self.is_padded.store(true, Ordering::Release);
+            // The flag tells the broker to call `trim_padding_if_quiet` on the logs of this directory.
             self.dir.health().set_padding_flag();
         }
-        Ok(length - end)
+        Ok(file_length - end)
     }
 
     /// The file's new length, if it needs more padding.
     fn padded_length(&self, active: &mut Active, end: u64, now: Duration, options: &LogOptions) -> Option<u64> {
+        // Without a configured write rate, padding is disabled.
         active.preallocation.count_write(now, options.padding_writes_per_second?);
-        let written = end - active.size;
-        if end <= active.preallocation.padded || !active.preallocation.is_busy || written >= LARGE_WRITE {
+        let write_bytes = end - active.size;
+        if end <= active.preallocation.padded || !active.preallocation.is_busy || write_bytes >= LARGE_WRITE {
             return None;
         }
 
-        let stride = (written * PADDED_WRITES).next_power_of_two().clamp(padding::UNIT, padding::MAX_BYTES);
+        // Pad for about `PADDED_WRITES` more writes of this size. Recovery recognizes padding only if the file's length
+        // is a multiple of `UNIT` and the zeros do not exceed `MAX_BYTES`.
+        let stride = (write_bytes * PADDED_WRITES).next_power_of_two().clamp(padding::UNIT, padding::MAX_BYTES);
         let length = end.next_multiple_of(stride);
         let fits = length <= u64::from(options.segment_bytes).max(padding::UNIT);
         (fits && self.dir.health().space_level() == SpaceLevel::Enough).then_some(length)
@@ -115,12 +121,13 @@ impl Log {
         let has_free_space =
             |disk: &Disk| disk.free_space(&self.dir.path()).is_ok_and(|space| space.available > MIN_FREE_BYTES);
         if !has_free_space(&self.dir.disk) {
-            // Avoid a `statvfs` call for every write.
+            // Count some bytes as reserved although they are not, to avoid a `statvfs` call for every write.
             active.preallocation.reserved = end + MIN_PREALLOCATION_POSITION;
             return Ok(());
         }
 
         let limit = u64::from(self.options.load().segment_bytes);
+        // Add a quarter of the segment's size, but do not go beyond `segment.bytes` unless this write does.
         let until = (end + (end / 4).min(MAX_PREALLOCATED_BYTES)).min(limit).max(end);
         let from = active.preallocation.reserved.max(active.size);
         active.preallocation.reserved = match active.file.preallocate(from, until - from) {
@@ -159,6 +166,7 @@ impl Log {
         self.dir.check()?;
         if let Some(open) = writer.opened() {
             if !open.active.preallocation.is_quiet(self.clock.monotonic()) {
+                // The log is still busy. Set the flag again, so that the caller checks it later.
                 self.dir.health().set_padding_flag();
                 return Ok(());
             }
@@ -173,6 +181,7 @@ impl Active {
     /// Truncates the file to its last batch. This frees unused preallocated blocks, including those of an earlier
     /// process.
     pub(super) fn release_preallocation(&mut self) -> Result<(), StorageError> {
+        // A smaller segment never has preallocated blocks, so only padding can follow its batches.
         if self.size >= MIN_PREALLOCATION_POSITION || self.preallocation.padded > self.size {
             self.file.set_len(self.size).map_err(|error| self.segment.failed("truncate", error))?;
         }

@@ -22,8 +22,10 @@ pub struct Prefix {
     dir: Arc<PartitionDirectory>,
     /// The base offset of the log's first segment.
     end: Offset,
+    /// The log's truncation count when the prefix was started, to detect a truncation or a move since then.
     truncations: u64,
     index_interval: u32,
+    /// The base offsets of all segments that were begun, finished or not.
     started: Vec<Offset>,
     open: Option<CleanedSegment>,
     finished: Vec<FinishedSegment>,
@@ -66,6 +68,7 @@ impl Prefix {
         Ok(())
     }
 
+    /// Gives the finished segments their final names. Each stage is durable before the next one starts.
     fn rename_all(&self) -> Result<(), StorageError> {
         // Recovery discards the `.swap` files while the first segment is `.cleaned`. So that segment is the first to
         // get this suffix and the last to lose it.
@@ -119,7 +122,8 @@ impl Log {
         let Some(first) = prefix.finished.first().map(|segment| segment.base_offset) else { return Ok(false) };
         before()?;
 
-        // The store's compaction may have removed batches and tombstones anywhere in the prefix.
+        // The store's compaction may have removed batches and tombstones anywhere in the prefix. So the log may have
+        // gaps up to its end, and the purged offset, below which tombstones may be missing, must reach that far too.
         self.allow_gaps(GapLimits { known: prefix.end, inherited: 0 })?;
         if self.options.load().compact {
             self.update_purged(|purged| purged.offset = purged.offset.max(prefix.end))?;
@@ -129,29 +133,35 @@ impl Log {
             let is_unchanged = self.is_tiered()
                 && self.truncation_count() == prefix.truncations
                 && self.state.load().segments.first().is_some_and(|segment| segment.base_offset == prefix.end);
-            // A move to another log directory leaves the files behind.
+            // A move to another log directory leaves the `.tmp` files behind, so check that the first one is still
+            // here.
             let name = names::file_name(first, names::LOG) + names::TEMPORARY;
             if !is_unchanged || self.dir.open_if_exists(&name, Open::Read)?.is_none() {
                 return Ok(false);
             }
 
             if let Some(snapshot) = &prefix.producers {
-                self.dir.write(&names::file_name(first, names::SNAPSHOT), snapshot, true)?;
+                let durably = true;
+                self.dir.write(&names::file_name(first, names::SNAPSHOT), snapshot, durably)?;
                 open.producers.snapshots.insert(first);
             }
+            // The directory's journal may still have entries of deleted segments in this range. Withdraw them, so that
+            // a replay after a crash cannot write them into the new segments.
             self.leave_journal(prefix.end)?;
-            // After a partial rename, only the next startup can complete or undo it.
+            // After a partial rename, only the next startup can complete or undo it, so the log directory goes offline.
             prefix.rename_all().inspect_err(|error| self.dir.health().fail(error))?;
 
-            let segment = |finished: &FinishedSegment| {
+            let to_segment = |finished: &FinishedSegment| {
                 Arc::new(Segment::new(self.dir.clone(), finished.base_offset, finished.size))
             };
-            let added: Vec<_> = prefix.finished.iter().map(segment).collect();
+            let added: Vec<_> = prefix.finished.iter().map(to_segment).collect();
             self.publish(|state, _| state.segments = [&added[..], &state.segments[..]].concat().into());
+            // Update `vltava-run`, which lists the segments so that startup can detect missing ones.
             self.dir.record_first_segment(first);
             self.record_segments();
             self.count_memory(open);
-            // The background scan writes a missing checksum.
+            // Store the checksums of the transaction indexes. The background scan writes a missing one, so a failure
+            // counts only if it has taken the directory offline.
             added.iter().try_for_each(|segment| segment.record_aborted_checksum().or_else(|_| self.dir.check()))?;
             Ok(true)
         })

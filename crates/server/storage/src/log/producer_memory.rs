@@ -46,7 +46,7 @@ pub(super) struct TopicAccount {
     bytes: AtomicUsize,
     /// The part of `bytes` that was within the topic's limit.
     charged: AtomicUsize,
-    /// In seconds of the monotonic clock.
+    /// Until this time, in seconds of the monotonic clock, the topic is reported as evicting producers.
     evicting_until: AtomicU64,
 }
 
@@ -85,6 +85,7 @@ impl ProducerMemory {
         if let Some(account) = topics.get(name).and_then(Weak::upgrade) {
             return account;
         }
+        // Before the table grows, remove the topics that have no log any more.
         if topics.len() == topics.capacity() {
             topics.retain(|_, account| account.strong_count() > 0);
             // Without spare capacity, every insertion could scan the table.
@@ -97,6 +98,7 @@ impl ProducerMemory {
         account
     }
 
+    /// The topic's current limit in bytes: two thirds of the memory that is not charged to other topics.
     pub(super) fn limit_of(&self, topic: &TopicAccount) -> usize {
         let others = self.charged.load(Relaxed).saturating_sub(topic.charged.load(Relaxed));
         let left = self.limit.saturating_sub(others);
@@ -120,6 +122,7 @@ impl ProducerMemory {
         let _serialized = self.topics.lock();
         let bytes = topic.bytes.load(Relaxed) - before + after;
         let was_charged = topic.charged.load(Relaxed);
+        // The charge can grow only up to the topic's limit. A limit that has fallen since does not reduce it.
         let charged = bytes.min(was_charged.max(self.limit_of(topic)));
         topic.bytes.store(bytes, Relaxed);
         topic.charged.store(charged, Relaxed);
@@ -127,6 +130,7 @@ impl ProducerMemory {
         self.charged.store(self.charged.load(Relaxed) - was_charged + charged, Relaxed);
     }
 
+    /// Records that a partition of this topic evicts idle producers, so that `flooded_topics` reports it for a while.
     pub(super) fn record_eviction(&self, topic: &TopicAccount, now: Duration) {
         let until = (now + EVICTION_REPORT_PERIOD).as_secs();
         topic.evicting_until.store(until, Relaxed);
@@ -143,12 +147,14 @@ impl ProducerMemory {
     pub(super) fn is_low_overall(&self) -> bool {
         let accounts = self.accounts().into_iter().filter(|account| self.pressure(account) == ProducerPressure::Normal);
         let bytes: usize = accounts.map(|account| account.bytes.load(Relaxed)).sum();
+        // These topics have more than three quarters if they use more than three times the free memory.
         bytes / 3 > self.limit.saturating_sub(self.charged.load(Relaxed))
     }
 
-    /// Sorted by name.
+    /// The topics that reject new producers or have recently evicted some, sorted by name.
     pub(super) fn flooded_topics(&self, now: Duration) -> Vec<FloodedTopic> {
         let is_evicting = |until: &AtomicU64| now.as_secs() < until.load(Relaxed);
+        // The usual case needs no scan of the topics.
         if self.is_ample() && !is_evicting(&self.evicting_until) {
             return Vec::new();
         }

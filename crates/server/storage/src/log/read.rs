@@ -58,10 +58,12 @@ pub struct ReadResult {
 #[derive(Clone, Copy)]
 struct Search {
     from: Offset,
+    /// The offset up to which the reader may read, with its file position if that is known.
     limit: Mark,
     max_bytes: u32,
     min_one_batch: bool,
     isolation: Isolation,
+    /// False if only the size of the result is used.
     checks_headers: bool,
 }
 
@@ -76,6 +78,7 @@ struct Found {
 impl Found {
     /// The position and offset after the last batch that ends at or before `last_position`. The search starts at
     /// position `from`.
+    /// Returns `None` if no batch fits. With `min_one_batch`, the first batch of the read fits whatever its size.
     fn fitting(
         &self,
         segment: &Segment,
@@ -99,6 +102,7 @@ impl Found {
     }
 }
 
+/// Fails if the first batch of the slice has a wrong CRC or cannot be parsed.
 fn check_first_batch(segment: &Segment, slice: &FileSlice) -> Result<(), StorageError> {
     let end = slice.position + u64::from(slice.length);
     let mut batches = WholeBatches::new(slice.file.clone(), slice.position, end).reading(batch::HEADER_LENGTH);
@@ -157,7 +161,10 @@ impl Log {
         buffer: Option<&mut ReadBuffer>,
     ) -> Result<ReadResult, StorageError> {
         let checks_headers = buffer.is_some();
-        let (result, limit, rest) = self.state.peek(|state| {
+        // Try the tail cache under the state's lock. `Break` has the final slice, if any. `Continue` has a copy of the
+        // state for a search, which runs without the lock because it may wait for the disk.
+        let (result, limit, tail_read) = self.state.peek(|state| {
+            // The caller must read the records before a tiered log's first local segment from the object store.
             if from < state.log_start || from > state.end.offset || (self.is_tiered() && from < state.local_start()) {
                 let log_start = state.log_start;
                 let log_end = state.end.offset;
@@ -179,16 +186,17 @@ impl Log {
             };
             // Once a fetch has reached its byte limit, its remaining partitions open no files.
             let is_full = !min_one_batch && (max_bytes as usize) < batch::HEADER_LENGTH;
-            let rest = if is_full {
+            let tail_read = if is_full {
                 ControlFlow::Break(None)
             } else {
                 self.read_tail(state, from, limit, max_bytes, isolation, buffer)
             };
-            Ok((result, limit, rest))
+            Ok((result, limit, tail_read))
         })?;
 
-        match rest {
+        match tail_read {
             ControlFlow::Break(None) => Ok(result),
+            // A read from the tail cache always reaches the limit.
             ControlFlow::Break(slice) => Ok(ReadResult { slice, next_offset: limit.offset, ..result }),
             ControlFlow::Continue(state) => {
                 let search = Search { from, limit, max_bytes, min_one_batch, isolation, checks_headers };
@@ -207,7 +215,9 @@ impl Log {
     ) -> Result<ReadResult, StorageError> {
         let Search { from, limit, max_bytes, min_one_batch, isolation, checks_headers } = search;
 
+        // `None` means that the search cannot be trusted, so that a verified read, which checks each CRC, must decide.
         let span = match state.search(from, limit, max_bytes, min_one_batch) {
+            // The first batch does not fit.
             Ok(Some(span)) if span.length == 0 && !min_one_batch => return Ok(result),
             Ok(Some(span)) if span.length > 0 && span.next_offset > from => {
                 if checks_headers {
@@ -226,6 +236,7 @@ impl Log {
             None => self.verified_span(from..limit.offset, max_bytes, min_one_batch)?,
         };
 
+        // A verified read has loaded its own state, to which its span refers.
         let (state, span) = match (span, &verified) {
             (Some(span), _) => (state, span),
             (None, Some((state, span))) => (&**state, *span),
@@ -236,6 +247,9 @@ impl Log {
         debug_assert!(from < next_offset);
         let segment = &state.segments[index];
         let slice = FileSlice { file: segment.file_to_send()?, position, length, bytes: None };
+        // `sendfile` does not check CRCs. The bookmarks detect a read of old records that does not continue an earlier
+        // one, as when a client retries after a wrong CRC, and then run this check. The closure returns whether it
+        // could check the batch.
         if from < self.recovery_point() {
             // Check only a cached batch, so as not to wait for the disk. A client that retries has just brought the
             // batch into the page cache.
@@ -254,6 +268,7 @@ impl Log {
     }
 
     /// Returns everything up to `limit` if that needs no I/O, and otherwise a copy of the state for the search.
+    /// `Break(None)` means that the reader is at its limit, so there is nothing to read yet.
     #[inline]
     fn read_tail(
         &self,
@@ -273,11 +288,13 @@ impl Log {
             return ControlFlow::Continue(Box::new(state.without_tail()));
         };
         self.record_tail_read();
+        // The slice must be within the active segment, and fit as a whole.
         let slice = state.active().zip(limit.location).and_then(|(active, end)| {
             let length = u32::try_from(end.position.checked_sub(position)?).ok()?;
             if end.segment != active.base_offset || length == 0 || length > max_bytes {
                 return None;
             }
+            // A `read_committed` reader needs the search if the range may have aborted transactions to report.
             let file = active.file_if_ready((isolation == Isolation::LastStable).then_some(from))?;
             let cached = state.tail.find(position, end.position);
             // The search checks bytes of the file for corruption. Replication of new records skips that check: they
@@ -292,12 +309,15 @@ impl Log {
         match slice {
             Some(_) => ControlFlow::Break(slice),
             None => {
+                // The copy keeps the start position, so that the search need not look it up.
                 ControlFlow::Continue(Box::new(LogState { tail: Tail::at(from, position), ..state.without_tail() }))
             }
         }
     }
 
+    /// Records that a reader follows the log end, so that the next writes keep their bytes in the tail cache.
     fn record_tail_read(&self) {
+        // Raise the count only when it is half used, so that most reads do not write to it.
         if self.writes_to_cache.load(Ordering::Relaxed) <= CACHED_WRITES / 2 {
             self.writes_to_cache.store(CACHED_WRITES, Ordering::Relaxed);
         }
@@ -321,11 +341,13 @@ impl LogState {
 
     /// The batch that holds this offset, or the first after it.
     fn find(&self, from: Offset, limit: Mark) -> Result<Option<Found>, StorageError> {
+        // If the offset is before the first segment, start there.
         let Some(mut index) = self.floor(from).or(Some(0)).filter(|_| !self.segments.is_empty()) else {
             return Ok(None);
         };
         while index < self.segments.len() {
             let Some(end) = self.visible_end(index, limit)? else { return Ok(None) };
+            // The tail cache may know the position in the active segment.
             let recent = if index + 1 == self.segments.len() { self.tail.position_of(from) } else { None };
             let start = match recent {
                 Some(position) => Some(position),
@@ -342,16 +364,17 @@ impl LogState {
     /// The end position of this segment's visible part, or `None` if nothing of it is visible.
     fn visible_end(&self, index: usize, limit: Mark) -> Result<Option<u64>, StorageError> {
         let segment = &self.segments[index];
-        let last = match limit.location {
+        // The base offset of the segment that contains the limit.
+        let limit_segment = match limit.location {
             Some(location) => location.segment,
             None => self.floor(limit.offset).map_or(Offset::MIN, |index| self.segments[index].base_offset),
         };
 
         let size = self.size_of(index);
-        if segment.base_offset < last {
+        if segment.base_offset < limit_segment {
             return Ok(Some(size));
         }
-        if segment.base_offset > last {
+        if segment.base_offset > limit_segment {
             return Ok(None);
         }
         match limit.location {
@@ -376,6 +399,7 @@ impl LogState {
             return Ok((available as u32, next));
         }
 
+        // Not all of it fits. Start at the last index entry within the limit, so that only a few headers are read.
         let last_position = found.start + u64::from(max_bytes);
         let indexed = segment.indexed_position(last_position)?.max(found.start);
         let mut fitting = found.fitting(segment, indexed, last_position, min_one_batch)?;
@@ -384,11 +408,14 @@ impl LogState {
             fitting = found.fitting(segment, found.start, last_position, min_one_batch)?;
         }
 
+        // If nothing fits, the length is 0, and callers ignore the offset.
         let (end, next_offset) = fitting.unwrap_or((found.start, limit.offset));
         Ok((u32::try_from(end - found.start).unwrap_or(0), next_offset))
     }
 
     /// The aborted transactions that may have records in these offsets.
+    /// Returns the producer id and the first offset of each, sorted by that offset. `first` is the index of the segment
+    /// that contains `from`.
     pub(super) fn aborted(&self, first: usize, from: Offset, to: Offset) -> Result<Vec<(i64, Offset)>, StorageError> {
         let mut aborted = Vec::new();
         'segments: for segment in &self.segments[first..] {
@@ -398,6 +425,7 @@ impl LogState {
                 if transaction.first_offset < to {
                     aborted.push((transaction.producer_id, transaction.first_offset));
                 }
+                // All transactions that started before `to` had ended by this marker, so no later entry can matter.
                 if transaction.last_stable_offset >= to {
                     break 'segments;
                 }
@@ -409,6 +437,7 @@ impl LogState {
 }
 
 /// Position and header of the first batch of a segment whose last offset is not before this one.
+/// `end` is the position at which the search stops.
 pub(super) fn find_batch(
     segment: &Arc<Segment>,
     offset: Offset,
@@ -426,6 +455,8 @@ pub(super) fn find_batch(
 /// The error has the position of the bytes that are not a batch, and the reason.
 type Walked = Result<Option<(u64, Header)>, (u64, String)>;
 
+/// Reads the headers between two positions, up to the first batch whose last offset is not before `offset`. The outer
+/// error is an I/O error, and the inner one is corruption.
 fn walk_to(segment: &Arc<Segment>, offset: Offset, start: u64, end: u64) -> Result<Walked, StorageError> {
     let mut headers = Headers::new(segment.file()?, start, end);
     loop {

@@ -6,6 +6,7 @@ use bytes::{Bytes, BytesMut};
 const MAX_CHUNK_BYTES: usize = 1024 * 1024;
 
 /// Lets many reads share a few allocations. A chunk is freed when the buffer and all bytes from it are dropped.
+/// A tail cache holds a log's last small writes.
 #[derive(Debug)]
 pub struct ReadBuffer {
     /// The unused part of the last chunk.

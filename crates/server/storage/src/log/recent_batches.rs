@@ -27,11 +27,15 @@ pub(super) fn restore_recent_batches(state: &LogState, producers: &mut Producers
     Ok(())
 }
 
-/// Searches the last `bytes` bytes. Returns true if that was far enough.
+/// Searches about the last `bytes` bytes before the snapshot. Returns true if that was far enough: it reached the first
+/// segment's start or found `MIN_BATCHES`, or there is nothing to restore.
 fn look_back(state: &LogState, producers: &mut Producers, bytes: u64) -> Result<bool, StorageError> {
+    // The offset of the snapshot. `floor` gives the index of the segment with the last record before it.
     let end = producers.end();
     let Some(last) = state.floor(end - 1).filter(|_| !producers.is_empty()) else { return Ok(true) };
 
+    // Go back through the segments, and collect the index and the start position of each one to read. A walk must start
+    // at an indexed batch.
     let mut walks = Vec::new();
     let mut bytes_left = bytes;
     for index in (0..=last).rev() {
@@ -45,8 +49,9 @@ fn look_back(state: &LogState, producers: &mut Producers, bytes: u64) -> Result<
         }
     }
 
+    // Read the headers in log order, and keep the last batches of each producer.
     let mut known: HashMap<i64, ProducerEntry> = HashMap::new();
-    let mut seen = 0;
+    let mut batch_count = 0;
     for (index, start) in walks.into_iter().rev() {
         let segment = &state.segments[index];
         let mut headers = Headers::new(segment.file()?, start, state.size_of(index));
@@ -55,7 +60,8 @@ fn look_back(state: &LogState, producers: &mut Producers, bytes: u64) -> Result<
             if header.base_offset() >= end {
                 break;
             }
-            seen += 1;
+            batch_count += 1;
+            // A reset marker, which follows mirrored records, clears the producer state.
             if crate::producers::is_reset(&header) {
                 known.clear();
             }
@@ -66,5 +72,5 @@ fn look_back(state: &LogState, producers: &mut Producers, bytes: u64) -> Result<
     }
 
     producers.restore_recent_batches(&known);
-    Ok(bytes_left > 0 || seen >= MIN_BATCHES)
+    Ok(bytes_left > 0 || batch_count >= MIN_BATCHES)
 }

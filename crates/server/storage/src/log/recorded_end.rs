@@ -19,19 +19,23 @@ impl Log {
     /// records. Call it after a write.
     #[inline]
     pub fn record_end(&self) {
-        let recorded = self.recorded_end.load(Ordering::Relaxed);
+        let recorded_end = self.recorded_end.load(Ordering::Relaxed);
+        // Every change of the segments replaces their list, so its address shows whether they have changed.
         let (end, segments, last_base) = self.state.peek(|state| {
             (state.end.offset, state.segments.as_ptr().addr(), state.segments.last().map_or(0, |last| last.base_offset))
         });
-        let is_due = end < recorded
-            || end > recorded && recorded <= last_base
+        // The three cases: the log was truncated, the last segment has its first records, or the list was replaced.
+        let is_due = end < recorded_end
+            || end > recorded_end && recorded_end <= last_base
             || end > 0 && segments != self.recorded_segments.load(Ordering::Relaxed);
         if is_due && !self.is_deleted() {
-            // A directory without the file does not call `end_line`.
+            // If the directory has no `vltava-run`, `append` does not call `line`, which would store these values.
             self.recorded_end.store(end, Ordering::Relaxed);
             self.recorded_segments.store(segments, Ordering::Relaxed);
             // The file's lock is shared by the whole directory, and its holder may be waiting for the disk.
-            Disk::block_in_place(|| self.dir.health().run.append(|| self.line(true)));
+            let may_continue = true;
+            Disk::block_in_place(|| self.dir.health().run.append(|| self.line(may_continue)));
+            // A line that lists closed segments must be durable, so the log's next directory fsync includes the file.
             if self.state.peek(|state| state.segments.len() > 1) {
                 self.dir.has_unsynced_line.store(true, Ordering::Release);
             }
@@ -41,8 +45,9 @@ impl Log {
     /// Records the segment list again after a removal or replacement has invalidated it. Until then, startup cannot
     /// detect that a compacted log has lost a segment. The caller holds the writer's lock.
     pub(super) fn record_segments(&self) {
+        // `vltava-run` has no line for the metadata log.
         if *self.partition().topic != *CLUSTER_METADATA {
-            // After two changes, the allocator may have reused the address of the recorded list.
+            // After two changes, the allocator may have reused the address of the recorded list. 0 matches no list.
             self.recorded_segments.store(0, Ordering::Relaxed);
             self.record_end();
         }
@@ -53,9 +58,11 @@ impl Log {
         self.line(false)
     }
 
-    /// With `may_continue`, a long list that has only grown is not repeated.
+    /// Builds the log's line, and remembers what it lists. With `may_continue`, a long list that has only grown is not
+    /// repeated.
     fn line(&self, may_continue: bool) -> String {
         let state = self.state.load();
+        // `i64::MAX` means that the file lists no segments for this log, so there is no list to continue.
         let is_invalidated = self.dir.first_recorded.load(Ordering::Relaxed) == i64::MAX;
         self.recorded_end.store(state.end.offset, Ordering::Relaxed);
         self.recorded_segments.store(state.segments.as_ptr().addr(), Ordering::Relaxed);
@@ -63,25 +70,27 @@ impl Log {
             .first_recorded
             .store(state.segments.first().map_or(i64::MAX, |segment| segment.base_offset), Ordering::Relaxed);
         let first = state.segments.first().map_or(state.end.offset, |segment| segment.base_offset);
+        // Startup reports a loss if the log's first segment starts above this offset.
         self.dir.max_first_segment.fetch_max(first, Ordering::Relaxed);
 
         let segments =
             || state.segments.iter().enumerate().map(|(index, segment)| (segment.base_offset, state.size_of(index)));
         let list_hash = SegmentListHash::of(segments());
-        let before = std::mem::replace(&mut *self.listed.lock(), list_hash);
-        let continues = may_continue && !is_invalidated && before.count > MAX_REPEATED_SEGMENTS;
-        if continues && SegmentListHash::of(segments().take(before.count)) == before {
+        let listed_before = std::mem::replace(&mut *self.listed.lock(), list_hash);
+        let continues = may_continue && !is_invalidated && listed_before.count > MAX_REPEATED_SEGMENTS;
+        if continues && SegmentListHash::of(segments().take(listed_before.count)) == listed_before {
+            // Repeat the last listed segment, whose size may have changed.
             return run_file::encode_more_segments(
                 self.partition(),
                 state.end.offset,
-                segments().skip(before.count - 1),
+                segments().skip(listed_before.count - 1),
             );
         }
         run_file::encode_log(self.partition(), state.end.offset, segments())
     }
 }
 
-/// The length and hash of a segment list. The hash excludes the size of the last segment.
+/// The length and hash of a segment list. The hash excludes the size of the last segment, which grows with appends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct SegmentListHash {
     count: usize,

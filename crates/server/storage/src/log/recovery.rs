@@ -85,6 +85,8 @@ pub(crate) enum Changes {
 }
 
 /// Recovers the log. `closed` has the base offsets and lengths of the segments at a clean shutdown, if known.
+/// `keep` stores a copy of intact batches that recovery is about to remove. The indexes are repaired first, and the log
+/// is scanned unless it was closed cleanly and its end is valid.
 pub(crate) fn load(
     dir: &Arc<PartitionDirectory>,
     options: &LogOptions,
@@ -93,7 +95,10 @@ pub(crate) fn load(
     keep: Keep<'_>,
 ) -> Result<Summary, StorageError> {
     let topic_id = read_topic_id(dir)?;
+    // Complete or undo any interrupted deletion or compaction.
     let mut files = swap::clean_up(dir)?;
+    // A topic's segments may overlap or end early if they were copied at different times. A hole is a range of offsets
+    // that is missing between them.
     let is_topic = *dir.partition.topic != *CLUSTER_METADATA;
     let is_copied_topic = is_topic && hints.is_copy;
     if is_copied_topic || is_topic && copied::has_added_segment(dir, &files, closed) {
@@ -114,6 +119,8 @@ pub(crate) fn load(
         }
     }
 
+    // The files of a copy can be older than its recovery point, so a topic is scanned from its start. For a copied
+    // metadata log or a replaced last segment, the recovery point holds only up to that segment.
     let synced = hints.recovery_point;
     if is_copied_topic {
         hints.recovery_point = 0;
@@ -125,6 +132,8 @@ pub(crate) fn load(
     let epochs = with_earlier_epochs(epochs, &segments, hints.log_start)?;
     let snapshots = snapshot_offsets(&files);
     let end = hints.log_start;
+    // The gap limits are the offsets below which gaps are legitimate. Those of a copy may be older than its segments,
+    // so they are ignored.
     let mut recovery = Recovery {
         dir,
         options,
@@ -141,11 +150,14 @@ pub(crate) fn load(
         epoch: NO_EPOCH,
     };
 
+    // `scanned` has the producer state if there was a scan.
     let scanned = if hints.clean && recovery.clean_end()? { None } else { Some(recovery.scan()?) };
+    // A marker file shows that the segment before it may not be fsynced. Fsync such segments, and remove the markers.
     unsynced_markers::sync_marked_segments(dir, &recovery.segments, &recovery.unsynced_markers)?;
     recovery.summarize(topic_id, scanned)
 }
 
+/// The topic id in `partition.metadata`, or zero if the log has none.
 fn read_topic_id(dir: &PartitionDirectory) -> Result<Uuid, StorageError> {
     let topic_id = match dir.read_if_exists(names::PARTITION_METADATA)? {
         None => Uuid::ZERO,
@@ -227,6 +239,7 @@ impl Recovery<'_> {
     fn clean_end(&mut self) -> Result<bool, StorageError> {
         let Some(segment) = self.segments.last() else { return Ok(true) };
         let size = segment.size();
+        // Start at the last batch in the offset index.
         let from = segment.position_before(Offset::MAX)?.min(size);
         let mut batches = WholeBatches::new(segment.file()?, from, size);
         let mut end = segment.base_offset;
@@ -241,24 +254,25 @@ impl Recovery<'_> {
         }
         self.end = end;
         // A clean stop flushes the whole log, so an end offset other than the recovery point may mean a corrupt base
-        // offset.
+        // offset. A log without gap limits, such as one that Apache Kafka wrote last, is exempt.
         Ok(self.gap_limits.is_none() || end == self.hints.recovery_point)
     }
 
     /// Scans the log from the newest usable snapshot on, and truncates an invalid end.
+    /// Returns the producer state at the log end.
     fn scan(&mut self) -> Result<Producers, StorageError> {
         let first_offset = self.segments.first().map_or(0, |segment| segment.base_offset);
-        let limit = self.options.max_producers;
+        let max_producers = self.options.max_producers;
         if self.segments.is_empty() {
-            return Ok(Producers::new(self.end, limit));
+            return Ok(Producers::new(self.end, max_producers));
         }
 
         // Segments are deleted only below the high watermark, so nothing before the first one is ever truncated. Its
         // snapshot is therefore valid, even if retention has deleted segments beyond the recovery point.
         let mut at_most = self.hints.recovery_point.max(first_offset);
         loop {
-            let snapshot = newest_snapshot(self.dir, &mut self.snapshots, first_offset, at_most, limit)?;
-            let mut producers = snapshot.unwrap_or_else(|| Producers::new(first_offset, limit));
+            let snapshot = newest_snapshot(self.dir, &mut self.snapshots, first_offset, at_most, max_producers)?;
+            let mut producers = snapshot.unwrap_or_else(|| Producers::new(first_offset, max_producers));
             let from = producers.end();
             let snapshots = self.scan_from(from, &mut producers)?;
             self.write_snapshots(snapshots, &mut producers)?;
@@ -267,7 +281,7 @@ impl Recovery<'_> {
                 return Ok(producers);
             }
 
-            // The disk has lost fsynced data: the snapshot is ahead of the log.
+            // The disk has lost fsynced data: the snapshot is ahead of the log. Scan again from an earlier one.
             let partition = &self.dir.partition;
             let log_end = self.end;
             tracing::error!(%partition, log_end, snapshot = from, "the log ends before its last checkpoint");
@@ -301,6 +315,7 @@ impl Recovery<'_> {
             }
 
             let end = self.scan_segment(&segment, from, producers)?;
+            // The segment has a valid batch, which confirms the boundaries before it.
             if end.position > 0 {
                 self.write_snapshots(std::mem::take(&mut snapshots), producers)?;
             }
@@ -315,12 +330,14 @@ impl Recovery<'_> {
     /// other gaps.
     fn has_lost_records_before(&self, segment: &Segment) -> bool {
         // In a copy, the marker can be older than a compaction.
+        // A marker file shows that the segment was created before the previous one was fsynced.
         let is_marked = self.unsynced_markers.contains(&segment.base_offset) && !self.hints.is_copy;
         let must_be_contiguous = is_marked || *self.dir.partition.topic == *CLUSTER_METADATA;
         // A gap below the log start offset does not lose any records.
         must_be_contiguous && segment.base_offset > self.end.max(self.hints.log_start)
     }
 
+    /// Writes the snapshot files without an fsync, and adds them to both lists of snapshots.
     fn write_snapshots(&mut self, snapshots: Snapshots, producers: &mut Producers) -> Result<(), StorageError> {
         for (offset, content) in snapshots {
             self.dir.write(&names::file_name(offset, names::SNAPSHOT), &content, false)?;
@@ -330,6 +347,8 @@ impl Recovery<'_> {
         Ok(())
     }
 
+    /// Validates the batches of a segment, and rebuilds its indexes. It adds their leader epochs, and applies those
+    /// from `from` on to `producers`. It stops at the first invalid batch, which it leaves for the caller to truncate.
     fn scan_segment(
         &mut self,
         segment: &Arc<Segment>,
@@ -337,18 +356,21 @@ impl Recovery<'_> {
         producers: &mut Producers,
     ) -> Result<SegmentEnd, StorageError> {
         let size = segment.size();
+        // The index entries before `from` are kept, and the scan starts at `start`, the last of them. `files` has what
+        // the index files contain, if they are valid.
         let Trusted { mut index, mut aborted, start, files, .. } = trusted_part(segment, from)?;
         let mut batches = WholeBatches::new(segment.file()?, start, size);
         let mut position = start;
-        let mut expected = segment.base_offset;
+        let mut expected_offset = segment.base_offset;
         let mut epoch = self.epoch;
 
         let broken = loop {
             let batch = match batches.next().map_err(|error| segment.failed("read", error))? {
                 Step::Batch(_, batch) => batch,
                 Step::End => break None,
-                Step::Broken(..) if self.truncate_padding(segment, position, expected)? => break None,
-                Step::Broken(..) if self.restore_framing(segment, position, expected)? => {
+                Step::Broken(..) if self.truncate_padding(segment, position, expected_offset)? => break None,
+                // One flipped bit in the length or the magic byte was corrected in the file, so read the batch again.
+                Step::Broken(..) if self.restore_framing(segment, position, expected_offset)? => {
                     batches = WholeBatches::new(segment.file()?, position, size);
                     continue;
                 }
@@ -358,20 +380,23 @@ impl Recovery<'_> {
             let header = *batch.header();
             let location = (&**segment, position);
             // The first batch after an index entry has no known predecessor.
-            if header.base_offset() != expected && (position > start || start == 0) && batch.crc_is_valid() {
-                if self.restore_base_offset(location, &header, expected)? {
+            if header.base_offset() != expected_offset && (position > start || start == 0) && batch.crc_is_valid() {
+                // A flipped bit in the base offset is corrected in the same way. Any other difference must be a
+                // legitimate gap.
+                if self.restore_base_offset(location, &header, expected_offset)? {
                     batches = WholeBatches::new(segment.file()?, position, size);
                     continue;
                 }
-                if let Some(reason) = self.check_gap(location, &header, expected)? {
+                if let Some(reason) = self.check_gap(location, &header, expected_offset)? {
                     break Some(reason);
                 }
             }
 
             // Epochs can decrease in a partition that was copied into a recreated topic, and Kafka keeps such batches.
             let min_epoch = if *self.dir.partition.topic == *CLUSTER_METADATA { epoch } else { LeaderEpoch::MIN };
-            if let Err(reason) = check(&batch, segment.base_offset, expected, min_epoch) {
-                if !batch.crc_is_valid() && self.restore_framing(segment, position, expected)? {
+            if let Err(reason) = check(&batch, segment.base_offset, expected_offset, min_epoch) {
+                // A wrong length that still fits in the file shows up as a wrong CRC.
+                if !batch.crc_is_valid() && self.restore_framing(segment, position, expected_offset)? {
                     batches = WholeBatches::new(segment.file()?, position, size);
                     continue;
                 }
@@ -380,7 +405,7 @@ impl Recovery<'_> {
 
             index.add(segment.base_offset, position, &batch, self.options.index_interval_bytes);
             position += batch.size() as u64;
-            expected = batch.next_offset();
+            expected_offset = batch.next_offset();
             epoch = batch.leader_epoch();
             // Epochs below the log start offset are dropped, and must not displace later entries.
             let is_retained = batch.last_offset() >= self.hints.log_start;
@@ -395,8 +420,9 @@ impl Recovery<'_> {
             }
         };
 
-        self.end = expected;
+        self.end = expected_offset;
         self.epoch = epoch;
+        // Complete the time index with the largest timestamp. Then write only what the index files lack.
         index.add_largest();
         let is_last = broken.is_none() && self.segments.last().is_some_and(|last| Arc::ptr_eq(last, segment));
         if files.as_ref().is_some_and(|files| files.equal(&index, &aborted)) {
@@ -414,8 +440,10 @@ impl Recovery<'_> {
     }
 
     /// Writes the rebuilt epochs and snapshot, and returns the log's summary.
+    /// `scanned` is the producer state of the scan, or `None` if the log was not scanned.
     fn summarize(mut self, topic_id: Uuid, scanned: Option<Producers>) -> Result<Summary, StorageError> {
         let first_offset = self.segments.first().map_or(self.hints.log_start, |segment| segment.base_offset);
+        // A tiered log can start before its first local segment.
         let log_start = self.hints.log_start.max(if self.hints.may_be_tiered { 0 } else { first_offset });
         if self.end < log_start {
             return self.restart(topic_id, log_start);
@@ -430,8 +458,8 @@ impl Recovery<'_> {
                     self.dir.write(names::EPOCHS, &self.epochs.encode(), true)?;
                 }
                 self.clean_up_snapshots()?;
-                // The next recovery would trust the indexes up to a snapshot at the recovery point, and they are not
-                // fsynced.
+                // Write a snapshot at the log end, unless the recovery point covers it. The next recovery would trust
+                // the indexes up to such a snapshot, and they are not fsynced.
                 let is_covered = self.end <= self.hints.recovery_point
                     && self.segments.last().is_some_and(|segment| segment.size() > 0);
                 if !self.segments.is_empty() && !is_covered && !producers.snapshots.contains(&self.end) {
@@ -458,6 +486,7 @@ impl Recovery<'_> {
         })
     }
 
+    /// A state with the recovered segments, from which the producer state can be loaded.
     fn state(&self, log_start: Offset) -> LogState {
         LogState {
             segments: self.segments.clone().into(),
@@ -501,7 +530,8 @@ impl Recovery<'_> {
         for &offset in &self.snapshots {
             self.dir.remove(&names::file_name(offset, names::SNAPSHOT))?;
         }
-        self.dir.write(names::EPOCHS, &Epochs::default().encode(), false)?;
+        let durably = false;
+        self.dir.write(names::EPOCHS, &Epochs::default().encode(), durably)?;
         Ok(Summary {
             topic_id,
             log_start,
@@ -515,15 +545,17 @@ impl Recovery<'_> {
 }
 
 /// Validates a batch. The CRC does not cover the offsets, length and epoch, so they are compared with the previous
-/// batch.
-fn check(batch: &BatchView<'_>, base_offset: Offset, expected: Offset, epoch: LeaderEpoch) -> Result<(), String> {
+/// batch: `expected` is the lowest valid base offset, and `epoch` the lowest valid leader epoch.
+fn check(batch: &BatchView<'_>, segment_base: Offset, expected: Offset, epoch: LeaderEpoch) -> Result<(), String> {
+    // A canary is a deliberate bug that only tests enable.
     if !canary::planted("recovery-keeps-torn-batch") {
         batch.check_crc().map_err(|error| error.to_string())?;
     }
     if batch.base_offset() < expected {
         return Err(format!("offset {} comes after {expected}", batch.base_offset()));
     }
-    if batch.last_offset() - base_offset > i64::from(i32::MAX) {
+    // The indexes store offsets as 32-bit distances from the segment's base offset.
+    if batch.last_offset() - segment_base > i64::from(i32::MAX) {
         return Err(format!("offset {} is too far from the segment's base offset", batch.last_offset()));
     }
 
@@ -534,6 +566,7 @@ fn check(batch: &BatchView<'_>, base_offset: Offset, expected: Offset, epoch: Le
     Ok(())
 }
 
+/// Applies a batch to the producer state, and adds a transaction that it aborts to `aborted`.
 fn apply_batch(
     producers: &mut Producers,
     batch: &BatchView<'_>,

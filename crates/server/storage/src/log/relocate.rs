@@ -124,6 +124,7 @@ impl From<StorageError> for EarlyExit {
 
 impl Log {
     /// Moves the log, and returns the pending removal of its old directory. The inner `Err` means that `throttle` ended
+    /// The removal is `None` if no old directory is left.
     /// the move. After an error, the log is unchanged in its old directory.
     pub(crate) fn relocate(
         &self,
@@ -142,16 +143,19 @@ impl Log {
         }
     }
 
+    /// Copies the log while compaction is locked out, and starts again after each truncation.
     fn relocate_exclusively(&self, relocation: &Relocation<'_>) -> Result<Option<Removal>, EarlyExit> {
         // Compaction replaces segments, and must not create its files while the directory changes.
         let _maintenance_guard = loop {
             match self.maintenance.try_lock_for(CANCEL_CHECK_INTERVAL) {
                 Some(guard) => break guard,
+                // No bytes were copied. The call only checks whether the move was cancelled or stopped.
                 None => throttle(relocation, 0)?,
             }
         };
 
         loop {
+            // Remove what an earlier attempt has left.
             remove(relocation.future)?;
             relocation.how.progress.begin();
             let truncations = self.truncations.load(Ordering::Acquire);
@@ -166,6 +170,7 @@ impl Log {
 
     /// Switches the log to the new directory. If there is a copy, it must be complete and fsynced, and gets the log's
     /// name.
+    /// Without `copied`, the log has no files yet. Returns the pending removal of the old directory, if one is left.
     fn finish_move(&self, relocation: &Relocation<'_>, copied: bool) -> Result<Option<Removal>, StorageError> {
         (relocation.prepare)()?;
         let name = names::partition_directory(&self.dir.partition);
@@ -175,17 +180,19 @@ impl Log {
             relocation.future.set_future_name(&name);
         }
 
+        // The log's entries in the journal, a write-ahead log, belong to the old log directory.
         self.reset_journal_membership();
         let former = self.dir.switch_to(relocation.future);
         for segment in self.state.load().segments.iter() {
             segment.reset_cached_state();
         }
+        // The copy is fsynced up to the log end.
         let end = self.log_end_offset();
         self.synced.fetch_max(end, Ordering::AcqRel);
         self.raise_max_recovery_point(end);
         // Invalidate a running checkpoint, which wrote its files to the old directory.
         self.truncations.fetch_add(1, Ordering::AcqRel);
-        // The epochs may also have been written to the old directory.
+        // The epochs may also have been written to the old directory, so mark their file as out of date.
         if let EpochsOnDemand::Loaded { changed, .. } = &mut *self.epochs.write() {
             *changed = true;
         }
@@ -197,6 +204,7 @@ impl Log {
 
         let id = Uuid::from_bytes(runtime::random_bytes());
         let moved_away = former.rename_as_deleted(&names::deleted_directory(&self.dir.partition, id));
+        // Keep a later startup from replaying the old directory's journal entries for this log.
         self.withdraw_if_possible(&former.health());
         match moved_away {
             Ok(path) => {
@@ -222,6 +230,7 @@ fn remove(dir: &PartitionDirectory) -> Result<(), StorageError> {
     }
 }
 
+/// Reports copied bytes to the move's throttle, which may block. Fails if the move must end.
 fn throttle(relocation: &Relocation<'_>, bytes: u64) -> Result<(), EarlyExit> {
     match (relocation.how.throttle)(bytes) {
         MoveControl::Continue => Ok(()),
@@ -248,6 +257,7 @@ struct Copy<'m> {
 }
 
 impl Copy<'_> {
+    /// Copies in rounds until little remains, and then finishes the move while appends wait.
     fn run(mut self) -> Result<Option<Removal>, EarlyExit> {
         let future = self.relocation.future;
         if self.log.segment_count() > 0 {
@@ -260,7 +270,8 @@ impl Copy<'_> {
             if remaining <= self.relocation.how.final_round_bytes {
                 break;
             }
-            self.round(&state, false)?;
+            let is_last_round = false;
+            self.round(&state, is_last_round)?;
         }
 
         let mut writer = self.log.writer.lock();
@@ -271,7 +282,8 @@ impl Copy<'_> {
         } else if writer.is_deleted() {
             return Err(self.deleted());
         } else {
-            self.log.finish_move(self.relocation, false)?
+            let has_copy = false;
+            self.log.finish_move(self.relocation, has_copy)?
         };
 
         // The writer's open files are those of the old directory.
@@ -291,11 +303,13 @@ impl Copy<'_> {
         }
 
         future.create()?;
+        // Complete the time index and the producer state, as a snapshot at the log end requires.
         open.active.index_largest_timestamp();
         open.producers.set_end(log.log_end_offset());
         let state = log.state.load();
         self.drop_deleted(&state)?;
-        self.round(&state, true)?;
+        let is_last_round = true;
+        self.round(&state, is_last_round)?;
 
         self.write(&names::file_name(state.end.offset, names::SNAPSHOT), &open.producers.to_snapshot())?;
         self.write(names::PARTITION_METADATA, &partition_metadata::encode(log.topic_id()))?;
@@ -303,15 +317,18 @@ impl Copy<'_> {
             self.write(names::PURGED, &purged)?;
         }
 
+        // A gap marker is an empty file. Its name records where the log may have gaps.
         for marker in log.gap_markers()? {
             self.write(&marker, &[])?;
         }
 
         self.write(names::EPOCHS, &log.with_epochs(|epochs| epochs.encode())?)?;
         future.sync_directory()?;
-        Ok(log.finish_move(self.relocation, true)?)
+        let has_copy = true;
+        Ok(log.finish_move(self.relocation, has_copy)?)
     }
 
+    /// The error for a log that was deleted during its move.
     fn deleted(&self) -> EarlyExit {
         StorageError::Deleted { partition: self.log.dir.partition.to_string() }.into()
     }
@@ -359,20 +376,21 @@ impl Copy<'_> {
     /// `throttle`.
     fn round(&mut self, state: &LogState, last: bool) -> Result<(), EarlyExit> {
         for (index, segment) in state.segments.iter().enumerate() {
-            let grows = !last && index + 1 == state.segments.len();
+            // The active segment still gets appends, except in the last round.
+            let may_grow = !last && index + 1 == state.segments.len();
             let (bytes, complete) =
                 self.copied.get(&segment.base_offset).map_or((0, false), |copied| (copied.bytes, copied.complete));
             if complete {
                 continue;
             }
             let size = state.size_of(index);
-            match self.copy(segment, bytes, size, !grows, last) {
+            match self.copy(segment, bytes, size, !may_grow, last) {
                 Ok(()) => {}
                 // Retention has deleted the segment. The next round's state will not list it.
                 Err(EarlyExit::Failed(StorageError::Deleted { .. })) if !last && !self.log.dir.is_deleted() => continue,
                 Err(halt) => return Err(halt),
             }
-            let copied = Copied { segment: segment.clone(), bytes: size, complete: !grows };
+            let copied = Copied { segment: segment.clone(), bytes: size, complete: !may_grow };
             self.copied.insert(segment.base_offset, copied);
             let end = state.segments.get(index + 1).map_or(state.end.offset, |next| next.base_offset);
             self.relocation.how.progress.end.store(end, Ordering::Relaxed);
@@ -380,6 +398,8 @@ impl Copy<'_> {
         Ok(())
     }
 
+    /// Copies and fsyncs a segment's bytes between two positions. `closed` means that the segment will not grow, so its
+    /// auxiliary files are copied too. `last` means the last round, which is not throttled.
     fn copy(&self, segment: &Segment, from: u64, to: u64, closed: bool, last: bool) -> Result<(), EarlyExit> {
         let future = self.relocation.future;
         let name = segment.name(names::LOG);

@@ -34,7 +34,10 @@ impl Log {
 
     /// The patch for a corrupt range that needs no other replica: one batch with a valid CRC that fills the range
     /// exactly. Its neighbours and the log's epochs give the header fields that the CRC does not cover.
+    /// Returns `None` if the range is not such a batch, or has more than `max_bytes`.
     pub fn restore_header(&self, range: Range<Offset>, max_bytes: usize) -> Result<Option<Vec<u8>>, StorageError> {
+        // A verified read reports the file positions of the corrupt bytes. The limit of 1 byte stops it at the first
+        // result.
         let read = self.verify(range.clone(), 1, Gaps::Allowed)?;
         let length = read.end_position.saturating_sub(read.position) as usize;
         if !matches!(read.verified, Verified::Corrupt { .. }) || !(HEADER_LENGTH..=max_bytes).contains(&length) {
@@ -42,9 +45,11 @@ impl Log {
         }
 
         let mut bytes = vec![0; length];
+        // A read error only means that the patch must come from another replica.
         if read.state.segments[read.index].file()?.read_exact_at(&mut bytes, read.position).is_err() {
             return Ok(None);
         }
+
         batch::set_base_offset(&mut bytes, range.start);
         bytes[size_of::<Offset>()..LOG_OVERHEAD].copy_from_slice(&((length - LOG_OVERHEAD) as u32).to_be_bytes());
         bytes[MAGIC_AT] = batch::MAGIC as u8;
@@ -59,6 +64,7 @@ impl Log {
 
     /// Repairs the closed segment with this base offset. `None` means that the log is busy or has changed, and
     /// [`StorageError::Corrupt`] that the patches do not restore the segment. The log is unchanged in both cases.
+    /// `gaps` says whether the segment may lack offsets. Returns the pending removal of the old files.
     pub fn repair(&self, base: Offset, patches: &Patches, gaps: Gaps) -> Result<Option<Removal>, StorageError> {
         let Some(_maintenance_guard) = self.maintenance.try_lock() else { return Ok(None) };
         let truncations = self.truncations.load(Ordering::Acquire);
@@ -67,6 +73,7 @@ impl Log {
             return Ok(None);
         };
 
+        // The new segment keeps the old transaction index.
         let aborted = segment.aborted()?.to_vec();
         let mut output = CleanedSegment::create(&self.dir, base, self.options.load().index_interval_bytes)?;
         let copied = self.copy_patched(segment, base..next.base_offset, patches, gaps, &mut output);
@@ -76,10 +83,13 @@ impl Log {
                 self.dir.sync_directory()?;
                 Ok(removal)
             }
+            // The copy failed, or the log was truncated meanwhile. Remove the new files, and return any error.
             result => CleanedSegment::remove(&self.dir, base).and(result.map(|_| None)),
         }
     }
 
+    /// Writes the segment's intact batches to `output`, with a patch in place of each corrupt range. Fails if a patch
+    /// is missing or does not restore the segment.
     fn copy_patched(
         &self,
         segment: &Segment,
@@ -92,6 +102,7 @@ impl Log {
         let log_start = self.log_start_offset();
         let mut offset = range.start;
         let mut end = range.start;
+        // The result may differ in size from the old segment only if it has every offset from the log start on.
         let mut may_resize = gaps == Gaps::Rejected;
 
         while offset < range.end {
@@ -118,6 +129,7 @@ impl Log {
         }
 
         let is_restored = output.size() == segment.size() || (may_resize && end == range.end);
+        // A canary is a deliberate bug that only tests enable.
         if !is_restored && !canary::planted("repair-accepts-any-patch") {
             return reject("the other replicas store the corrupt range differently");
         }

@@ -24,6 +24,7 @@ pub(super) fn snapshot_offsets(files: &[Entry]) -> BTreeSet<Offset> {
 
 /// Loads the newest readable snapshot in `[first, at_most]`, and removes unreadable ones on the way. `first` is the
 /// base offset of the first segment. The snapshot there has the producers of the deleted segments.
+/// `limit` is the maximum number of producers.
 pub(super) fn newest_snapshot(
     dir: &PartitionDirectory,
     snapshots: &mut BTreeSet<Offset>,
@@ -36,6 +37,7 @@ pub(super) fn newest_snapshot(
         let content = dir.read_if_exists(&name)?.unwrap_or_default();
         match Producers::from_snapshot(&content, offset, limit) {
             Ok(mut producers) => {
+                // The producer state tracks the snapshot files up to the one that it was loaded from.
                 producers.snapshots = snapshots.range(..=offset).copied().collect();
                 return Ok(Some(producers));
             }
@@ -56,6 +58,7 @@ pub(super) fn newest_snapshot(
 }
 
 /// The producer state at the end of a recovered log.
+/// `limit` is the maximum number of producers.
 pub(super) fn load_producers(
     dir: &PartitionDirectory,
     state: &LogState,
@@ -66,11 +69,12 @@ pub(super) fn load_producers(
     let snapshot = newest_snapshot(dir, &mut snapshot_offsets(&dir.list()?), first, end, limit)?;
     // Records below the log start offset may still be on disk, and count for the producer state.
     let mut producers = snapshot.unwrap_or_else(|| Producers::new(first, limit));
+    // A snapshot has only each producer's last batch. Duplicate detection needs the earlier ones too.
     restore_recent_batches(state, &mut producers)?;
     let from = producers.end();
     if from < end {
-        let first = state.floor(from).unwrap_or(0);
-        for index in first..state.segments.len() {
+        let first_index = state.floor(from).unwrap_or(0);
+        for index in first_index..state.segments.len() {
             replay(&state.segments[index], state.size_of(index), from, &mut producers)?;
         }
     }
@@ -93,6 +97,7 @@ fn replay(segment: &Arc<Segment>, size: u64, from: Offset, producers: &mut Produ
             continue;
         }
 
+        // Only a marker's body matters, because it says whether the transaction committed or aborted.
         let body = if header.is_control() {
             let mut body = vec![0; header.size() - HEADER_LENGTH];
             file.read_exact_at(&mut body, position + HEADER_LENGTH as u64)
@@ -119,5 +124,7 @@ pub(super) fn apply(
     }
 
     let marker = end_marker(header, body)?;
+    // `Origin::Replication` skips the checks, which the batch passed when it was appended. The undo record is not
+    // needed.
     Ok(producers.apply(header, marker, Origin::Replication)?.0)
 }

@@ -30,6 +30,7 @@ impl Log {
         records: &Bytes,
         leader_epoch: LeaderEpoch,
     ) -> Result<Option<AppendInfo>, StorageError> {
+        // Gap limits are the offsets below which a log may have gaps. `known` marks the gap as one with a known cause.
         self.append_with_gaps(records, leader_epoch, |gap| Some(GapLimits { known: gap.end, inherited: 0 }))
     }
 
@@ -49,6 +50,7 @@ impl Log {
         self.append_with_offsets(records, Origin::RaftLeader, epoch, &mut |_| None)
     }
 
+    /// Checks the batches, records their gaps, and writes them, rolling segments as needed.
     fn append_with_offsets(
         &self,
         records: &Bytes,
@@ -60,17 +62,20 @@ impl Log {
         let info = AppendInfo { last_offset: batches.last_offset, ..self.append_info(&batches.first) };
 
         let mut writer = self.lock_writer();
+        // Open the log, and write any batches that are still queued.
         let (open, options) = self.opened_and_written(&mut writer)?;
         let log_end = self.log_end_offset();
         if info.base_offset < log_end {
             return Err(StorageError::UnexpectedOffset { first: info.base_offset, last: info.last_offset, log_end });
         }
+        // The raised limits must be durable before the log has the gap.
         if (batches.has_gap || info.base_offset > log_end)
             && let Some(limits) = batches.limits_for_gaps(log_end, explain)?
         {
             self.raise_gap_limits(limits)?;
         }
 
+        // The byte range of `records` that is queued but not written yet.
         let mut queued = 0..0;
         for _ in 0..batches.count {
             // Parsing the headers again costs less than a list of them.
@@ -81,6 +86,7 @@ impl Log {
                 queued.start = queued.end;
                 self.roll_at(open, segment_base_for(header, self.log_end_offset()))?;
             }
+            // `None`: the batch needs no shared copy of its body, because it is written from `records`.
             if let Err(error) = open.enqueue(header, batch.body(), None, origin, options) {
                 open.reject_queue(error.clone());
                 return Err(error);
@@ -99,6 +105,7 @@ impl<'r> CheckedBatches<'r> {
         let mut next_offset = 0;
         let mut rest = records;
         while !rest.is_empty() {
+            // A follower also accepts record formats 0 and 1, and a fetch response can end inside a batch.
             let parsed =
                 if origin == Origin::Replication { BatchView::parse_stored(rest) } else { BatchView::parse(rest) };
             let batch = match &parsed {
@@ -110,6 +117,8 @@ impl<'r> CheckedBatches<'r> {
             batch.check_crc()?;
 
             let header = batch.header();
+            // The metadata log's leader writes only batches of its own epoch. A follower stops at the first one of a
+            // later leader.
             if origin == Origin::RaftLeader {
                 check_epoch(header, epoch)?;
             } else if header.leader_epoch() > epoch {
@@ -150,6 +159,8 @@ impl<'r> CheckedBatches<'r> {
 
             // A compressed message of format 0 or 1 stores only its last offset.
             if base_offset > log_end && !header.is_legacy() {
+                // The limits that `explain` returns must cover the gap. With a log start of 0, no deletion can explain
+                // it.
                 let needed =
                     explain(log_end..base_offset).filter(|limits| limits.judge(base_offset, 0) != GapVerdict::Lost);
                 let needed = needed.ok_or_else(|| unexpected_offset(header, log_end))?;
@@ -163,6 +174,7 @@ impl<'r> CheckedBatches<'r> {
 
 /// The base offset of a segment that starts with this batch. The header of a compressed message of format 0 or 1 has
 /// only the last offset, so its segment starts at the log end, as in Kafka.
+/// The base offset is raised if the distance to the last offset would not fit in the indexes' 32 bits.
 fn segment_base_for(header: &Header, log_end: Offset) -> Offset {
     if header.is_legacy() { log_end.max(header.last_offset() - i64::from(i32::MAX)) } else { header.base_offset() }
 }

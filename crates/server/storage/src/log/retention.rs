@@ -26,6 +26,7 @@ pub struct Removal {
     health: Arc<Health>,
     paths: Vec<PathBuf>,
     delay: Duration,
+    /// A drain fsyncs the logs that depend on the directory's journal, a write-ahead log, and then removes its files.
     /// For a deleted log that has used the journal: the journal's drain count at the time of the deletion.
     journal_drains: Option<u64>,
 }
@@ -51,6 +52,7 @@ impl Removal {
         }
 
         for path in &self.paths {
+            // Only the files of segments end in `.deleted`. Any other path is a partition directory.
             let is_file = path.to_string_lossy().ends_with(names::DELETED);
             match if is_file { self.disk.remove_file(path) } else { self.disk.remove_dir_all(path) } {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -70,6 +72,7 @@ impl Log {
     /// files.
     pub fn retain(&self, now_ms: TimestampMs) -> Result<Option<Removal>, StorageError> {
         let mut options = self.options.load_full();
+        // In a tiered log, the retention limits may apply to the remote segments instead of the local ones.
         if !self.state.peek(|state| self.expires_locally(state)) {
             // Delete only the segments below the log start offset.
             Arc::make_mut(&mut options).delete = false;
@@ -82,6 +85,7 @@ impl Log {
         self.with_writer(|open| {
             let state = self.state.load();
             let Some(keep_from) = deletable(&state, &options, self.follows_leader(), now_ms)? else { return Ok(None) };
+            // The active segment can be deleted only after a roll has closed it.
             if keep_from >= state.end.offset && state.active().is_some_and(|active| active.size() > 0) {
                 self.roll_at(open, state.end.offset)?;
             }
@@ -92,7 +96,8 @@ impl Log {
     /// The offset before which [`Log::retain`] would delete the records, if the log had these options.
     pub fn expired_end(&self, options: &LogOptions, now_ms: TimestampMs) -> Result<Option<Offset>, StorageError> {
         let state = self.state.load();
-        if self.expires_locally(&state) { deletable(&state, options, false, now_ms) } else { Ok(None) }
+        let is_follower = false;
+        if self.expires_locally(&state) { deletable(&state, options, is_follower, now_ms) } else { Ok(None) }
     }
 
     /// Removes the closed segments that end at or before this offset, and moves the log's start there.
@@ -115,25 +120,31 @@ impl Log {
             self.secure_snapshot(open, &state, index)?;
         }
         self.dir.sync_directory()?;
+        // Announce the new first segment in `vltava-run`, so that the next startup does not take the deletion for a
+        // loss.
         self.dir.record_first_segment(state.segments[count].base_offset);
         self.move_start(open, state.segments[count].base_offset);
 
         // Rename before updating the list. Otherwise an fsync in between would skip segments that a power failure can
         // bring back, perhaps with an incomplete last batch.
+        let keeps_snapshot = false;
         let marked = state.segments[..count].iter().map(|segment| {
             open.producers.snapshots.remove(&segment.base_offset);
-            segment.mark_deleted(false)
+            segment.mark_deleted(keeps_snapshot)
         });
         let marked: Result<Vec<_>, _> = marked.collect();
+        // The segments leave the list even if a rename has failed. The error is returned afterwards.
         self.publish(|state, _| state.segments = state.segments[count..].to_vec().into());
         let paths = marked?.iter().flatten().map(|name| self.dir.file(name)).collect();
 
+        // List the remaining segments in `vltava-run`.
         self.record_segments();
         tracing::info!(partition = %self.dir.partition, segments = count, log_start = self.log_start_offset(), "deleted old segments");
         Ok(Removal::new(self.dir.disk.clone(), self.dir.health(), paths, options.file_delete_delay_ms))
     }
 
     /// Moves the log's start up to this offset.
+    /// The high watermark, the leader epochs and the producer state follow it.
     fn move_start(&self, open: &mut OpenLog, offset: Offset) {
         let moved = self.publish(|state, _| {
             let moves = offset > state.log_start;
@@ -161,12 +172,14 @@ impl Log {
         let state = self.state.load();
         if offset < 0 || offset > state.high_watermark.offset {
             let log_start = state.log_start;
+            // The valid range ends at the high watermark, so the error reports that as the log end.
             let log_end = state.high_watermark.offset;
             return Err(StorageError::OffsetOutOfRange { offset, log_start, log_end });
         }
         if offset > state.log_start {
             let epoch = self.latest_epoch().unwrap_or(NO_EPOCH);
             self.advance_log_start(offset)?;
+            // Replicas must distinguish this deletion from a start offset that retention or a lost file has raised.
             self.record_deletion(Deletion { offset, epoch });
         }
         Ok(self.log_start_offset())
@@ -186,9 +199,10 @@ impl Log {
     /// Takes the log offline, and keeps its directory under another name. Returns the new path.
     pub fn rename_as_stray(&self) -> Result<PathBuf, StorageError> {
         let mut writer = self.writer.lock();
+        // `delete` rejects all further writes. It returns false if the log was already deleted.
         if writer.delete() {
             self.dir.health().remove_log();
-            // Startup replays the journal only into partitions that are in use.
+            // Startup replays the journal only into partitions that are in use, so the segment itself must be fsynced.
             self.stop_journaling()?;
             self.withdraw_if_possible(&self.dir.health());
         }
@@ -202,6 +216,7 @@ impl Log {
         if let Some(open) = writer.opened() {
             open.queue.fail(StorageError::Deleted { partition: self.dir.partition.to_string() });
         }
+        // `delete` rejects all further writes. It returns false if the log was already deleted.
         if writer.delete() {
             self.dir.health().remove_log();
         }
@@ -213,7 +228,8 @@ impl Log {
         let path = self.dir.rename_as_deleted(&names::deleted_directory(&self.dir.partition, id))?;
         let delay = self.options.load().file_delete_delay_ms;
         let health = self.dir.health();
-        // A replica that is added again has the same topic id and segment names, and must not inherit the entries.
+        // A replica that is added again has the same topic id and segment names, so withdraw this log's entries from
+        // the journal. Otherwise a replay could write them into the new log.
         self.withdraw_if_possible(&health);
         let journal_drains = self.has_used_journal().then(|| health.journal.drains());
         Ok(Some(Removal { journal_drains, ..Removal::new(self.dir.disk.clone(), health, vec![path], delay) }))
@@ -229,6 +245,7 @@ fn deletable(
     now: TimestampMs,
 ) -> Result<Option<Offset>, StorageError> {
     let total: u64 = (0..state.segments.len()).map(|index| state.size_of(index)).sum();
+    // The bytes above `retention.bytes`. A negative limit means that there is none.
     let mut excess = match u64::try_from(options.retention_bytes) {
         Ok(allowed) if options.delete => total.saturating_sub(allowed),
         _ => 0,
@@ -239,18 +256,22 @@ fn deletable(
         let size = state.size_of(index);
         let next = state.segments.get(index + 1).map(|next| next.base_offset);
         let end = next.unwrap_or(state.end.offset);
+        // Uncommitted records stay, and so does an empty active segment. A canary is a deliberate bug that only tests
+        // enable.
         if (end > state.high_watermark.offset && !canary::planted("retention-above-high-watermark"))
             || (next.is_none() && size == 0)
         {
             break;
         }
 
-        // A follower's clock and its segment boundaries differ from the leader's, which may still serve these records.
+        // A follower deletes only below its log start offset. Its clock and its segment boundaries differ from the
+        // leader's, which may still serve these records.
         if is_follower && end > state.log_start {
             break;
         }
 
         let before_start = next.is_some_and(|next| next <= state.log_start);
+        // A segment is deleted for size only if the rest of the log still has at least `retention.bytes`.
         let exceeds_size = options.delete && excess >= size && excess > 0;
         if !before_start && !exceeds_size && !has_expired(state, index, options, now)? {
             break;
@@ -261,7 +282,8 @@ fn deletable(
     Ok(keep_from)
 }
 
-/// If a segment's files were removed, its age is unknown, so it expires with the next segment that has records.
+/// Returns true if the segment with this index has exceeded `retention.ms`. If its files were removed, which shows as
+/// `Corrupt`, its age is unknown, so it expires with the next segment that has records.
 fn has_expired(state: &LogState, index: usize, options: &LogOptions, now: TimestampMs) -> Result<bool, StorageError> {
     let candidates =
         (index..state.segments.len()).filter(|candidate| *candidate == index || state.size_of(*candidate) > 0);
@@ -270,7 +292,8 @@ fn has_expired(state: &LogState, index: usize, options: &LogOptions, now: Timest
     results.find(|result| !matches!(result, Err(StorageError::Corrupt { .. }))).unwrap_or(Ok(false))
 }
 
-/// Records without timestamps are as old as their file.
+/// Returns true if the segment's newest record has exceeded `retention.ms`. Records without timestamps are as old as
+/// their file.
 pub(super) fn is_too_old(
     segment: &Segment,
     size: u64,

@@ -31,9 +31,11 @@ impl Log {
     /// Returns true if the log must roll instead of writing this batch at `position`.
     #[inline(always)]
     pub(super) fn must_roll(&self, open: &OpenLog, options: &LogOptions, batch: &Header, position: u64) -> bool {
+        // The indexes store offsets as 32-bit distances from the base offset, so this roll can never be postponed.
         if open.active.overflows_relative_offset(batch) {
             return true;
         }
+        // An empty segment takes any batch.
         if position == 0 || !self.is_full_or_old(&open.active, options, batch, position) {
             return false;
         }
@@ -60,7 +62,9 @@ impl Log {
             return true;
         }
 
+        // The counts from the last write save taking the segment's lock.
         let entries = active.index_entries.or_else(|| active.segment.with_index(|index| index.entry_counts()));
+        // The time index keeps one entry free for the largest timestamp, which is added when the segment is closed.
         entries.is_some_and(|(offsets, times)| {
             offsets >= options.max_offset_entries() || times + 1 >= options.max_time_entries()
         })
@@ -73,6 +77,8 @@ impl Log {
             return 0;
         }
 
+        // Hash the base offset and the partition number, so that the jitter differs between segments without being
+        // stored. The multiplier is 2^64 divided by the golden ratio, and the shift drops the poorly mixed low bits.
         let seed = active.segment.base_offset as u64 ^ (self.dir.partition.partition as u64) << 40;
         let spread = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16;
         (spread % options.segment_jitter_ms as u64) as i64
@@ -82,24 +88,29 @@ impl Log {
     pub(super) fn roll_at(&self, open: &mut OpenLog, base_offset: Offset) -> Result<(), StorageError> {
         debug_assert!(open.queue.is_empty(), "queued batches have positions in the old segment");
         debug_assert!(base_offset >= self.log_end_offset(), "a new segment starts below the log end");
+        // A roll waits for the disk, so this thread hands off its other tasks.
         self.blocking(|| self.roll_now(open, base_offset))
     }
 
+    /// Does the work of `roll_at`. Fails if the process has nearly run out of file descriptors.
     fn roll_now(&self, open: &mut OpenLog, base_offset: Offset) -> Result<(), StorageError> {
         self.check_descriptors(Descriptors::Exhausted)?;
         let old = open.active.segment.clone();
         open.active.release_preallocation()?;
 
         // A recovery from a snapshot at or below a former recovery point trusts the old segment to end with its last
-        // batch, not with padding or a failed write. And a gap must come from the leader, never from lost records.
+        // batch, not with padding or a failed write. And a gap must come from the leader, never from lost records. In
+        // both cases, `seal` fsyncs the old segment first.
         let has_gap = base_offset > self.log_end_offset();
         if has_gap || base_offset <= self.max_recovery_point.load(Ordering::Acquire) {
             self.seal(&old)?;
         }
 
-        self.write_epochs(false)?;
+        let durably = false;
+        self.write_epochs(durably)?;
         open.producers.set_end(base_offset);
         self.write_snapshot(open)?;
+        // If the old segment is not fsynced, a marker file tells recovery that a gap before the new one is a loss.
         self.create_unsynced_marker(base_offset, has_gap)?;
         open.active = self.begin_segment(base_offset, |segments, segment| segments.push(segment))?;
 
@@ -119,6 +130,7 @@ impl Log {
             return Ok(());
         }
 
+        // Fsync the file before closing it, because the kernel reports a failed writeback only on an open file.
         if self.flushed_offset() < last.base_offset {
             // Of two concurrent fsyncs of one file, only one reports a failure.
             let _sync_guard = self.sync_lock.lock();
@@ -137,6 +149,8 @@ impl Log {
 
         let name = names::file_name(end, names::SNAPSHOT);
         let snapshot = open.producers.to_snapshot();
+        // Recovery trusts the indexes up to a snapshot that the recovery point covers, so such a snapshot is written
+        // durably, after the indexes. Any other needs no fsync.
         let written = if end <= self.max_recovery_point.load(Ordering::Acquire) {
             open.active.index_largest_timestamp();
             self.write_covered_snapshot(&open.active.segment, &name, &snapshot)
@@ -144,7 +158,7 @@ impl Log {
             self.dir.write(&name, &snapshot, false)
         };
 
-        // A truncation removes only the snapshots that are listed.
+        // A truncation removes only the snapshots that are listed, so a failed write must leave no file.
         written.inspect_err(|_| drop(self.dir.remove(&name)))?;
         open.producers.snapshots.insert(end);
         Ok(())

@@ -16,6 +16,7 @@ impl Log {
     pub(super) fn stored_snapshot(&self, state: &LogState, index: usize) -> Result<Option<Vec<u8>>, StorageError> {
         let segment = &state.segments[index];
         let stored = self.dir.read_if_exists(&segment.name(names::SNAPSHOT))?;
+        // The producers are decoded only to validate the file, so their number is not limited.
         Ok(stored.filter(|content| Producers::from_snapshot(content, segment.base_offset, usize::MAX).is_ok()))
     }
 
@@ -24,6 +25,7 @@ impl Log {
         let offset = state.segments[index].base_offset;
         let segments = state.segments[..index].into();
         let end = Mark::without_position(offset);
+        // A view of the log that ends where this segment starts.
         let before = LogState { segments, end, log_start: offset, ..state.without_tail() };
         Ok(load_producers(&self.dir, &before, self.options.load().max_producers)?.to_snapshot())
     }
@@ -39,10 +41,11 @@ impl Log {
         let segment = &state.segments[index];
         let name = segment.name(names::SNAPSHOT);
         if self.stored_snapshot(state, index)?.is_none() {
+            let durably = false;
             let written =
-                self.rebuild_snapshot(state, index).and_then(|content| self.dir.write(&name, &content, false));
+                self.rebuild_snapshot(state, index).and_then(|content| self.dir.write(&name, &content, durably));
             match written {
-                // Deleting the segments is the way out of both.
+                // Deleting the segments is the way out of both errors, so they must not prevent it.
                 Err(error @ (StorageError::Corrupt { .. } | StorageError::DiskFull { .. })) => {
                     tracing::warn!(partition = %self.dir.partition, name, %error, "cannot rebuild a producer snapshot");
                     return Ok(());

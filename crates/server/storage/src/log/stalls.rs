@@ -19,7 +19,9 @@ const NANOS_PER_BYTE: u64 = 4;
 /// The start of a write.
 pub(super) struct WriteStart {
     pub time: Duration,
+    /// The log directory has had long writes recently, so this one measures whether its thread sleeps.
     is_watched: bool,
+    /// That is the number of times that the thread has slept so far.
     /// [`Disk::thread_sleeps`] of a watched write.
     sleeps: Option<u64>,
 }
@@ -49,6 +51,7 @@ impl Log {
             return;
         }
 
+        // A thread that has not slept was only preempted, which says nothing about the disk.
         let delay = match start.sleeps {
             _ if !start.is_watched => Delay::Unknown,
             Some(before) if self.dir.disk.thread_sleeps() == Some(before) => Delay::Preempted,
@@ -80,6 +83,7 @@ impl Log {
             // Not `blocking`: the waiters for a busy lock would keep the log slow for each other.
             return Disk::block_in_place(|| mutex.lock());
         }
+        // A long wait suggests that the holder waits for the disk, so the log counts as slow until the lock is taken.
         mutex.try_lock_for(LONG_WAIT).unwrap_or_else(|| self.blocking(|| mutex.lock()))
     }
 

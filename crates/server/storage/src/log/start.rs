@@ -40,6 +40,7 @@ impl Log {
     pub fn record_deletion(&self, deletion: Deletion) -> bool {
         let log_start = self.log_start_offset();
         let mut known = self.start.deletion.lock();
+        // A known deletion that reaches at least as far makes this one redundant, unless a truncation has undone it.
         let is_known = known.is_some_and(|known| (deletion.offset..=log_start).contains(&known.offset));
         let is_new = deletion.offset <= log_start && !is_known;
         if is_new {
@@ -58,12 +59,15 @@ impl Log {
     }
 
     /// Returns true if retention could delete every record before this offset, assuming that a segment ended there.
+    /// A replica uses this to decide whether retention explains another replica's higher log start offset.
     pub fn has_expired_before(&self, offset: Offset, now_ms: TimestampMs) -> Result<bool, StorageError> {
         let state = self.state.load();
         let options = self.options.load_full();
+        // In a tiered log, the retention limits may apply to the remote segments instead of the local ones.
         if !self.expires_locally(&state) {
             return Ok(false);
         }
+        // By size: the records from `offset` on already fill `retention.bytes`.
         if let Some(allowed) = u64::try_from(options.retention_bytes).ok().filter(|_| options.delete) {
             let mut later_bytes = 0;
             self.each_slice_from(offset, |_, slice| {
@@ -75,6 +79,7 @@ impl Log {
             }
         }
 
+        // By age: the range check holds if `retention.ms` is not negative, and the batch is older than that.
         let is_expired = |timestamp: TimestampMs| {
             options.delete && timestamp >= 0 && (0..now_ms.saturating_sub(timestamp)).contains(&options.retention_ms)
         };
@@ -82,6 +87,7 @@ impl Log {
         let segments = state.segments.iter().enumerate().skip(state.floor(state.log_start).unwrap_or(0));
         for (index, segment) in segments.take_while(|(_, segment)| segment.base_offset < offset) {
             let size = state.size_of(index);
+            // Only a segment that has not expired as a whole needs a look at its batches.
             if is_too_old(segment, size, &options, now_ms)? {
                 continue;
             }

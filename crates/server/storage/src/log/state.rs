@@ -27,6 +27,7 @@ impl Published {
     }
 
     /// A copy, for work that may wait for the disk.
+    /// It lacks the tail cache.
     pub(crate) fn load(&self) -> Arc<LogState> {
         Arc::new(self.peek(LogState::without_tail))
     }
@@ -90,6 +91,7 @@ pub(crate) struct LogState {
     pub end: Mark,
     pub high_watermark: Mark,
     pub last_stable: Mark,
+    /// The tail cache: the end positions of the last writes, and their bytes for readers at the log end.
     pub tail: Tail,
     /// The last batch that this process appended. It may have been truncated since.
     pub last_append: Option<BatchEnd>,
@@ -107,11 +109,13 @@ impl LogState {
     }
 
     /// A copy for work that may wait for the disk.
+    /// Its tail cache is empty.
     pub(super) fn without_tail(&self) -> LogState {
         LogState { segments: self.segments.clone(), tail: Tail::default(), ..*self }
     }
 
     /// The index of the segment that this offset falls into.
+    /// `None` if the offset is before the first segment.
     pub(crate) fn floor(&self, offset: Offset) -> Option<usize> {
         self.segments.partition_point(|segment| segment.base_offset <= offset).checked_sub(1)
     }
@@ -128,6 +132,7 @@ impl LogState {
     /// Bytes of whole batches in the segment with this index.
     pub(crate) fn size_of(&self, index: usize) -> u64 {
         let segment = &self.segments[index];
+        // The active segment may have grown since this state was copied, so its size comes from the state.
         match self.end.location {
             Some(location) if location.segment == segment.base_offset => location.position,
             _ => segment.size(),
@@ -180,6 +185,8 @@ impl Transactions {
         if self.open.is_empty() && self.ended.is_empty() { state.high_watermark } else { self.first_unstable(state) }
     }
 
+    /// The first offset of the earliest transaction that is open or whose marker is not replicated, but at most the
+    /// high watermark. Also forgets the transactions whose markers are replicated.
     fn first_unstable(&mut self, state: &LogState) -> Mark {
         let high_watermark = state.high_watermark;
         self.ended.retain(|_, (marker, _)| *marker >= high_watermark.offset);
@@ -188,9 +195,11 @@ impl Transactions {
         let ended = self.ended.first_key_value().map(|(&offset, &(_, location))| Mark { offset, location });
         let first = open.into_iter().chain(ended).min_by_key(|mark| mark.offset);
         match first {
+            // The start of the transaction is deleted, and the last stable offset is never below the log start offset.
             Some(mark) if mark.offset < state.log_start => {
                 Mark::without_position(state.log_start.min(high_watermark.offset))
             }
+            // A canary is a deliberate bug that only tests enable.
             Some(mark) if mark.offset < high_watermark.offset && canary::planted("last-stable-offset-one-ahead") => {
                 Mark::without_position(mark.offset + 1)
             }

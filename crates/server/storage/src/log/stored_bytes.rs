@@ -11,8 +11,10 @@ use crate::segment::{Headers, Segment, Step};
 
 impl Log {
     /// The size of the local batches whose last offsets are in this range.
+    /// Fails if the range starts before the first local segment.
     pub fn bytes_between(&self, offsets: Range<Offset>) -> Result<u64, StorageError> {
         let state = self.state.load();
+        // `floor` gives the index of the segment that contains the offset.
         let Some(first) = state.floor(offsets.start) else {
             let log_start = state.local_start();
             return Err(StorageError::OffsetOutOfRange { offset: offsets.start, log_start, log_end: state.end.offset });
@@ -33,6 +35,7 @@ impl Log {
 }
 
 /// The size of a segment's batches that end before this offset.
+/// `size` is the size of the segment.
 fn bytes_before(segment: &Segment, size: u64, offset: Offset) -> Result<u64, StorageError> {
     if offset <= segment.base_offset {
         return Ok(0);

@@ -12,6 +12,7 @@ use crate::segment::{Headers, PartitionDirectory, Step};
 /// without a segment. Returns the resulting directory listing.
 pub(super) fn clean_up(dir: &PartitionDirectory) -> Result<Vec<Entry>, StorageError> {
     let mut entries = dir.list()?;
+    // Each step returns true if it changed any file, so that the next one needs a new listing.
     for step in [remove_leftovers, complete_swaps, remove_orphans] {
         let has_changed = step(dir, &entries)?;
         if has_changed {
@@ -21,6 +22,8 @@ pub(super) fn clean_up(dir: &PartitionDirectory) -> Result<Vec<Entry>, StorageEr
     Ok(entries)
 }
 
+/// Removes the files that await deletion, temporary files, and those of an unfinished compaction. Compaction writes its
+/// segment as `.cleaned` files, and renames them to `.swap` once they are complete.
 fn remove_leftovers(dir: &PartitionDirectory, entries: &[Entry]) -> Result<bool, StorageError> {
     let offset_of = |name: &str| names::parse_file_name(name).map(|(offset, _)| offset);
     let cleaned = entries.iter().filter(|entry| entry.name.ends_with(names::CLEANED));
@@ -28,9 +31,12 @@ fn remove_leftovers(dir: &PartitionDirectory, entries: &[Entry]) -> Result<bool,
     let mut has_changed = false;
     for entry in entries {
         let name = entry.name.as_str();
-        let others = [names::DELETED_CHECKPOINT, names::UNSYNCED, names::TXN_CHECKSUM];
-        let deleted =
-            name.ends_with(names::DELETED) && !others.iter().any(|other| name.ends_with(other)) && !is_gap_marker(name);
+        // These files end in `.deleted` but must stay. The owner of a metadata snapshot removes it, and the others have
+        // the suffix only so that Apache Kafka removes them. That also applies to the gap marker.
+        let kept_suffixes = [names::DELETED_CHECKPOINT, names::UNSYNCED, names::TXN_CHECKSUM];
+        let deleted = name.ends_with(names::DELETED)
+            && !kept_suffixes.iter().any(|suffix| name.ends_with(suffix))
+            && !is_gap_marker(name);
         // A `.swap` file at or after a `.cleaned` one belongs to the same unfinished compaction.
         let unfinished_swap = name.ends_with(names::SWAP)
             && first_cleaned.is_some_and(|first| offset_of(name).is_some_and(|offset| offset >= first));
@@ -49,6 +55,7 @@ fn complete_swaps(dir: &PartitionDirectory, entries: &[Entry]) -> Result<bool, S
         return Ok(false);
     }
 
+    // The offsets that the `.swap` segments span. An empty one still replaces the segment with its base offset.
     let mut covered: Option<(Offset, Offset)> = None;
     for swap in &swaps {
         if let Some((offset, "log.swap")) = names::parse_file_name(&swap.name) {
@@ -61,7 +68,8 @@ fn complete_swaps(dir: &PartitionDirectory, entries: &[Entry]) -> Result<bool, S
         let mut next_segment: Option<Offset> = None;
         for entry in entries.iter().filter(|entry| !entry.name.ends_with(names::SWAP)) {
             let Some((offset, kind)) = names::parse_file_name(&entry.name) else { continue };
-            // The segment before the first replaced one is unchanged, so the marker at that boundary stays.
+            // The segment before the first replaced one is unchanged, so the unsynced-segment marker at that boundary
+            // stays. So do the producer snapshots.
             let stays = kind == names::SNAPSHOT || (kind == names::UNSYNCED && offset == low);
             if (low..high).contains(&offset) && !stays {
                 dir.remove(&entry.name)?;
@@ -69,6 +77,8 @@ fn complete_swaps(dir: &PartitionDirectory, entries: &[Entry]) -> Result<bool, S
                 next_segment = Some(next_segment.map_or(offset, |nearest| nearest.min(offset)));
             }
         }
+        // The marker of the following segment would make recovery treat a gap before it as lost records, but compaction
+        // may have left such a gap.
         next_segment.map_or(Ok(()), |offset| unsynced_markers::remove_marker_file(dir, offset))?;
     }
 
@@ -93,6 +103,7 @@ fn next_offset(dir: &PartitionDirectory, name: &str, length: u64, base_offset: O
     Ok(next)
 }
 
+/// Removes the index files that belong to no segment.
 fn remove_orphans(dir: &PartitionDirectory, entries: &[Entry]) -> Result<bool, StorageError> {
     let segments: Vec<Offset> = entries
         .iter()

@@ -25,6 +25,7 @@ impl Log {
     /// Fsyncs the log at least up to this offset. Returns the offset up to which it is durable. This blocks on the
     /// disk, so do not call it on a thread that other tasks wait for.
     pub fn sync_up_to(&self, offset: Offset) -> Result<Offset, StorageError> {
+        // The flushed offset counts only fsyncs of the segments themselves, not those of the directory's journal.
         let flushed = self.flushed_offset();
         if flushed >= offset {
             return Ok(flushed);
@@ -63,6 +64,7 @@ impl Log {
         self.seal_before(flushed)?;
 
         let mut first = state.floor(flushed).unwrap_or(0);
+        // A canary is a deliberate bug that only tests enable.
         if canary::planted("sync-skips-old-segments") {
             first = state.segments.len().saturating_sub(1);
         }
@@ -71,7 +73,9 @@ impl Log {
             segment.sync()?;
         }
 
+        // These marker files show that a segment's predecessor is not fsynced, which no longer holds.
         self.remove_unsynced_markers_if_possible(state.end.offset)?;
+        // Tell the journal, the directory's write-ahead log, how far the segment is durable. The log may join it here.
         self.record_flushed(state)?;
         self.dir.sync_directory()
     }
@@ -86,6 +90,7 @@ impl Log {
         }
     }
 
+    /// Fsyncs a segment, unless it has been deleted. A failure takes the log directory offline.
     pub(super) fn seal(&self, segment: &Segment) -> Result<(), StorageError> {
         match segment.sync() {
             Err(StorageError::Deleted { .. }) => Ok(()),
@@ -101,13 +106,14 @@ impl Log {
         }
 
         let options = self.options.load();
-        let waiting = self.log_end_offset() - self.synced_offset();
+        let unsynced_records = self.log_end_offset() - self.synced_offset();
         // A clock that was set back must not delay the fsync.
         let since_ms = now_ms.abs_diff(self.last_sync_ms.load(Ordering::Acquire));
-        waiting > 0 && (waiting >= options.flush_messages || since_ms >= options.flush_ms.max(0) as u64)
+        unsynced_records > 0
+            && (unsynced_records >= options.flush_messages || since_ms >= options.flush_ms.max(0) as u64)
     }
 
-    /// Raises the recovery point.
+    /// Raises the recovery point, and with it the highest recovery point so far.
     pub(super) fn raise_max_recovery_point(&self, recovery_point: Offset) {
         self.recovery_point.fetch_max(recovery_point, Ordering::AcqRel);
         self.max_recovery_point.fetch_max(recovery_point, Ordering::AcqRel);
@@ -119,11 +125,13 @@ impl Log {
     }
 
     /// Closes the log cleanly, with everything fsynced. A log that was not used since it was loaded costs nothing.
+    /// Returns the summary from which the next startup can load it without recovery.
     pub(crate) fn close(&self) -> Result<Summary, StorageError> {
         let mut writer = self.writer.lock();
         if let Some(open) = writer.opened() {
             self.finish_writing(open)?;
         } else if self.flushed_offset() < self.log_end_offset() {
+            // The log is not open for writing, but has records that are not known to be fsynced, as after a recovery.
             self.sync_up_to(self.log_end_offset())?;
             let state = self.state.load();
             let first = state.floor(self.recovery_point()).unwrap_or(0);
@@ -141,7 +149,8 @@ impl Log {
         Ok(self.summary())
     }
 
-    /// A recovered log that ends at a light checkpoint has no snapshot there. Kafka relies on one after a clean stop.
+    /// Writes a producer snapshot at the log end, because Kafka relies on one after a clean stop. A recovered log has
+    /// none there if it ends at a light checkpoint, which raises the recovery point without a snapshot.
     fn write_missing_snapshot(&self) -> Result<(), StorageError> {
         let state = self.state.load();
         let name = names::file_name(state.end.offset, names::SNAPSHOT);
@@ -158,18 +167,20 @@ impl Log {
     /// Closes the files of a log that was not written since its last checkpoint, until its next use. Returns false if
     /// the log is in use or not open.
     pub fn close_if_idle(&self) -> Result<bool, StorageError> {
+        // The maintenance lock is held by a compaction or a move.
         let (Some(_maintenance_guard), Some(mut writer)) = (self.maintenance.try_lock(), self.writer.try_lock()) else {
             return Ok(false);
         };
 
         let is_idle = |open: &&mut OpenLog| {
+            // No producer may be waiting for the coordinator to verify its transaction.
             open.queue.is_empty() && !open.producers.is_verifying() && self.recovery_point() >= self.log_end_offset()
         };
 
         let Some(open) = writer.opened().filter(is_idle) else { return Ok(false) };
         let finished = self.finish_writing(open);
-        // After a failure, the next call or the shutdown finishes the work. Until then appends need the index, which
-        // may already be closed.
+        // After a failure the log stays open, and the next call or the shutdown finishes the work. Until then appends
+        // need the index, which may already be closed. If it cannot be loaded again, the log is closed anyway.
         if finished.is_ok() || open.active.segment.load_index().is_err() {
             self.count_memory(open);
             writer.close_idle();
@@ -188,31 +199,36 @@ impl Log {
         self.write_snapshot(open)?;
 
         let segment: Arc<Segment> = open.active.segment.clone();
-        // An fsync that began before the padding was truncated does not cover that truncation.
+        // An fsync that began before the padding was truncated does not cover that truncation, so wait for it to end.
         drop(self.sync_lock.lock());
+        // `sync_up_to` does nothing if all records are fsynced, but the truncation of the padding needs an fsync too.
         if self.flushed_offset() >= self.log_end_offset() {
             self.seal_before(self.log_end_offset())?;
             self.seal(&segment)?;
         }
         self.sync_up_to(self.log_end_offset())?;
+        // Closing the index can add an entry, so the cached counts become invalid.
         open.active.index_entries = None;
         segment.close_index()?;
 
         let state = self.state.load();
         let first = state.floor(self.recovery_point()).unwrap_or(0);
         state.segments[first..].iter().try_for_each(|segment| segment.sync_index_files())?;
+        // Stray snapshots are neither the newest one nor at a segment's base offset.
         for offset in self.stray_snapshots(open) {
             self.remove_snapshots(&[offset])?;
             open.producers.snapshots.remove(&offset);
         }
 
-        self.write_epochs(true)?;
+        let durably = true;
+        self.write_epochs(durably)?;
         self.stop_journaling()?;
         self.dir.sync_directory()?;
         self.raise_max_recovery_point(self.log_end_offset());
         Ok(())
     }
 
+    /// The leader epoch of the last record. A leader may have begun a later epoch that has no records yet.
     fn latest_epoch_with_records(&self, log_end: Offset) -> Option<LeaderEpoch> {
         match &*self.epochs.read() {
             EpochsOnDemand::Latest(latest) => *latest,

@@ -17,6 +17,7 @@ pub(super) const MAX_CACHED_WRITE: u64 = 16 * 1024;
 /// Every log may cache this many bytes. They are part of the memory budget of each partition.
 const BASE_BYTES: usize = 4 * 1024;
 /// The limit of a log that has a [`TailLease`].
+/// A lease reserves the additional memory in the node's accounts.
 pub(super) const LEASED_BYTES: usize = 32 * 1024;
 /// The number of writes that are always tracked.
 const MIN_WRITES: usize = 8;
@@ -63,6 +64,8 @@ impl Tail {
         high_watermark: Offset,
         memory: &LogAccounts,
     ) {
+        // Forget the oldest write while there are too many, or while `COMMITTED_WRITES` later ones are also below the
+        // high watermark.
         while self.writes.len() >= MAX_WRITES
             || self.writes.len() >= MIN_WRITES && self.writes[COMMITTED_WRITES].end_offset <= high_watermark
         {
@@ -70,6 +73,7 @@ impl Tail {
             self.ring.drain(..evicted);
         }
 
+        // `reserve` runs for an uncached write too, because it frees a ring buffer that has become empty.
         let cached_bytes = if self.reserve(length, memory) && length > 0 {
             fill(&mut self.ring);
             length
@@ -83,6 +87,7 @@ impl Tail {
     /// Grows the ring buffer or evicts its oldest writes until `length` more bytes fit. False if they exceed the limit.
     fn reserve(&mut self, length: usize, memory: &LogAccounts) -> bool {
         let wanted = self.ring.len() + length;
+        // Nothing is cached or about to be, so give the memory back.
         if wanted == 0 {
             self.ring = VecDeque::new();
             self.lease = None;
@@ -97,6 +102,7 @@ impl Tail {
             return false;
         }
 
+        // An evicted write loses only its bytes. Its end position stays tracked.
         for write in &mut self.writes {
             if self.ring.len() + length <= limit {
                 break;
@@ -126,6 +132,7 @@ impl Tail {
         let length = Some(end - start).filter(|&length| length <= MAX_CACHED_WRITE)? as usize;
 
         // Readers follow the log end, so the search starts at the newest write.
+        // `index` is where the current write ends in the ring buffer.
         let mut index = self.ring.len();
         let mut end_index = None;
         for write in self.writes.iter().rev() {
@@ -133,6 +140,7 @@ impl Tail {
                 end_index = Some(index);
             }
             if write.end_position == start {
+                // A shorter range means that one of the writes is not cached.
                 return Some(index..end_index?).filter(|range| range.len() == length);
             }
             index -= write.cached_bytes;
@@ -142,6 +150,7 @@ impl Tail {
 
     /// Copies a range that [`Tail::find`] has returned, if it fits within the buffer's limit.
     pub(super) fn copy(&self, range: Range<usize>, buffer: &mut ReadBuffer) -> Option<Bytes> {
+        // The ring buffer's content is in two slices, and the range may cross from one into the other.
         let (older, newer) = self.ring.as_slices();
         let wrap = older.len();
         let first = &older[range.start.min(wrap)..range.end.min(wrap)];

@@ -75,6 +75,7 @@ pub struct LocalSegment {
 }
 
 impl LogState {
+    /// The first offset that can be read from the disk.
     pub(super) fn local_start(&self) -> Offset {
         self.segments.first().map_or(self.end.offset, |first| first.base_offset).max(self.log_start)
     }
@@ -94,6 +95,8 @@ impl Log {
     /// Returns true if `retention.ms` and `retention.bytes` apply to the local segments.
     pub(super) fn expires_locally(&self, state: &LogState) -> bool {
         let is_read_only = self.tiering.load(Ordering::Acquire) == Tiering::ReadOnly as u8;
+        // While segments are copied, the limits apply to the whole log, and a local segment is deleted only after its
+        // upload. Without copying, local segments expire once no remote records precede them.
         !self.is_tiered() || is_read_only && state.log_start == state.local_start()
     }
 
@@ -102,6 +105,8 @@ impl Log {
         if tiering != Tiering::Off {
             return self.tiering.store(tiering as u8, Ordering::Release);
         }
+        // Tiering is off. Recovery cannot tell whether a log is tiered, so it may have kept a log start offset before
+        // the first segment.
         if self.is_tiered() || self.log_start_offset() < self.local_start_offset() {
             let _writer = self.writer.lock();
             let start = self.local_start_offset();
@@ -119,7 +124,7 @@ impl Log {
         self.state.peek(LogState::local_start)
     }
 
-    /// The segment that holds this offset.
+    /// The segment that holds this offset, or `None` if no local segment does.
     pub fn local_segment(&self, offset: Offset) -> Result<Option<LocalSegment>, StorageError> {
         let state = self.state.load();
         let Some(index) = state.floor(offset).filter(|_| offset < state.end.offset) else { return Ok(None) };
@@ -171,6 +176,7 @@ impl Log {
     }
 
     /// Adds the aborted transactions that have a marker in this offset range, until the list is complete.
+    /// The list is complete once no later marker can affect its offsets.
     pub fn collect_aborted(&self, markers: Range<Offset>, list: &mut AbortedList) -> Result<(), StorageError> {
         let state = self.state.load();
         let first = state.floor(markers.start).ok_or_else(|| state.out_of_range(markers.start))?;
@@ -181,8 +187,9 @@ impl Log {
             list.extend(&segment.aborted()?, &markers);
         }
 
-        // The index of a segment that was deleted meanwhile reads as empty.
-        self.state.peek(|now| now.floor(markers.start).map(drop).ok_or_else(|| now.out_of_range(markers.start)))
+        // The index of a segment that was deleted meanwhile reads as empty, so fail if the first one is gone.
+        self.state
+            .peek(|current| current.floor(markers.start).map(drop).ok_or_else(|| current.out_of_range(markers.start)))
     }
 
     /// The state at the base offset of the segment that holds this offset.
@@ -194,6 +201,7 @@ impl Log {
             Some(snapshot) => snapshot,
             None => {
                 let rebuilt = self.rebuild_snapshot(&state, index)?;
+                // If segments were deleted meanwhile, the rebuilt snapshot may lack their producers.
                 if self.local_start_offset() != state.local_start() {
                     return Err(state.out_of_range(offset));
                 }
@@ -219,18 +227,24 @@ impl Log {
             return Err(self.state.load().out_of_range(offset));
         }
 
+        // If this fails, the writer's state is dropped, and the next use reopens the log.
         self.reopening_after_failure(|open| {
+            // Without tiering, the log cannot start before its first segment.
             let log_start = if self.is_tiered() { log_start.clamp(0, offset) } else { offset };
             epochs.truncate_start(log_start);
             epochs.truncate_end(offset);
             self.remove_all(open, log_start)?;
             self.dir.sync_directory()?;
+            // Announce the new first segment in `vltava-run`, so that the next startup does not take the change for a
+            // loss.
             self.dir.record_first_segment(offset);
-            self.dir.write(&name, &start.producers, true)?;
-            self.dir.write(names::EPOCHS, &epochs.encode(), true)?;
+            let durably = true;
+            self.dir.write(&name, &start.producers, durably)?;
+            self.dir.write(names::EPOCHS, &epochs.encode(), durably)?;
 
             // Nothing is published before the last step that can fail on a full disk.
             let segment = crate::segment::Segment::create(self.dir.clone(), offset)?;
+            // Replace the epochs. `true` marks them as changed.
             self.change_epochs(|own| (*own = epochs, true))?;
             self.publish(|state, transactions| {
                 state.end = Mark::without_position(offset);
@@ -243,6 +257,7 @@ impl Log {
             open.producers = producers;
             self.count_memory(open);
             self.dir.sync_directory()?;
+            // The log is empty, and all its files are durable.
             self.synced.store(offset, Ordering::Release);
             self.recovery_point.store(offset, Ordering::Release);
             Ok(())
@@ -252,8 +267,10 @@ impl Log {
     /// Deletes the first few of the closed segments that end at or before this offset, without changing the log start
     /// offset. `truncations` is the value of [`Log::truncation_count`] when the caller checked that the object store
     /// has these segments.
+    /// Returns the pending removal of their files, or `None` if nothing was deleted.
     pub fn delete_local_before(&self, offset: Offset, truncations: u64) -> Result<Option<Removal>, StorageError> {
-        // A segment that a power failure brings back must be complete.
+        // A segment that a power failure brings back must be complete, so fsync the records, and also the truncation
+        // of any padding from the last of these segments.
         self.sync_up_to(offset)?;
         self.seal_before(offset)?;
         self.with_writer(|open| {
@@ -261,17 +278,23 @@ impl Log {
                 return Ok(None);
             }
 
-            self.write_epochs(true)?;
+            // The epochs and the producer snapshot of the next segment must be durable, because only the deleted
+            // batches could rebuild them.
+            let durably = true;
+            self.write_epochs(durably)?;
             let state = self.state.load();
             let mut paths = Vec::new();
             let pairs = state.segments.windows(2).take(MAX_DELETED_AT_ONCE);
             for pair in pairs.take_while(|pair| pair[1].base_offset <= offset.min(state.high_watermark.offset)) {
+                // Each iteration removes the first segment from the list, so the next one always has index 1.
                 self.secure_snapshot(open, &self.state.load(), 1)?;
                 // One at a time: if only an earlier segment came back, reads would skip the offsets of this one.
                 self.dir.sync_directory()?;
                 self.dir.record_first_segment(pair[1].base_offset);
                 open.producers.snapshots.remove(&pair[0].base_offset);
-                let marked = pair[0].mark_deleted(false);
+                let keeps_snapshot = false;
+                let marked = pair[0].mark_deleted(keeps_snapshot);
+                // The segment leaves the list even if a rename has failed. The error is returned afterwards.
                 self.publish(|state, _| state.segments = state.segments[1..].into());
                 paths.extend(marked?.iter().map(|name| self.dir.file(name)));
             }

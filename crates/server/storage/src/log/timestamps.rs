@@ -38,11 +38,18 @@ impl Log {
             if !reaches {
                 continue;
             }
+            // The time index gives an offset before which all records are older, and the offset index its position.
             let near = segment.offset_before(timestamp)?.max(state.log_start);
             let start = segment.position_before(near)?;
-            if let Some(found) =
-                first_record(self, &state, index, start, |batch| batch >= timestamp, timestamp, max_unpacked_bytes)?
-            {
+            if let Some(found) = first_record(
+                self,
+                &state,
+                index,
+                start,
+                |batch_max| batch_max >= timestamp,
+                timestamp,
+                max_unpacked_bytes,
+            )? {
                 return Ok(Some(found));
             }
         }
@@ -57,20 +64,30 @@ impl Log {
         for (index, segment) in state.segments.iter().enumerate().skip(state.floor(state.log_start).unwrap_or(0)) {
             bounds.extend(segment.largest_timestamp()?.map(|(timestamp, offset)| (Reverse(timestamp), index, offset)));
         }
+        // The highest bound comes first, and of equal ones the earliest segment.
         bounds.sort_unstable();
 
         let mut newest: Option<OffsetAndTimestamp> = None;
         for (Reverse(bound), index, offset) in bounds {
             let segment = &state.segments[index];
+            // Neither this segment nor any remaining one can have a record that ranks higher.
             if newest.is_some_and(|newest| rank(&newest) > (bound, Reverse(segment.base_offset))) {
                 break;
             }
             let start = segment.position_before(offset.max(state.log_start))?;
-            let found =
-                match first_record(self, &state, index, start, |batch| batch == bound, bound, max_unpacked_bytes)? {
-                    None => newest_in_segment(&state, index, max_unpacked_bytes)?,
-                    found => found,
-                };
+            let found = match first_record(
+                self,
+                &state,
+                index,
+                start,
+                |batch_max| batch_max == bound,
+                bound,
+                max_unpacked_bytes,
+            )? {
+                // The indexed record is gone, so the segment's headers must be searched.
+                None => newest_in_segment(&state, index, max_unpacked_bytes)?,
+                found => found,
+            };
             newest = newest.into_iter().chain(found).max_by_key(rank);
         }
         Ok(newest)
@@ -92,16 +109,17 @@ fn newest_in_segment(
     let start = segment.position_before(state.log_start.max(segment.base_offset))?;
     let mut headers = Headers::new(segment.file()?, start, state.size_of(index));
     // The log may start inside the first batch, so only the headers of the others give their highest timestamp.
+    // `first` and `highest` are the position and the size of a batch.
     let mut first = None;
     let mut highest = None;
-    let mut timestamp = NO_TIMESTAMP;
+    let mut highest_timestamp = NO_TIMESTAMP;
     loop {
         match headers.next().map_err(|error| segment.failed("read", error))? {
             Step::Batch(_, header) if header.last_offset() < state.log_start || header.count() == 0 => {}
             Step::Batch(position, header) if first.is_none() => first = Some((position, header.size() as u64)),
-            Step::Batch(position, header) if header.max_timestamp() > timestamp => {
+            Step::Batch(position, header) if header.max_timestamp() > highest_timestamp => {
                 highest = Some((position, header.size() as u64));
-                timestamp = header.max_timestamp();
+                highest_timestamp = header.max_timestamp();
             }
             Step::Batch(..) => {}
             Step::End => break,
@@ -148,6 +166,8 @@ fn first_record(
                     if found.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
                 })?;
                 if found.is_some() {
+                    // The CRC does not cover the base offset, so check it against the neighbouring batches before
+                    // returning it.
                     log.check_offsets(state, (index, position), &header)?;
                     return Ok(found);
                 }
@@ -173,6 +193,7 @@ fn visit_batch(
     };
 
     let limit = DecompressionLimit::for_stored(batch.body().len()).min(DecompressionLimit::bytes(max_unpacked_bytes));
+    // A message of format 0 or 1 is converted to a batch of format 2.
     let upgraded = batch.upgraded(limit)?;
     let batch = upgraded.as_deref().map_or(Ok(batch), BatchView::parse)?;
     walk_records(&batch, limit, |_, record, _| {

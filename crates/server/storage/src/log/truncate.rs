@@ -63,6 +63,7 @@ impl Log {
                 self.write_epochs_if_possible()?;
                 return Ok(Truncated { log_end: state.end.offset, changed: false });
             }
+            // All segments start after the offset, so the log restarts empty.
             if state.segments.first().is_none_or(|first| first.base_offset > offset) {
                 // A tiered log must keep its remote records. The leader determines where it continues.
                 let offset = if self.is_tiered() { offset.min(state.log_start) } else { offset };
@@ -84,8 +85,10 @@ impl Log {
         for (index, segment) in state.segments.iter().enumerate().skip(state.floor(offset).unwrap_or(0)) {
             let size = state.size_of(index);
             let (position, first) = match find_batch(segment, offset, size) {
+                // The first slice can start inside the segment, at the batch that holds the offset.
                 Ok(Some((position, header))) if position > 0 => (position, header.base_offset().min(offset)),
                 Ok(None) => continue,
+                // Take the whole segment, also if corruption keeps the search from finding a position.
                 Ok(_) | Err(StorageError::Corrupt { .. }) => (0, segment.base_offset),
                 Err(error) => return Err(error),
             };
@@ -114,6 +117,7 @@ impl Log {
         result
     }
 
+    /// Truncates the segment that holds this offset, and removes the later ones. Returns the new log end offset.
     fn truncate_segments(&self, open: &mut OpenLog, offset: Offset) -> Result<Offset, StorageError> {
         let state = self.state.load();
         let Some(index) = state.floor(offset) else { return Ok(state.end.offset) };
@@ -122,6 +126,8 @@ impl Log {
         let position = find_batch(&segment, offset, size)?.map_or(size, |(position, _)| position);
         let log_end = end_before(&segment, position)?;
 
+        // No fsync may run while the durable offsets are lowered. Withdraw all of the log's entries from the
+        // directory's journal, so that a replay after a crash cannot bring truncated batches back.
         let sync_guard = self.sync_lock.lock();
         self.leave_journal_locked(Offset::MAX)?;
         self.lower_durable_offsets(log_end);
@@ -157,6 +163,8 @@ impl Log {
         self.rebuild_producers(open, log_end)?;
 
         let file = segment.file()?;
+        // The segment's age counts from its first batch. The cached value is valid only if the active segment is the
+        // same and still has that batch.
         open.active.first_timestamp = if index + 1 == state.segments.len() && position > 0 {
             open.active.first_timestamp
         } else {
@@ -169,14 +177,18 @@ impl Log {
     /// Lowers the durable offsets to below the new log end. The truncation itself is not durable yet, so the next fsync
     /// must not be skipped.
     fn lower_durable_offsets(&self, log_end: Offset) {
+        // The counter lets work outside the writer's lock detect the truncation.
         self.truncations.fetch_add(1, Ordering::AcqRel);
         self.synced.fetch_min(log_end - 1, Ordering::AcqRel);
         self.journaled.end.fetch_min(log_end - 1, Ordering::AcqRel);
+        // The checkpoint file keeps the old recovery point for now, and `max_recovery_point` remembers it.
         let before = self.recovery_point.fetch_min((log_end - 1).max(0), Ordering::AcqRel);
         self.max_recovery_point.fetch_max(before, Ordering::AcqRel);
+        // The compacted range cannot reach beyond the log end.
         self.purged.cleaned_end.fetch_min(log_end, Ordering::Relaxed);
     }
 
+    /// Removes the producer snapshots beyond the new log end, and reloads the producer state and the open transactions.
     fn rebuild_producers(&self, open: &mut OpenLog, log_end: Offset) -> Result<(), StorageError> {
         let beyond: Vec<Offset> = open.producers.snapshots.range(log_end + 1..).copied().collect();
         for offset in beyond {
@@ -196,6 +208,8 @@ impl Log {
     pub(super) fn remove_all(&self, open: &mut OpenLog, offset: Offset) -> Result<(), StorageError> {
         let state = self.state.load();
         let sync_guard = self.sync_lock.lock();
+        // Withdraw all of the log's entries from the directory's journal, so that a replay after a crash cannot bring
+        // the records back.
         self.leave_journal_locked(Offset::MAX)?;
         self.lower_durable_offsets(offset);
         self.publish(|state, transactions| {
@@ -209,7 +223,8 @@ impl Log {
 
         for segment in state.segments.iter().rev() {
             segment.remove_files()?;
-            // If only a later segment came back, the records before it would count as remote.
+            // If only a later segment came back, the records before it would count as remote, so make each removal
+            // durable.
             if self.is_tiered() {
                 self.dir.sync_directory()?;
             }
@@ -219,11 +234,14 @@ impl Log {
             self.dir.remove(&names::file_name(snapshot, names::SNAPSHOT))?;
         }
         open.producers = Producers::new(offset, self.options.load().max_producers);
+        // `true` marks the epochs as changed.
         self.change_epochs(|epochs| (epochs.clear(), true))
     }
 
+    /// Removes all segments, and creates an empty one at this offset.
     fn begin_at(&self, open: &mut OpenLog, offset: Offset) -> Result<(), StorageError> {
         self.remove_all(open, offset)?;
+        // Announce the new first segment in `vltava-run`, so that the next startup does not take the change for a loss.
         self.dir.record_first_segment(offset);
         open.active = self.begin_segment(offset, |segments, segment| segments.push(segment))?;
         // The removed segments must not reappear once the recovery point is above them.

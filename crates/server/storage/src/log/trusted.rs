@@ -46,6 +46,7 @@ impl Files {
 /// The index entries and aborted transactions of a segment before this offset. The indexes are empty if they do not
 /// point to a batch.
 pub(super) fn trusted_part(segment: &Segment, from: Offset) -> Result<Trusted, StorageError> {
+    // The scan starts in an earlier segment, so nothing of this one is trusted.
     if from < segment.base_offset {
         return Ok(Trusted::default());
     }
@@ -58,9 +59,11 @@ pub(super) fn trusted_part(segment: &Segment, from: Offset) -> Result<Trusted, S
         // Check the base offset here. The scan has no earlier batch to compare it with, and uses it to validate the
         // next batch.
         Step::Batch(_, header) if (segment.base_offset..=from).contains(&header.base_offset()) => {
+            // An index entry has the last offset of its batch. Without an entry, the scan starts at the first batch.
             match trusted.start_offset.map(|indexed| (header.last_offset() - segment.base_offset).cmp(&indexed)) {
                 None | Some(Ordering::Equal) => true,
-                // Apache Kafka's followers index the last offset of several batches.
+                // Apache Kafka's followers index the last offset of several batches, so a lower one is valid if the
+                // next batch continues this one.
                 Some(Ordering::Less) => {
                     matches!(next()?, Step::Batch(_, after) if after.base_offset() == header.next_offset())
                 }
@@ -74,9 +77,9 @@ pub(super) fn trusted_part(segment: &Segment, from: Offset) -> Result<Trusted, S
     }
 
     // The entries that end before `from` were fsynced, so only a later entry can be incomplete.
-    let (aborted, whole) = segment.readable_aborted()?;
+    let (aborted, is_file_valid) = segment.readable_aborted()?;
     trusted.aborted = aborted.iter().copied().filter(|transaction| transaction.last_offset < from).collect();
-    if !whole {
+    if !is_file_valid {
         trusted.files = None;
     } else if let Some(files) = &mut trusted.files {
         files.aborted = aborted;
@@ -84,6 +87,8 @@ pub(super) fn trusted_part(segment: &Segment, from: Offset) -> Result<Trusted, S
     Ok(trusted)
 }
 
+/// Takes the loaded index, and keeps its entries before this relative offset. The last of those offset entries gives
+/// the start of the scan. Nothing is trusted unless all entries ascend.
 fn trusted_index(index: &mut MemoryIndex, relative: i64) -> Trusted {
     let mut index = std::mem::take(index);
     let is_ascending = index.offsets.is_sorted_by(|before, after| after.follows(*before))
@@ -102,7 +107,8 @@ fn trusted_index(index: &mut MemoryIndex, relative: i64) -> Trusted {
     let start = index.offsets.pop();
     index.times.retain(|entry| i64::from(entry.relative_offset) < relative);
     index.largest = index.times.last().copied();
-    // The scan recreates the last entry from the batch that it points to.
+    // The scan recreates the last entry from the batch that it points to. A count above any index interval forces
+    // that, and half of the maximum cannot overflow.
     index.unindexed = if start.is_some() { u64::MAX / 2 } else { 0 };
     let start_offset = start.map(|entry| i64::from(entry.relative_offset));
     let start = start.map_or(0, |entry| u64::from(entry.position));

@@ -20,6 +20,7 @@ use crate::segment::{PartitionDirectory, Segment, Step, WholeBatches};
 
 /// Rebuilds the indexes that differ from their checksums, before recovery relies on their entries below the recovery
 /// point. `files` is the directory's listing, sorted by name.
+/// `synced` is the recovery point.
 pub(super) fn repair_txn_indexes(
     dir: &PartitionDirectory,
     files: &[Entry],
@@ -28,10 +29,13 @@ pub(super) fn repair_txn_indexes(
 ) -> Result<(), StorageError> {
     for (index, segment) in segments.iter().enumerate() {
         let name = segment.name(names::TXN_CHECKSUM);
+        // Without a checksum file, there is nothing to compare the index with.
         if files.binary_search_by(|file| file.name.cmp(&name)).is_err() || segment.aborted_match_checksum()? {
             continue;
         }
 
+        // A replay derives the aborted transactions from the batches, starting with those that are open at the
+        // segment's start.
         let mut replay = replay_before(dir, &segments[..=index])?;
         let next = segments.get(index + 1).map_or(Offset::MAX, |next| next.base_offset);
         let (end, broken) = walk(&mut replay, segment, segment.size(), next)?;
@@ -54,7 +58,7 @@ impl Log {
         self.restore_txn_index(offset)
     }
 
-    /// The caller holds the maintenance lock.
+    /// Does the work of `check_txn_index`. The caller holds the maintenance lock, which keeps compaction and moves out.
     pub(super) fn restore_txn_index(&self, offset: Offset) -> Result<bool, StorageError> {
         let (state, truncations) = {
             // A truncation increments `truncations` and publishes the shorter log under this lock.
@@ -65,33 +69,40 @@ impl Log {
         let Some(index) = state.floor(offset) else { return Ok(false) };
         let segment = &state.segments[index];
         let end = state.segments.get(index + 1).map_or(state.end.offset, |next| next.base_offset);
+        // Applies the whole segment to a replay, and fails at any corruption.
         let walked =
             |mut replay: AbortReplay| walk(&mut replay, segment, state.size_of(index), end)?.1.map_or(Ok(replay), Err);
         let start = replay_at(&self.dir, segment)?;
         let has_start = start.is_some();
         let mut replay = walked(start.unwrap_or_default())?;
 
+        // The index must equal the replay only if the open transactions at the start are known, and compaction has not
+        // reached the segment. Otherwise it must only cover the same aborted records.
         let is_exact = has_start && self.gap_limits()?.known <= segment.base_offset;
         let content = segment.read_index_file(names::TXN_INDEX)?.unwrap_or_default();
         let fits = txn_index::decode(&content, segment.base_offset).is_ok_and(|mut found| {
-            // Appends continue meanwhile.
+            // Appends continue meanwhile, so ignore the entries beyond the replayed range.
             found.retain(|entry| entry.last_offset < end);
             if is_exact { replay.equals(&found) } else { replay.allows(&found) }
         });
         if fits && segment.aborted_match_checksum()? {
+            // The index is correct. Store its checksum, which may be missing.
             return segment.record_aborted_checksum().map(|()| false);
         }
 
+        // A rebuild needs the transactions that were open at the start, so replay from an earlier snapshot.
         if !has_start {
             replay = walked(replay_before(&self.dir, &state.segments[..=index])?)?;
         }
         self.with_writer(|_| {
-            let is_current = self.state.peek(|now| now.segments.iter().any(|current| Arc::ptr_eq(current, segment)));
+            let is_current =
+                self.state.peek(|latest| latest.segments.iter().any(|current| Arc::ptr_eq(current, segment)));
             if !is_current || self.truncations.load(Ordering::Acquire) != truncations {
                 return Ok(false);
             }
 
             let mut entries = replay.entries();
+            // Keep the entries of the markers that were appended since the replay.
             let appended = end..self.segment_range(segment.base_offset).map_or(end, |range| range.end);
             entries.extend(segment.readable_aborted()?.0.iter().filter(|entry| appended.contains(&entry.last_offset)));
             report(&self.dir, segment);
@@ -107,6 +118,7 @@ fn report(dir: &PartitionDirectory, segment: &Segment) {
 
 /// The transactions that are open where a segment starts, if a snapshot has them.
 fn replay_at(dir: &PartitionDirectory, segment: &Segment) -> Result<Option<AbortReplay>, StorageError> {
+    // No transaction can be open before offset 0.
     if segment.base_offset == 0 {
         return Ok(Some(AbortReplay::default()));
     }
@@ -114,7 +126,7 @@ fn replay_at(dir: &PartitionDirectory, segment: &Segment) -> Result<Option<Abort
     let content = dir.read_if_exists(&segment.name(names::SNAPSHOT))?;
     let producers =
         content.and_then(|content| Producers::from_snapshot(&content, segment.base_offset, usize::MAX).ok());
-    Ok(producers.map(|producer| AbortReplay::new(producer.open_transactions())))
+    Ok(producers.map(|producers| AbortReplay::new(producers.open_transactions())))
 }
 
 /// The transactions that are open where the last of these segments starts, from the newest snapshot before it.
@@ -126,6 +138,7 @@ fn replay_before(dir: &PartitionDirectory, segments: &[Arc<Segment>]) -> Result<
         start = replay_at(dir, &segments[first])?;
     }
 
+    // Without any snapshot, start at the first segment with no open transactions. Corruption in a segment is an error.
     let mut replay = start.unwrap_or_default();
     for pair in segments[first..].windows(2) {
         walk(&mut replay, &pair[0], pair[0].size(), pair[1].base_offset)?.1.map_or(Ok(()), Err)?;

@@ -21,6 +21,7 @@ impl Log {
     ) -> Result<(Offset, Option<TimestampMs>), StorageError> {
         let state = self.state.load();
         let end = state.high_watermark.offset;
+        // A tiered log has the records before its local start only in the object store.
         if from >= end || from < state.log_start || (self.is_tiered() && from < state.local_start()) {
             return Ok((from, None));
         }
@@ -46,6 +47,7 @@ impl Log {
                 }
 
                 let has_records = !header.is_control() && header.count() > 0;
+                // `aborted` lists the aborted transactions that span this offset, each with its producer id.
                 let is_aborted = has_records
                     && header.is_transactional()
                     && state

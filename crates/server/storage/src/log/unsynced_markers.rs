@@ -48,6 +48,7 @@ impl Log {
 
     /// Removes the markers up to this fsynced offset. The caller holds `sync_lock`, and fsyncs the directory next.
     fn remove_unsynced_markers(&self, synced: Offset) -> Result<(), StorageError> {
+        // The closure takes the lock only briefly, so that it is not held while a file is removed.
         let first = || self.unsynced_markers.lock().first().copied().filter(|&first| first <= synced);
         while let Some(offset) = first() {
             self.dir.remove(&marker_name(offset))?;
@@ -102,6 +103,7 @@ pub(super) fn sync_marked_segments(
     }
 
     for &offset in unsynced_markers {
+        // The index of the segment before the marker.
         let before = segments.partition_point(|segment| segment.base_offset < offset).checked_sub(1);
         before.map_or(Ok(()), |index| segments[index].sync())?;
         dir.remove(&marker_name(offset))?;

@@ -26,6 +26,7 @@ pub(super) const MAGIC_AT: usize = 16;
 /// How a read treats offsets without a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Gaps {
+    /// Those are the offsets below which compaction or another cause may have left gaps.
     /// A gap counts as lost records, unless it is within the log's gap limits.
     Allowed,
     /// Every gap counts as lost records.
@@ -94,6 +95,7 @@ impl Log {
     /// If the files of the log's first closed segments were removed, returns the offset after those segments.
     pub fn missing_start_end(&self) -> Option<Offset> {
         let state = self.state.load();
+        // `file` reports a missing file as corruption.
         let is_missing = |pair: &&[Arc<Segment>]| matches!(pair[0].file(), Err(StorageError::Corrupt { .. }));
         let closed = state.segments.windows(2).filter(|pair| pair[1].base_offset > state.log_start);
         closed.take_while(is_missing).last().map(|pair| pair[1].base_offset)
@@ -107,17 +109,20 @@ impl Log {
 
     /// Checks what [`Log::read_verified`] would read, and keeps no records.
     pub fn check_batches(&self, range: Range<Offset>, max_bytes: usize, gaps: Gaps) -> Result<Checked, StorageError> {
-        // The open segment stays readable, so the scan would continue for minutes and keep its disk space in use.
+        // The open segment of a deleted log stays readable, so the background scan would continue for minutes and keep
+        // its disk space in use.
         if self.is_deleted() {
             return Err(StorageError::Deleted { partition: self.dir.partition.to_string() });
         }
-        self.walk(range, max_bytes, gaps, None).map(|read| read.verified)
+        let records = None;
+        self.walk(range, max_bytes, gaps, records).map(|read| read.verified)
     }
 
     /// The offsets without a batch at the start of a range, up to the end of the segment. It is empty if the range
     /// starts with a batch, and `None` if the log is corrupt there.
     pub fn gap_at(&self, range: Range<Offset>) -> Result<Option<Range<Offset>>, StorageError> {
         let start = range.start;
+        // A limit of 1 byte reads at most one batch.
         let Verified::Intact { records, next_offset } = self.read_verified(range, 1, Gaps::Allowed)? else {
             return Ok(None);
         };
@@ -125,11 +130,13 @@ impl Log {
             // A compressed message of format 0 or 1 stores only its last offset.
             Ok(header) if header.is_legacy() => start,
             Ok(header) => header.base_offset().max(start),
+            // The read returned no batch, so all of its offsets are a gap.
             Err(_) => next_offset,
         };
         Ok(Some(start..end))
     }
 
+    /// Like `read_verified`, and also returns where the result is in the log.
     pub(super) fn verify(&self, range: Range<Offset>, max_bytes: usize, gaps: Gaps) -> Result<Located, StorageError> {
         let mut records = Vec::new();
         let Located { verified: Checked { corruption, next_offset, .. }, state, index, position, end_position } =
@@ -141,6 +148,8 @@ impl Log {
         Ok(Located { verified, state, index, position, end_position })
     }
 
+    /// Checks the batches of the segment that holds the start of the range, and copies the intact ones into `records`
+    /// if that is given. Fails with `OffsetOutOfRange` if the log lacks that offset, or is truncated meanwhile.
     fn walk(
         &self,
         range: Range<Offset>,
@@ -169,6 +178,7 @@ impl Log {
         let until = range.end.min(limit);
         let file = match segment.file_to_send() {
             Ok(file) => file,
+            // The file is missing, so the segment has none of its records.
             Err(error @ StorageError::Corrupt { .. }) => {
                 let verified =
                     Checked { corruption: Some(error.to_string()), next_offset: until, ..Checked::default() };
@@ -199,6 +209,8 @@ impl Log {
             next_offset: until,
             ..Checked::default()
         });
+        // A truncation may have changed the bytes that were read, so the result could show corruption that does not
+        // exist.
         if self.truncations.load(Ordering::Acquire) != truncations {
             return Err(out_of_range);
         }
@@ -235,6 +247,7 @@ struct Walk<'a> {
     start: u64,
     /// The offset after the last intact batch.
     end: Offset,
+    /// The previous batch had a leader epoch that differs from the log's.
     follows_unexpected_epoch: bool,
 }
 
@@ -250,17 +263,21 @@ impl Walk<'_> {
                 self.pass(&header);
                 break;
             }
+            // Try the previous index entry. The position must fall even if the index is corrupt.
             position = segment.indexed_position(position - 1)?.min(position - 1);
         }
         Ok(())
     }
 
+    /// Moves past the intact batch at the current position.
     fn pass(&mut self, header: &Header) {
         self.position += header.size() as u64;
         self.end = header.next_offset();
         self.follows_unexpected_epoch = has_unexpected_epoch(&self.epochs, header);
     }
 
+    /// Returns either adjacent intact batches from the start of the range, up to about `max_bytes`, or the corrupt or
+    /// missing offsets at that start. A result never has both.
     fn read(
         &mut self,
         range: Range<Offset>,
@@ -274,21 +291,25 @@ impl Walk<'_> {
                 self.start = self.position;
             }
             let (header, fault) = self.next_intact()?;
-            // The batches of one result are adjacent in the file.
+            // The batches of one result are adjacent in the file, so the next read must handle the fault.
             if fault.is_some() && checked.bytes > 0 {
                 break;
             }
 
+            // Without a further batch, the next segment's base offset takes its place.
             let base = header.map_or(self.limit, |header| header.base_offset());
             let is_lost = |limits: GapLimits| limits.judge(base, self.state.log_start) == GapVerdict::Lost;
             // A compressed message of format 0 or 1 stores only its last offset.
-            let is_gap = self.gap_limits.is_none_or(is_lost) && !header.is_some_and(|header| header.is_legacy());
+            let is_lost_gap = self.gap_limits.is_none_or(is_lost) && !header.is_some_and(|header| header.is_legacy());
+            // The file ends before a batch that the time index knows of.
             let is_truncated = header.is_none() && (self.end..self.limit).contains(&self.last_indexed);
-            if base > offset && (fault.is_some() || is_gap || is_truncated) {
+            if base > offset && (fault.is_some() || is_lost_gap || is_truncated) {
+                // Return the progress so far. The next read starts at the corruption.
                 if offset > range.start {
                     break;
                 }
-                // Inside a segment, a gap means that the next batch has a wrong base offset.
+                // Inside a segment, a gap means that the next batch has a wrong base offset, so that batch counts as
+                // corrupt too.
                 let end = header.filter(|_| fault.is_none()).map_or(base, |header| header.next_offset());
                 let reason = fault.unwrap_or_else(|| {
                     let remedy =
@@ -298,10 +319,12 @@ impl Walk<'_> {
                 return Ok(Checked { corruption: Some(reason), next_offset: end.min(range.end), ..Checked::default() });
             }
 
+            // The rest of the range is a legitimate gap.
             let Some(header) = header.filter(|_| base < range.end) else {
                 offset = range.end;
                 break;
             };
+            // Batches before the range are only passed.
             if header.next_offset() > offset {
                 if checked.bytes == 0 {
                     self.start = self.position;
@@ -320,13 +343,17 @@ impl Walk<'_> {
     }
 
     /// Moves to the next intact batch. Returns its header, and what was wrong with the bytes before it.
+    /// The header is `None` at the end of the segment.
     fn next_intact(&mut self) -> io::Result<(Option<Header>, Option<String>)> {
         let mut fault = None;
         let mut has_overlap = false;
         while self.position < self.size {
             let (reason, skipped) = match self.batch_at(self.position)? {
+                // The length cannot be trusted, so the search continues at the next byte.
                 Err(reason) => (reason, 1),
                 Ok(header) => {
+                    // A batch after a misplaced one, or after corrupt bytes where compaction has left no gaps, must end
+                    // exactly where the next one starts.
                     let must_be_contiguous = has_overlap || (fault.is_some() && self.end >= self.compacted_end);
                     let Some(reason) = self.neighbour_mismatch(&header, must_be_contiguous)? else {
                         return Ok((Some(header), fault));
@@ -343,6 +370,7 @@ impl Walk<'_> {
     }
 
     /// The header of the batch at a position, if its length, CRC and range of offsets are valid.
+    /// The outer error is an I/O error, and the inner one says why the batch is invalid.
     fn batch_at(&mut self, position: u64) -> io::Result<Result<Header, String>> {
         let header = match Header::parse_stored(self.window.at(position, HEADER_LENGTH)?) {
             Ok(header) => header,
@@ -355,13 +383,16 @@ impl Walk<'_> {
             return Ok(Err(format!("the offsets from {base} are not between {} and {}", self.end, self.limit)));
         }
 
-        // A corrupt length must not cause a large allocation.
+        // A corrupt length must not cause a large allocation, so a batch above 4 MiB must be followed by a valid header
+        // or by the end of the segment.
         if batch_end > self.size
             || (header.size() > 16 * CHUNK && batch_end < self.size && self.header_at(batch_end)?.is_none())
         {
             return Ok(Err(format!("invalid batch size of {} bytes", header.size())));
         }
 
+        // Also read the next header, which the neighbour check needs. A canary is a deliberate bug that only tests
+        // enable.
         let batch = BatchView::parse_stored(self.window.at(position, header.size() + HEADER_LENGTH)?);
         let checked =
             batch.and_then(|batch| if canary::planted("scan-skips-crc") { Ok(()) } else { batch.check_crc() });
@@ -373,12 +404,15 @@ impl Walk<'_> {
     }
 
     /// Checks the base offset and the epoch of the current batch against its neighbours.
+    /// Returns the reason if the batch does not fit.
     fn neighbour_mismatch(&mut self, header: &Header, must_be_contiguous: bool) -> io::Result<Option<String>> {
         let batch_end = self.position + header.size() as u64;
         let next = if batch_end < self.size { self.header_at(batch_end)? } else { None };
+        // A next header with an impossible base offset is no evidence against this batch.
         let next = next.filter(|next| (self.end..self.limit).contains(&next.base_offset()));
         let fits = match next.map(|next| next.base_offset()).or((batch_end == self.size).then_some(self.limit)) {
             Some(next_base) if must_be_contiguous => next_base == header.next_offset(),
+            // In an overlap, this batch is the correct one if it continues the previous batch exactly.
             Some(next_base) => next_base >= header.next_offset() || header.base_offset() == self.end,
             None => !must_be_contiguous,
         };
@@ -386,18 +420,20 @@ impl Walk<'_> {
             return Ok(Some(format!("base offset {} does not fit the next batch", header.base_offset())));
         }
 
-        // A log that was copied into a recreated topic has whole runs of batches with unexpected epochs.
+        // A log that was copied into a recreated topic has whole runs of batches with unexpected epochs, so only an
+        // isolated one is corrupt.
         let is_corrupt = has_unexpected_epoch(&self.epochs, header)
             && !self.follows_unexpected_epoch
             && !next.is_some_and(|next| has_unexpected_epoch(&self.epochs, &next))
             && !self
                 .neighbours_in_other_segments(batch_end)
-                .any(|segment| has_unexpected_epoch(&self.epochs, &segment));
+                .any(|neighbour| has_unexpected_epoch(&self.epochs, &neighbour));
         Ok(is_corrupt.then(|| format!("leader epoch {} differs from leader-epoch-checkpoint", header.leader_epoch())))
     }
 
     /// The batches next to the current one, which ends at `batch_end`, that lie in other segments and can be read.
     fn neighbours_in_other_segments(&self, batch_end: u64) -> impl Iterator<Item = Header> {
+        // The headers of a segment, from its last index entry at or before the position `near`.
         let headers = |index: usize, near: u64| {
             let segment = self.state.segments.get(index)?;
             let start = segment.indexed_position(near).ok()?;
@@ -410,6 +446,7 @@ impl Walk<'_> {
 
         let previous = self.index.checked_sub(1).filter(|_| self.position == 0);
         let next = (batch_end == self.size).then_some(self.index + 1);
+        // Read the previous segment from its last index entry, and the next one from its start.
         let before = previous.and_then(|index| headers(index, u64::MAX)?.last());
         before.into_iter().chain(next.and_then(|index| headers(index, 0)?.next()))
     }
@@ -431,6 +468,7 @@ impl Walk<'_> {
                 self.position += found as u64;
                 return Ok(());
             }
+            // Continue at the first position whose header was not completely in these bytes.
             self.position += (bytes.len() - HEADER_LENGTH + 1) as u64;
         }
     }

@@ -34,6 +34,7 @@ pub(crate) struct Writer {
 #[derive(Debug)]
 pub(crate) struct IdleState {
     pub producers: Producers,
+    /// The memory that the log has charged to the node's accounts.
     pub counted: Option<Counted>,
 }
 
@@ -44,6 +45,7 @@ pub(crate) struct OpenLog {
     /// The producer state, including the queued batches.
     pub producers: Producers,
     pub(super) queue: WriteQueue,
+    /// The memory that the log has charged to the node's accounts.
     pub counted: Option<Counted>,
 }
 
@@ -53,6 +55,7 @@ pub(crate) struct Active {
     pub segment: Arc<Segment>,
     pub file: File,
     pub size: u64,
+    /// The blocks and the zero padding that the file has after its last batch.
     pub preallocation: Preallocation,
     pub created_ms: TimestampMs,
     /// The maximum timestamp of the first batch, from which the segment's age counts.
@@ -134,6 +137,7 @@ impl Log {
         &self,
         writer: &'w mut Writer,
     ) -> Result<(&'w mut OpenLog, &'w LogOptions), StorageError> {
+        // This origin is never rejected for low disk space.
         let (open, options) = self.opened_for(writer, Origin::Replication)?;
         if !open.queue.is_empty() {
             self.write_queue(open, options);
@@ -144,6 +148,7 @@ impl Log {
 
     /// Opens the log if necessary, and leaves its queue as it is.
     pub(super) fn opened_with_queue<'w>(&self, writer: &'w mut Writer) -> Result<&'w mut OpenLog, StorageError> {
+        // This origin is never rejected for low disk space.
         self.opened_for(writer, Origin::Replication).map(|(open, _)| open)
     }
 
@@ -166,6 +171,8 @@ impl Log {
         }
     }
 
+    /// Opens a log that is not open yet. Fails if it is deleted or closed, or if disk space or file descriptors are too
+    /// low.
     #[cold]
     fn open_for(&self, writer: &mut Writer, origin: Origin) -> Result<(), StorageError> {
         if writer.deleted {
@@ -175,12 +182,15 @@ impl Log {
             return Err(StorageError::Offline { reason: "the log is closed".into() });
         }
         self.check_space_for(origin)?;
+        // As file descriptors run low, producers are rejected first (`Few`), then other writers (`Scarce`), and
+        // internal topics last.
         self.check_descriptors(match origin {
             _ if is_internal(&self.dir.partition.topic) => Descriptors::Exhausted,
             Origin::Client => Descriptors::Few,
             _ => Descriptors::Scarce,
         })?;
 
+        // Opening waits for the disk, so this thread hands off its other tasks.
         let open = self.blocking(|| self.open_now(&mut writer.idle))?;
         self.count_memory(writer.open.insert(Box::new(open)));
         Ok(())
@@ -191,12 +201,16 @@ impl Log {
         if &*self.dir.partition.topic == CLUSTER_METADATA { Ok(()) } else { self.dir.check_descriptors(rejected_at) }
     }
 
+    /// Loads what appends need: the epochs, the active segment with its indexes, and the producer state. A log that was
+    /// closed as idle takes that state from `idle`.
     fn open_now(&self, idle: &mut Option<Box<IdleState>>) -> Result<OpenLog, StorageError> {
         let state = self.state.load();
         let max_producers = self.options.load().max_producers;
+        // The empty query loads the leader epochs.
         self.with_epochs(|_| ())?;
         let Some(segment) = state.active() else { return self.create_files(state.end.offset, max_producers) };
 
+        // The marker file records below which offsets the log may have gaps.
         self.create_gap_marker()?;
         segment.load_index()?;
         let active = self.open_active(segment.clone(), state.size_of(state.segments.len() - 1))?;
@@ -205,6 +219,7 @@ impl Log {
             Some(kept) => *kept,
             None => IdleState { producers: load_producers(&self.dir, &state, max_producers)?, counted: None },
         };
+        // A log that was only loaded knows just its first open transaction. The producer state has all of them.
         self.publish(|_, transactions| {
             transactions.reset(producers.open_transactions().map(|(offset, _)| offset));
         });
@@ -221,6 +236,7 @@ impl Log {
         Ok(OpenLog { active, producers, queue: WriteQueue::default(), counted: None })
     }
 
+    /// Opens an existing segment for appends. `size` is the size of its whole batches.
     fn open_active(&self, segment: Arc<Segment>, size: u64) -> Result<Active, StorageError> {
         let file = segment.file()?;
         let length = file.len().map_err(|error| segment.failed("read", error))?;
@@ -262,6 +278,7 @@ impl Log {
             state.end.location = Some(FilePosition { segment: segment.base_offset, position: 0 });
             state.tail = Tail::at(state.end.offset, 0);
         });
+        // The segment is empty, so it has size 0 and no first timestamp.
         Ok(Active::new(segment, file, 0, self.clock.now_ms(), None))
     }
 }
@@ -288,6 +305,7 @@ impl Active {
     /// Completes the time index, as recovery expects it at a snapshot.
     pub(super) fn index_largest_timestamp(&mut self) {
         self.segment.with_index(MemoryIndex::add_largest);
+        // The time index may have gained an entry, so the cached counts are invalid.
         self.index_entries = None;
     }
 

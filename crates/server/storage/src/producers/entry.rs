@@ -35,14 +35,17 @@ impl LastBatch {
 /// The state of one producer. The default is an unknown producer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ProducerEntry {
+    /// The producer epoch, which fences older instances of the producer.
     pub epoch: i16,
     pub coordinator_epoch: i32,
     pub last_timestamp: TimestampMs,
+    /// The first offset of its open transaction.
     pub transaction_start: Option<Offset>,
     /// The offset of its last write. The producer that has been idle longest has the lowest.
     pub last_use: Offset,
     /// The time of the first expiration check since its last write.
     idle_since: Option<TimestampMs>,
+    /// The last batches of this epoch, oldest first. Only the first `count` are valid.
     batches: [LastBatch; RETAINED_BATCHES],
     count: u8,
 }
@@ -68,6 +71,7 @@ impl ProducerEntry {
             epoch: entry.epoch,
             coordinator_epoch: entry.coordinator_epoch,
             last_timestamp: entry.timestamp,
+            // A snapshot stores a negative offset for a producer without an open transaction, or without a batch.
             transaction_start: Some(entry.transaction_first_offset).filter(|&offset| offset >= 0),
             last_use: entry.last_offset,
             ..ProducerEntry::default()
@@ -119,6 +123,7 @@ impl ProducerEntry {
         self.idle_since = None;
     }
 
+    /// The retained batch with the same epoch and sequence numbers, of which `batch` is a retry.
     pub(crate) fn duplicate(&self, batch: &Header) -> Option<LastBatch> {
         if batch.producer_epoch() != self.epoch {
             return None;
@@ -128,7 +133,9 @@ impl ProducerEntry {
         self.batches().iter().find(|known| known.first_sequence() == first && known.last_sequence == last).copied()
     }
 
+    /// Retains a batch, and drops the oldest one if there is no space.
     fn push_batch(&mut self, batch: LastBatch) {
+        // A canary is a deliberate bug that only tests enable.
         let retained = if canary::planted("dedup-window-of-four") { RETAINED_BATCHES - 1 } else { RETAINED_BATCHES };
         if usize::from(self.count) == retained {
             self.batches.rotate_left(1);
@@ -138,6 +145,7 @@ impl ProducerEntry {
         self.count += 1;
     }
 
+    /// Sets the producer epoch. Sequence numbers restart with each epoch, so a change forgets the retained batches.
     pub(super) fn enter_epoch(&mut self, epoch: i16) {
         if self.epoch != epoch {
             self.epoch = epoch;
@@ -166,6 +174,7 @@ impl ProducerEntry {
 
     /// Applies a validated batch, at the offsets in its header.
     pub(super) fn append(&mut self, producer_id: i64, batch: &Header, origin: Origin) -> Result<Applied, StorageError> {
+        // A replica must accept whatever its leader has appended.
         if self.transaction_start.is_some() && !batch.is_transactional() && origin != Origin::Replication {
             let reason = "a batch outside of the producer's open transaction";
             return Err(StorageError::InvalidTxnState { producer_id, reason });

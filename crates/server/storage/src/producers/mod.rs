@@ -78,8 +78,10 @@ pub(crate) enum Applied {
 #[derive(Clone, Copy, Debug)]
 struct Verification {
     guard: VerificationGuard,
+    /// The lowest first sequence number among the batches that wait for this verification.
     lowest_sequence: i32,
     epoch: i16,
+    /// The producer gets a new epoch with each transaction (transaction version 2).
     supports_epoch_bump: bool,
     since: TimestampMs,
 }
@@ -103,6 +105,7 @@ pub(crate) struct Producers {
     end: Offset,
     /// Offsets of the snapshot files.
     pub(crate) snapshots: BTreeSet<Offset>,
+    /// The maximum number of producers, and also of pending verifications.
     limit: usize,
 }
 
@@ -205,6 +208,7 @@ impl Producers {
     }
 
     /// The last stable offset once this transaction has ended, based only on the producer state.
+    /// The caller has already applied its marker, so `open` has only the other transactions.
     pub(crate) fn last_stable_after(&self, completed: &CompletedTransaction) -> Offset {
         self.open.first().map_or(completed.last_offset + 1, |(offset, _)| *offset)
     }
@@ -217,6 +221,7 @@ impl Producers {
     /// Checks that a transactional batch belongs to a transaction that the coordinator knows of.
     pub(crate) fn check_verified(&self, batch: &Header, guard: Option<VerificationGuard>) -> Result<(), StorageError> {
         let producer_id = batch.producer_id();
+        // Only the first batch of a transaction needs verification.
         if !batch.is_transactional()
             || batch.is_control()
             || self.has_open_transaction(producer_id, batch.producer_epoch())
@@ -255,12 +260,14 @@ impl Producers {
             self.evict_oldest_verifications();
         }
 
+        // All batches that wait for one verification share its guard.
         let next_guard = &mut self.next_guard;
         let verification = self.verifications.entry(producer_id).or_insert_with(|| {
             *next_guard += 1;
             let guard = VerificationGuard(*next_guard);
             Verification { guard, lowest_sequence: sequence, epoch, supports_epoch_bump, since: now }
         });
+        // Track the earliest waiting batch of the newest epoch, so that a later one is not appended ahead of it.
         if epoch > verification.epoch {
             verification.epoch = epoch;
             verification.lowest_sequence = sequence;
@@ -272,6 +279,7 @@ impl Producers {
 
     /// Validates and applies a batch that is about to be appended at its offsets. The caller undoes this if the write
     /// fails.
+    /// `marker` is the batch's transaction marker with its timestamp, if it has one.
     pub(crate) fn apply(
         &mut self,
         batch: &Header,
@@ -280,14 +288,17 @@ impl Producers {
     ) -> Result<(Applied, Undo), StorageError> {
         let producer_id = batch.producer_id();
         if is_reset(batch) {
-            // A failed write does not undo this: no producer can write before the marker is in the log.
+            // Forget all producers without an open transaction. A failed write does not undo this: no producer can
+            // write before the marker is in the log.
             self.entries.retain(|_, entry| entry.transaction_start.is_some());
+            // The reset marker creates no entry of its own.
             if !self.entries.contains_key(&producer_id) {
                 return Ok((Applied::Plain, Undo { producer_id, before: None }));
             }
         }
 
         let slot = self.entries.get_mut(&producer_id);
+        // Change a copy, so that a rejected batch leaves the state as it was.
         let mut entry = slot.as_deref().cloned().unwrap_or_default();
         let applied = match marker {
             Some((marker, timestamp)) => {
@@ -323,6 +334,7 @@ impl Producers {
             before.as_ref().and_then(|before| before.transaction_start),
             transaction_start,
         );
+        // A guard is valid only for the first batch of a transaction.
         if batch.is_transactional() {
             self.verifications.remove(&producer_id);
         }
@@ -368,6 +380,7 @@ impl Producers {
             self.verifications.iter().map(|(&id, verification)| (verification.since, id)).collect();
         let count = (self.limit / 10).clamp(1, pending.len());
         if count < pending.len() {
+            // This moves the `count` oldest to the front without a full sort.
             pending.select_nth_unstable(count);
         }
         for (_, id) in &pending[..count] {
@@ -376,6 +389,7 @@ impl Producers {
     }
 
     /// Evicts the tenth of the producers that have been idle longest.
+    /// Producers with an open transaction are never evicted.
     fn evict_idle(&mut self) {
         let mut idle: Vec<(Offset, i64)> = self
             .entries
@@ -385,6 +399,7 @@ impl Producers {
             .collect();
         let count = (self.limit / 10).max(1).min(idle.len());
         if count < idle.len() {
+            // This moves the `count` longest idle to the front without a full sort.
             idle.select_nth_unstable(count);
         }
         for (_, id) in &idle[..count] {

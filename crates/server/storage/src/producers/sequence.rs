@@ -11,6 +11,8 @@ use super::entry::ProducerEntry;
 use crate::error::StorageError;
 use crate::log::Origin;
 
+/// Checks the producer epoch and the sequence number of a batch of records. `verification` is the pending check with
+/// the coordinator that the producer's transaction includes this partition.
 pub(super) fn check_batch(
     entry: &ProducerEntry,
     verification: Option<&Verification>,
@@ -19,9 +21,11 @@ pub(super) fn check_batch(
 ) -> Result<(), StorageError> {
     let producer_id = batch.producer_id();
     let epoch = batch.producer_epoch();
+    // A canary is a deliberate bug that only tests enable.
     if epoch < entry.epoch && origin != Origin::Replication && !types::canary::planted("fence-skipped") {
         return Err(StorageError::InvalidProducerEpoch { producer_id, epoch, current: entry.epoch });
     }
+    // Only clients number their batches. A coordinator's writes have no sequence to check.
     if origin != Origin::Client {
         return Ok(());
     }
@@ -31,6 +35,7 @@ pub(super) fn check_batch(
     if let Some(verification) = verification {
         // The first batch of the transaction is still in flight, and a later one must not be appended before it.
         let unknown = entry.batches().is_empty() && entry.epoch == NO_PRODUCER_EPOCH;
+        // A producer that gets a new epoch with each transaction starts each one at sequence number 0.
         let must_start_at_zero = verification.supports_epoch_bump && unknown && sequence != 0;
         if must_start_at_zero || (epoch == verification.epoch && sequence > verification.lowest_sequence) {
             return out_of_order(verification.lowest_sequence);
@@ -40,14 +45,17 @@ pub(super) fn check_batch(
     if entry.epoch == NO_PRODUCER_EPOCH {
         return Ok(());
     }
+    // A new epoch must start at sequence number 0. It has no last one, which the error reports as -1.
     if epoch != entry.epoch {
         return if sequence == 0 { Ok(()) } else { out_of_order(-1) };
     }
     let last = entry.last_sequence();
+    // Sequence numbers wrap around to 0 after `i32::MAX`.
     let follows = i64::from(sequence) == i64::from(last) + 1 || (sequence == 0 && last == i32::MAX);
     if follows { Ok(()) } else { out_of_order(last) }
 }
 
+/// Rejects a transaction marker with an outdated producer epoch, or from a coordinator that a newer one has replaced.
 pub(super) fn check_marker(
     entry: &ProducerEntry,
     batch: &Header,

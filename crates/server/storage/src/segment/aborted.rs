@@ -47,6 +47,7 @@ impl Segment {
         } else {
             self.dir.write(&name, &txn_index::encode(&aborted), true)?;
         }
+        // The stored checksum describes the old file.
         self.dir.remove(&self.name(names::TXN_CHECKSUM))?;
         let mut parts = self.parts.write();
         parts.aborted = Some(aborted.into());
@@ -59,6 +60,8 @@ impl Segment {
     /// transaction in the batches, and no checkpoint is taken until the file has it.
     pub(crate) fn add_aborted(&self, transaction: AbortedTransaction) -> Result<(), StorageError> {
         let known = self.aborted()?;
+        // Once an entry is missing from the file, later ones cannot be appended. `write_missing_aborted` writes them
+        // all.
         let unwritten = self.parts.read().aborted_unwritten || self.append_aborted(known.len(), transaction)?;
 
         let mut parts = self.parts.write();
@@ -71,15 +74,17 @@ impl Segment {
     }
 
     /// Appends an entry to the file. Returns true if the disk was full.
+    /// `known` is the number of entries that the file already has.
     fn append_aborted(&self, known: usize, transaction: AbortedTransaction) -> Result<bool, StorageError> {
         let name = self.name(names::TXN_INDEX);
         let mut entry = Vec::with_capacity(txn_index::ENTRY_LENGTH);
         transaction.encode(&mut entry);
         let position = (known * txn_index::ENTRY_LENGTH) as u64;
-        // `Create` costs an fsync of the directory.
+        // `Create` costs an fsync of the directory, so only the first entry uses it.
         let mode = if known == 0 { Open::Create } else { Open::ReadWrite };
         let written = self.dir.open(&name, mode).and_then(|file| {
             let write = || file.write_all_at(&[IoSlice::new(&entry)], position);
+            // On a full disk, this releases the log directory's reserve file and tries again.
             self.dir.with_reserve_retry(write).map_err(|error| self.dir.failed("write", &self.dir.file(&name), error))
         });
         match written {

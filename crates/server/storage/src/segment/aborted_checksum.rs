@@ -11,6 +11,7 @@ use crate::error::StorageError;
 use crate::format::txn_index::{self, AbortedTransaction};
 use crate::names;
 
+/// The content of the checksum file for these bytes of `.txnindex`: their length and their CRC-32C.
 fn line(content: &[u8]) -> String {
     format!("{} {:08x}\n", content.len(), crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, content))
 }
@@ -49,6 +50,7 @@ impl Segment {
 
     /// Stores the checksum of these flushed entries, unless the index has been modified other than by appending.
     pub(super) fn write_aborted_checksum(&self, flushed: &[AbortedTransaction]) -> Result<(), StorageError> {
+        // The segment still exists, its file has all entries, and those start with the flushed ones.
         let is_current = || {
             let parts = self.parts.read();
             !parts.deleted
@@ -61,7 +63,8 @@ impl Segment {
         // Writers share the name of the temporary file.
         let _writing = self.index_files.lock();
         let name = self.name(names::TXN_CHECKSUM);
-        match self.dir.write(&name, line(&txn_index::encode(flushed)).as_bytes(), false) {
+        let durably = false;
+        match self.dir.write(&name, line(&txn_index::encode(flushed)).as_bytes(), durably) {
             Err(error) if error.is_full() => Ok(()),
             // The write does not block appends or truncations, so the index may have been truncated meanwhile.
             Ok(()) if !is_current() => self.dir.remove(&name),

@@ -27,6 +27,7 @@ impl FileVersion {
         Some(FileVersion { modified_ms, seen_at: clock.monotonic() })
     }
 
+    /// Returns true if a check of this version still holds: the file is unchanged, and the check has not expired.
     fn is_valid_at(self, now: FileVersion) -> bool {
         self.modified_ms == now.modified_ms && now.seen_at < self.seen_at + MAX_AGE
     }
@@ -47,6 +48,8 @@ impl Checked {
         })
     }
 
+    /// Records a checked range. It extends the cached one if they touch and that is still valid, and otherwise replaces
+    /// it.
     pub(crate) fn add(&self, now: FileVersion, new: Range<u64>) {
         let mut checked = self.0.lock();
         match checked.as_deref_mut() {

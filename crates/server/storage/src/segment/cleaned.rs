@@ -26,6 +26,7 @@ pub(crate) struct CleanedSegment {
     size: u64,
     buffer: Vec<u8>,
     index: MemoryIndex,
+    /// `index.interval.bytes`: the bytes of batches between two index entries.
     interval: u32,
     /// The suffix of its file names.
     suffix: &'static str,
@@ -53,6 +54,7 @@ impl CleanedSegment {
         interval: u32,
         suffix: &'static str,
     ) -> Result<CleanedSegment, StorageError> {
+        // An earlier attempt may have left files.
         CleanedSegment::remove_as(dir, base_offset, suffix)?;
         let file = dir.open(&name(base_offset, names::LOG, suffix), Open::Create)?;
         Ok(CleanedSegment {
@@ -90,6 +92,7 @@ impl CleanedSegment {
         Ok(())
     }
 
+    /// Writes the buffer to the file, without an fsync, and keeps its capacity.
     fn flush(&mut self) -> Result<(), StorageError> {
         let buffer = std::mem::take(&mut self.buffer);
         let position = self.size - buffer.len() as u64;
@@ -108,6 +111,7 @@ impl CleanedSegment {
     /// Writes the remaining batches and the index files, and fsyncs all files.
     pub(crate) fn finish(mut self, aborted: Vec<AbortedTransaction>) -> Result<FinishedSegment, StorageError> {
         self.flush()?;
+        // The time index must end with the segment's largest timestamp.
         self.index.add_largest();
         let indexes = [
             (names::OFFSET_INDEX, index::encode(&self.index.offsets)),
@@ -115,6 +119,7 @@ impl CleanedSegment {
             (names::TXN_INDEX, txn_index::encode(&aborted)),
         ];
         for (kind, content) in indexes {
+            // A segment without aborted transactions has no `.txnindex`.
             if kind == names::TXN_INDEX && content.is_empty() {
                 continue;
             }
@@ -146,6 +151,7 @@ impl CleanedSegment {
 
 impl FinishedSegment {
     /// Gives the files another suffix.
+    /// A file that does not exist is skipped.
     pub(crate) fn rename(&self, dir: &PartitionDirectory, from: &str, to: &str) -> Result<(), StorageError> {
         for kind in FILES {
             dir.rename(&name(self.base_offset, kind, from), &name(self.base_offset, kind, to))?;

@@ -51,9 +51,12 @@ impl SpaceLevel {
 /// the disk's content is unknown, and a retry may succeed although the data is lost.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
+    /// `vltava-run`, which records the segments and the end of each log, so that startup can detect a loss.
     pub(crate) run: RunJournal,
+    /// The write-ahead log that makes many logs durable with one fsync.
     pub(crate) journal: Journal,
     has_padding: AtomicBool,
+    /// They hold records that no partition uses, such as copies of truncated ones.
     /// The number of stray directories that were created.
     pub(crate) strays_added: AtomicUsize,
     failed: AtomicBool,
@@ -79,6 +82,7 @@ impl fmt::Debug for SyncWatch {
 }
 
 impl Health {
+    /// Padding is zeros after a busy log's last batch, which must be trimmed once the log is quiet.
     /// Records that a log of the directory has padding.
     pub(crate) fn set_padding_flag(&self) {
         self.has_padding.store(true, Ordering::Release);
@@ -139,7 +143,8 @@ impl Health {
         }
         self.failed.store(true, Ordering::Release);
         drop(reason);
-        // After a failed write, the page cache may have dropped records.
+        // After a failed write, the page cache may have dropped records, so the next startup must not trust
+        // `vltava-run`.
         self.run.abandon();
     }
 
@@ -163,6 +168,7 @@ impl Health {
     }
 
     /// Runs an essential operation. If the disk is full, releases the reserve file and retries once.
+    /// That file occupies disk space only so that it can be freed for such operations.
     pub(crate) fn with_reserve_retry<T, E>(
         &self,
         is_full: impl Fn(&E) -> bool,

@@ -22,11 +22,14 @@ impl Segment {
         self.append_entries(names::TIME_INDEX, |index| (&index.times, index.times_evicted, &mut index.times_written))
     }
 
+    /// Appends the unwritten entries of one index to its file. `select` returns that index's entries in memory, the
+    /// number of earlier ones that are only in the file, and the number of those in memory that are written.
     fn append_entries<E: IndexEntry>(
         &self,
         kind: &str,
         select: impl Fn(&mut MemoryIndex) -> (&Vec<E>, usize, &mut usize),
     ) -> Result<(), StorageError> {
+        // Encode under the segment's lock, and write without it. `None` means that the index is not in memory.
         let unwritten = self.with_index(|index| {
             let (entries, evicted, written) = select(index);
             (index::encode(&entries[*written..]), ((evicted + *written) * E::LENGTH) as u64, entries.len())
@@ -35,6 +38,7 @@ impl Segment {
         let name = self.name(kind);
         let file = self.dir.open(&name, Open::Create)?;
         let mut has_changed = !bytes.is_empty();
+        // On a full disk, this releases the log directory's reserve file and tries again.
         let written = self.dir.with_reserve_retry(|| {
             // Truncate only if needed, because ext4 immediately flushes a file that was truncated to zero.
             if file.len()? != position {
@@ -43,8 +47,10 @@ impl Segment {
             }
             file.write_all_at(&[IoSlice::new(&bytes)], position)
         });
+        // Even a failed write may have changed the file.
         self.parts.write().indexes_unsynced |= has_changed;
         written.map_err(|error| self.dir.failed("write", &self.dir.file(&name), error))?;
+        // Mark the encoded entries as written. Appends may have added more meanwhile.
         self.with_index(|index| *select(index).2 = count);
         Ok(())
     }
@@ -53,6 +59,7 @@ impl Segment {
     pub(crate) fn evict_index(&self) {
         fn evict<E: Copy>(entries: &mut Vec<E>, evicted: &mut usize, written: &mut usize) {
             let count = written.saturating_sub(KEPT_ENTRIES);
+            // A new vector frees the old capacity, which `drain` would keep.
             *entries = entries[count..].to_vec();
             *evicted += count;
             *written -= count;
@@ -70,6 +77,7 @@ impl Segment {
         self.restore(names::TIME_INDEX, &mut index.times, &mut index.times_evicted, &mut index.times_written)
     }
 
+    /// Puts the evicted entries of one index back before `entries`, and adjusts the two counts.
     fn restore<E: IndexEntry>(
         &self,
         kind: &str,

@@ -19,6 +19,8 @@ pub(crate) fn last_in_memory<E: IndexEntry>(entries: &[E], is_before: impl Fn(&E
 pub(crate) fn last_in_file<E: IndexEntry>(file: &File, is_before: impl Fn(&E) -> bool) -> io::Result<Option<E>> {
     let mut low = 0;
     let mut high = file.len()? as usize / E::LENGTH;
+    // Probe single entries until the remaining range fits in one read. `low` stays on a matching entry, if there is
+    // one.
     while high - low > PAGE_ENTRIES {
         let middle = low + (high - low) / 2;
         let mut bytes = vec![0; E::LENGTH];
@@ -40,6 +42,7 @@ pub(crate) fn last_of_file<E: IndexEntry>(file: &File) -> io::Result<Option<E>> 
 }
 
 fn read_exact_at(file: &File, buffer: &mut [u8], position: u64) -> io::Result<()> {
+    // A cooperative read hands off the thread's other tasks if the bytes are not in the page cache.
     let is_complete = file.read_cooperatively_at(buffer, position)? == buffer.len();
     if is_complete { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
 }

@@ -26,6 +26,7 @@ pub(crate) struct MemoryIndex {
 
 impl MemoryIndex {
     /// Indexes a batch. Adds entries once more than `interval` bytes follow the last ones.
+    /// `base_offset` is that of the segment, and `position` is where the batch starts in its file.
     #[inline]
     pub(crate) fn add(&mut self, base_offset: Offset, position: u64, batch: &Header, interval: u32) {
         let relative_offset = (batch.last_offset() - base_offset) as u32;

@@ -52,6 +52,7 @@ pub(crate) struct Segment {
     parts: RwLock<Parts>,
     /// Held while index entries are written or evicted.
     index_files: Mutex<()>,
+    /// The range in which a read has recently checked the batch headers.
     pub(crate) checked: checked::Checked,
 }
 
@@ -59,8 +60,11 @@ pub(crate) struct Segment {
 #[derive(Debug, Default)]
 struct Parts {
     file: Option<File>,
+    /// The indexes, while they are in memory. That is the case for the active segment.
     index: Option<Box<MemoryIndex>>,
+    /// The last entry of the time index, cached while the indexes are not in memory.
     largest: Option<TimeEntry>,
+    /// The aborted transactions that end in the segment, once they are loaded.
     aborted: Option<Arc<Vec<AbortedTransaction>>>,
     /// The index files were written but not fsynced.
     indexes_unsynced: bool,
@@ -136,6 +140,7 @@ impl Segment {
         }
 
         let mut parts = self.parts.write();
+        // Another thread may have opened the file between the two locks.
         if let Some(file) = &parts.file {
             return Ok(file.clone());
         }
@@ -149,9 +154,11 @@ impl Segment {
             if *self.dir.partition.topic != *types::CLUSTER_METADATA && self.dir.disk.exists(&self.dir.path()) {
                 return Err(self.corrupt(0, "the file is missing".to_owned()));
             }
+            // `failed` takes the log directory offline.
             return Err(self.dir.failed("open", &self.dir.file(&name), std::io::ErrorKind::NotFound.into()));
         };
 
+        // Only the active segment has its index in memory.
         if parts.index.is_some() || self.dir.disk.descriptors() == Descriptors::Plenty {
             parts.file = Some(file.clone());
         }
@@ -163,6 +170,7 @@ impl Segment {
         if let Some(file) = &self.parts.read().file {
             return Ok(file.clone());
         }
+        // Do not open another file when nearly all file descriptors are in use.
         self.dir.check_descriptors(Descriptors::Exhausted)?;
         self.file()
     }
@@ -182,8 +190,10 @@ impl Segment {
     pub(crate) fn release(&self) {
         let mut parts = self.parts.write();
         if parts.index.is_none() {
+            // Entries that a full disk kept out of the file exist only in memory, so they must stay.
             let aborted = if parts.aborted_unwritten { None } else { parts.aborted.take() };
             let file = parts.file.take();
+            // Close the file and free the entries after the lock is released.
             drop(parts);
             drop((file, aborted));
         }
@@ -195,6 +205,7 @@ impl Segment {
         let largest = parts.index.as_ref().map_or(parts.largest, |index| index.largest);
         let kept = Parts { largest, deleted: parts.deleted, ..Parts::default() };
         let former = std::mem::replace(&mut *parts, kept);
+        // Close the file and free the memory after the lock is released.
         drop(parts);
         drop(former);
     }
@@ -222,6 +233,7 @@ impl Segment {
         let size = self.size();
         let offset_bytes = read(names::OFFSET_INDEX)?;
         let time_bytes = read(names::TIME_INDEX)?;
+        // Decoding stops at the first entry that is out of order. The files are intact if no bytes were dropped.
         let mut offsets: Vec<OffsetEntry> = index::decode(&offset_bytes);
         offsets.retain(|entry| u64::from(entry.position) < size);
         let times: Vec<TimeEntry> = index::decode(&time_bytes);
@@ -273,6 +285,7 @@ impl Segment {
     }
 
     /// Indexes batches by their positions. Returns the entry counts and [`Segment::index_memory`].
+    /// The counts, of the offset index and the time index, are `None` if the indexes are not in memory.
     pub(crate) fn index_batches<'a>(
         &self,
         batches: impl Iterator<Item = (u64, &'a Header)>,
@@ -325,6 +338,8 @@ impl Segment {
         Ok(entry.map_or(self.base_offset, |entry| self.base_offset + i64::from(entry.relative_offset)))
     }
 
+    /// The last entry of an index for which `is_before` holds. `entries` returns the entries in memory, and the number
+    /// of earlier ones that are only in the file. The file is searched if the result may be there.
     fn search<E: IndexEntry>(
         &self,
         kind: &str,
@@ -402,6 +417,7 @@ impl Segment {
         let largest = {
             let mut parts = self.parts.write();
             let Some(index) = parts.index.as_deref_mut() else { return Ok(()) };
+            // The new end may be among the entries that were evicted from memory, so read them back first.
             self.restore_index(index)?;
             index.truncate(relative, position);
             index.offsets_written = index.offsets_written.min(index.offsets.len());
@@ -409,7 +425,7 @@ impl Segment {
             index.largest
         };
 
-        // A batch after the last remaining entry may have a higher timestamp.
+        // A batch after the last remaining entry may have a higher timestamp, so read those headers.
         let from = self.position_before(
             largest.map_or(self.base_offset, |entry| self.base_offset + i64::from(entry.relative_offset)),
         )?;
@@ -482,6 +498,7 @@ impl Segment {
     pub(crate) fn mark_deleted(&self, keeps_snapshot: bool) -> Result<Vec<String>, StorageError> {
         let mut parts = self.parts.write();
         parts.deleted = true;
+        // The checksum of the transaction index has no readers, so it is removed at once.
         self.dir.remove(&self.name(names::TXN_CHECKSUM))?;
         let mut marked = Vec::new();
         for kind in ALL_FILES.into_iter().filter(|&kind| kind != names::SNAPSHOT || !keeps_snapshot) {
@@ -489,6 +506,7 @@ impl Segment {
             let target = format!("{name}{}", names::DELETED);
             match self.dir.rename(&name, &target) {
                 Ok(true) => marked.push(target),
+                // The segment has no such file.
                 Ok(false) => {}
                 // On a full disk even a rename can fail. Remove the file now to free space, although readers lose it
                 // early.
@@ -510,6 +528,7 @@ impl Segment {
     /// Fsyncs the files that recovery trusts: the transaction index, the offset index and the time index.
     pub(crate) fn sync_index_files(&self) -> Result<(), StorageError> {
         self.sync_aborted()?;
+        // Clear the flag first, so that a write during the fsync sets it again. A failure restores it.
         if std::mem::take(&mut self.parts.write().indexes_unsynced) {
             let synced = [names::OFFSET_INDEX, names::TIME_INDEX]
                 .iter()
@@ -522,6 +541,8 @@ impl Segment {
     /// Fsyncs the aborted transactions if they have changed.
     pub(crate) fn sync_aborted(&self) -> Result<(), StorageError> {
         if std::mem::take(&mut self.parts.write().aborted_unsynced) {
+            // Take the entries before the fsync, so that the checksum covers only flushed ones. A failure restores the
+            // flag.
             let flushed = self.unsynced_aborted().inspect_err(|_| self.parts.write().aborted_unsynced = true)?;
             let synced = self.write_missing_aborted().and_then(|()| self.dir.sync_file(&self.name(names::TXN_INDEX)));
             synced.inspect_err(|_| self.parts.write().aborted_unsynced = true)?;

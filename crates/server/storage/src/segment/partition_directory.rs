@@ -19,11 +19,13 @@ use crate::names;
 #[derive(Debug)]
 #[repr(C)]
 pub(crate) struct PartitionDirectory {
+    /// A `Health` is the state that all logs of a log directory share, such as whether it is offline.
     /// The health in `location` until the log moves. Appends read it without a lock.
     first_health: Arc<Health>,
     has_moved: AtomicBool,
     pub(crate) partition: TopicPartition,
     pub(crate) disk: Disk,
+    /// That file of the log directory lets the next startup detect missing segments.
     /// The base offset of the first segment that `vltava-run` lists for the log; `i64::MAX` if it lists none.
     pub(crate) first_recorded: AtomicI64,
     /// The highest base offset that the first segment can have, unless a file is lost.
@@ -82,6 +84,7 @@ impl PartitionDirectory {
         self.location.read().health.clone()
     }
 
+    /// Runs `read` on the current health. Unless the log has moved, this takes no lock.
     #[inline]
     pub(crate) fn with_health<T>(&self, read: impl FnOnce(&Health) -> T) -> T {
         if self.has_moved.load(Ordering::Acquire) {
@@ -119,6 +122,7 @@ impl PartitionDirectory {
         self.failed_in(&self.location.read(), operation, path, source)
     }
 
+    /// Like `failed`, for a caller that holds the lock on the location.
     fn failed_in(&self, location: &Location, operation: &'static str, path: &Path, source: io::Error) -> StorageError {
         // An operation on a deleted log finds its files missing. That is not a disk failure.
         if self.is_deleted() && source.kind() == io::ErrorKind::NotFound {
@@ -132,11 +136,13 @@ impl PartitionDirectory {
     }
 
     /// Runs an essential operation. If the disk is full, releases the log directory's reserve file and retries.
+    /// That file occupies disk space only so that it can be freed for such operations.
     pub(crate) fn with_reserve_retry<T>(&self, work: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         self.health().with_reserve_retry(is_full, work)
     }
 
     /// Runs `work` on the file with this name. The directory cannot move meanwhile.
+    /// On a full disk, `work` runs once more after the reserve file is released.
     fn with_file<T>(
         &self,
         operation: &'static str,
@@ -167,6 +173,7 @@ impl PartitionDirectory {
 
     /// Opens a file that need not exist.
     pub(crate) fn open_if_exists(&self, name: &str, mode: Open) -> Result<Option<File>, StorageError> {
+        // The call may wait for the disk, so this thread hands off its other tasks.
         Disk::block_in_place(|| self.with_file("open", name, |disk, path| if_exists(disk.open(path, mode))))
     }
 
@@ -176,6 +183,7 @@ impl PartitionDirectory {
     }
 
     /// Replaces a file atomically.
+    /// With `durably`, the change is fsynced. Otherwise the next `sync_directory` fsyncs only the directory entry.
     pub(crate) fn write(&self, name: &str, content: &[u8], durably: bool) -> Result<(), StorageError> {
         if durably {
             return self.with_file("write", name, |disk, path| disk.write_durably(path, content));
@@ -196,6 +204,7 @@ impl PartitionDirectory {
     pub(crate) fn create_with_identity(&self, topic_id: Uuid) -> Result<(), StorageError> {
         let temporary = format!("{}{}", names::PARTITION_METADATA, names::TEMPORARY);
         let content = partition_metadata::encode(topic_id);
+        // A canary is a deliberate bug that only tests enable. Otherwise the id is always fsynced.
         let is_synced = !canary::planted("log-adopted-by-name");
         self.make_directory()?;
         self.with_file("write", &temporary, |disk, path| {
@@ -223,11 +232,14 @@ impl PartitionDirectory {
     /// Call this before the first segment changes, so that the next startup does not mistake the change for a loss.
     pub(crate) fn record_first_segment(&self, base_offset: i64) {
         let before = self.max_first_segment.swap(base_offset, Ordering::Relaxed);
+        // `vltava-run` has no line for the metadata log.
         if before != base_offset && *self.partition.topic != *types::CLUSTER_METADATA {
             self.record_segment_change();
         }
     }
 
+    /// Durably marks the log's segment list in `vltava-run` as unknown, and records the highest base offset that the
+    /// first segment can have.
     fn record_segment_change(&self) {
         let health = self.health();
         health.run.append(|| {
@@ -249,6 +261,7 @@ impl PartitionDirectory {
     /// Renames a file that need not exist. Returns true if it existed.
     pub(crate) fn rename(&self, from: &str, to: &str) -> Result<bool, StorageError> {
         self.record_removal(from);
+        // A rename also removes any file that has the target name.
         self.record_removal(to);
         let renamed =
             self.with_file("rename", from, |disk, path| if_exists(disk.rename(path, &path.with_file_name(to))))?;
@@ -292,6 +305,7 @@ impl PartitionDirectory {
     }
 
     /// Renames the directory to a stray directory.
+    /// Such a directory is kept on the disk, but no partition uses it.
     pub(crate) fn rename_as_stray(&self) -> Result<PathBuf, StorageError> {
         let id = Uuid::from_bytes(runtime::random_bytes());
         let moved = self.rename_as_deleted(&names::stray_directory(&self.partition, id));
@@ -333,6 +347,7 @@ impl PartitionDirectory {
         self.has_moved.store(true, Ordering::Release);
         let former = std::mem::replace(&mut *location, Location { path, health });
         former.health.remove_log();
+        // All files in the new location are fsynced.
         self.entries_changed.store(false, Ordering::Release);
         self.identity_changed.store(false, Ordering::Release);
         drop(location);
@@ -348,6 +363,7 @@ impl PartitionDirectory {
 
     /// Returns true if [`PartitionDirectory::sync_directory`] has nothing to do or to wait for.
     pub(crate) fn is_directory_synced(&self) -> bool {
+        // Another thread is in the middle of a directory fsync.
         let Some(_guard) = self.directory_sync.try_lock() else { return false };
         let flags = [&self.entries_changed, &self.identity_changed, &self.has_unsynced_line];
         !flags.iter().any(|flag| flag.load(Ordering::Acquire)) && self.check().is_ok()
@@ -370,6 +386,7 @@ impl PartitionDirectory {
         Ok(())
     }
 
+    /// Fsyncs `partition.metadata` and the directory, each only if it may have changed.
     fn sync_new_entries(&self) -> Result<(), StorageError> {
         if self.identity_changed.swap(false, Ordering::AcqRel) {
             self.sync_file(names::PARTITION_METADATA)?;

@@ -16,6 +16,7 @@ const MAX_APPENDED_BYTES: u64 = 1 << 20;
 
 /// Appends to the file, if the directory has one. A file that cannot be written is removed, so the next start does not
 /// trust the logs.
+/// It also collects what recovery has found, from which startup decides whether the logs may lack records.
 #[derive(Debug, Default)]
 pub(crate) struct RunJournal {
     open: Mutex<Option<OpenJournal>>,
@@ -35,7 +36,9 @@ struct OpenJournal {
     disk: Disk,
     path: PathBuf,
     file: File,
+    /// The length of the file, which is where the next line goes.
     length: u64,
+    /// Above this length, the file needs a rewrite.
     max_length: u64,
 }
 
@@ -53,6 +56,7 @@ impl RunJournal {
         replaced.inspect_err(|_| self.discard())
     }
 
+    /// Appends lines without an fsync. `lines` runs under the file's lock, and only if the file is open.
     pub(crate) fn append(&self, lines: impl FnOnce() -> String) {
         let written = self.open.lock().as_mut().map(|open| {
             let lines = lines();
@@ -77,11 +81,13 @@ impl RunJournal {
     /// removed segment.
     pub(crate) fn abandon(&self) {
         if let Some(open) = &*self.open.lock() {
+            // If the rename fails, `discard` removes the file instead.
             let _ = open.disk.rename(&open.path, &open.path.with_file_name(crate::names::FAILED_RUN));
         }
         self.discard();
     }
 
+    /// Removes `vltava-run` and `vltava-boot`, so that the next startup does not take the logs to be intact.
     pub(crate) fn discard(&self) {
         if let Some(open) = self.open.lock().take() {
             // A failed disk may reject this too. The controller still compares the logs.
@@ -92,6 +98,7 @@ impl RunJournal {
         }
     }
 
+    /// Registers `vltava-boot`, the file that shows whether the page cache has survived, for removal by `discard`.
     pub(crate) fn remove_on_discard(&self, disk: &Disk, path: PathBuf) {
         *self.boot_file.lock() = Some((disk.clone(), path));
     }
@@ -121,6 +128,7 @@ impl RunJournal {
         std::mem::take(&mut *self.holes.lock())
     }
 
+    /// Returns true if the file is not open, or has grown too large.
     pub(crate) fn needs_rewrite(&self) -> bool {
         self.open.lock().as_ref().is_none_or(|open| open.length > open.max_length)
     }

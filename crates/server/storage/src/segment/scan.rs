@@ -30,8 +30,10 @@ pub(crate) struct Window {
     file: File,
     /// The position after the last byte to read.
     end: u64,
+    /// The file position of the first of `bytes`.
     start: u64,
     bytes: Vec<u8>,
+    /// The minimum number of bytes to read at once.
     chunk: usize,
 }
 
@@ -42,8 +44,9 @@ impl Window {
 
     /// The bytes from `position`, at least `wanted` of them unless the file ends first.
     pub(crate) fn at(&mut self, position: u64, wanted: usize) -> io::Result<&[u8]> {
-        let within = position.checked_sub(self.start).is_some_and(|skip| skip as usize + wanted <= self.bytes.len());
-        if !within {
+        let is_buffered =
+            position.checked_sub(self.start).is_some_and(|skip| skip as usize + wanted <= self.bytes.len());
+        if !is_buffered {
             let length = (self.end.saturating_sub(position)).min(wanted.max(self.chunk) as u64) as usize;
             self.bytes.resize(length, 0);
             let read = self.file.read_cooperatively_at(&mut self.bytes, position)?;
@@ -91,6 +94,7 @@ impl Headers {
             return Ok(Step::End);
         }
         let bytes = self.window.at(position, HEADER_LENGTH)?;
+        // The file is shorter than `end`.
         if bytes.is_empty() {
             return Ok(Step::End);
         }

@@ -54,7 +54,8 @@ impl Slowness {
 
         let is_slow = nanos(clock.monotonic()) < until;
         if !is_slow {
-            // A failure means that another write has slept meanwhile.
+            // Reset the time, so that later calls skip the clock. A failure means that another write has slept
+            // meanwhile.
             let _ = self.slow_until.compare_exchange(until, 0, Ordering::Relaxed, Ordering::Relaxed);
         }
         is_slow
@@ -70,16 +71,20 @@ impl Slowness {
     #[cold]
     pub(crate) fn record_long_write(&self, now: Duration, duration: Duration, delay: Delay) {
         let penalty = duration.saturating_mul(PENALTY_FACTOR);
-        let latest = now + MAX_PENALTY;
+        let max_until = now + MAX_PENALTY;
         match delay {
             Delay::Unknown if duration <= STALL => {
+                // Penalties add up from `TOLERANCE` in the past, so the result lies in the future only once they exceed
+                // it.
                 let earlier = Duration::from_nanos(self.watched_until.load(Ordering::Relaxed));
                 let until = earlier.max(now.saturating_sub(TOLERANCE)).saturating_add(penalty);
-                self.watched_until.store(nanos(until.min(latest)), Ordering::Relaxed);
+                self.watched_until.store(nanos(until.min(max_until)), Ordering::Relaxed);
             }
+            // The disk was not the cause, so stop watching.
             Delay::Preempted => self.watched_until.store(0, Ordering::Relaxed),
+            // The write has slept, or was an unwatched stall.
             Delay::Slept | Delay::Unknown => {
-                self.slow_until.fetch_max(nanos(now.saturating_add(penalty).min(latest)), Ordering::Relaxed);
+                self.slow_until.fetch_max(nanos(now.saturating_add(penalty).min(max_until)), Ordering::Relaxed);
             }
         }
     }

@@ -13,6 +13,7 @@ impl KeyHash {
         KeyHash(SipHasher24::new_with_key(&secret))
     }
 
+    /// The two 64-bit halves of the key's hash.
     pub(super) fn of(self, key: &[u8]) -> [u64; 2] {
         let hash = self.0.hash(key);
         [hash.h1, hash.h2]

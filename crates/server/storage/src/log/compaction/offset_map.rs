@@ -10,7 +10,8 @@ use types::Offset;
 use super::key_hash::KeyHash;
 use super::superseded::Superseded;
 
-/// [`Superseded`] may use 1/`SUPERSEDED_DIVISOR` of the memory, which is six offsets per entry.
+/// [`Superseded`], a bitmap of the offsets whose key has a later record, may use 1/`SUPERSEDED_DIVISOR` of the
+/// memory. That covers six offsets per entry.
 const SUPERSEDED_DIVISOR: usize = 32;
 /// The minimum initial number of slots, if the memory limit allows it.
 const MIN_INITIAL_SLOTS: usize = 64;
@@ -44,18 +45,26 @@ pub(super) struct OffsetMap {
 impl OffsetMap {
     /// Creates a map with as many slots as fit in `bytes`, but no more than the dirty range needs. It accepts keys up
     /// to the load factor.
+    /// The dirty range holds the offsets that no compaction run has cleaned yet.
     pub(super) fn new(secret: [u8; 16], bytes: usize, load_factor: f64, dirty: Range<Offset>) -> OffsetMap {
         let superseded = Superseded::new(&dirty, bytes / SUPERSEDED_DIVISOR);
+
+        // At least one slot must stay empty, because only an empty slot ends the search for an unknown key. The dirty
+        // range has at most one key per offset.
         let load_factor = load_factor.clamp(0.01, 0.99);
         let wanted = ((dirty.end - dirty.start) as f64 / load_factor) as usize + 2;
         let slots = ((bytes - superseded.bytes()) / ENTRY_BYTES).min(wanted).max(2);
         let max_count = ((slots as f64 * load_factor) as usize).clamp(1, slots - 1);
+
+        // The table starts at the smallest `slots >> halvings` that still has `MIN_INITIAL_SLOTS`. Its full capacity is
+        // reserved, so growing never reallocates.
         let halvings = (slots / MIN_INITIAL_SLOTS).checked_ilog2().unwrap_or(0);
         let mut entries = Vec::with_capacity(slots);
         entries.resize(slots >> halvings, [0; 3]);
         OffsetMap { hash: KeyHash::new(secret), entries, slots, halvings, superseded, count: 0, max_count, latest: -1 }
     }
 
+    /// Hashes the key of the record at this offset.
     pub(super) fn probe(&self, key: &[u8], offset: Offset) -> Probe {
         Probe { hash: self.hash.of(key), offset }
     }
@@ -63,6 +72,7 @@ impl OffsetMap {
     /// Prefetches the slots of these keys into the CPU cache. The table is larger than the cache, and sequential misses
     /// would dominate the run time. These loads are independent, so they overlap.
     fn prefetch(&self, probes: &[Probe]) {
+        // The value has no meaning. `black_box` only keeps the compiler from removing the loads.
         let touched = probes.iter().fold(0, |touched, probe| touched ^ self.entries[self.home_slot(probe.hash)][2]);
         std::hint::black_box(touched);
     }
@@ -70,9 +80,11 @@ impl OffsetMap {
     /// Inserts keys whose offsets are above all earlier ones. If the map is full, returns the index of the first probe
     /// that was not inserted.
     pub(super) fn put_all(&mut self, probes: &[Probe]) -> Result<(), usize> {
+        // Until the table has its full size, it stays at most half full.
         while self.halvings > 0 && self.count + probes.len() > self.entries.len() / 2 {
             self.grow();
         }
+
         self.prefetch(probes);
         match probes.iter().position(|probe| !self.put(probe)) {
             None => Ok(()),
@@ -86,24 +98,32 @@ impl OffsetMap {
         let before = self.entries.len();
         self.halvings -= 1;
         self.entries.resize(self.slots >> self.halvings, [0; 3]);
+
+        // The entries that cannot be placed during this pass.
         let mut left_over = Vec::new();
         for index in (0..before).rev() {
+            // Take the entry out of its slot, and skip an empty slot.
             let entry @ [high, low, 1..=u64::MAX] = std::mem::take(&mut self.entries[index]) else { continue };
             let home_slot = self.home_slot([high, low]);
+            // Only the slots from `index` on are rehashed, so the search must neither start below it nor wrap around.
             match self.entries[home_slot..].iter_mut().find(|entry| entry[2] == 0).filter(|_| home_slot >= index) {
                 Some(free) => *free = entry,
                 None => left_over.push(Probe { hash: [high, low], offset: (entry[2] - 1) as Offset }),
             }
         }
+
+        // `put` counts these entries again. It cannot fail, because they were in the map before.
         self.count -= left_over.len();
         for probe in left_over.iter() {
             self.put(probe);
         }
     }
 
+    /// Inserts the key, or updates its offset. Returns false if the key is new and the map is full.
     fn put(&mut self, probe: &Probe) -> bool {
         let [high, low] = probe.hash;
-        let next = probe.offset as u64 + 1;
+        // An entry stores the offset plus one, so that 0 marks an empty slot.
+        let stored_offset = probe.offset as u64 + 1;
         let mut index = self.home_slot(probe.hash);
 
         loop {
@@ -112,15 +132,16 @@ impl OffsetMap {
                 if self.count == self.max_count {
                     return false;
                 }
-                *entry = [high, low, next];
+                *entry = [high, low, stored_offset];
                 self.count += 1;
                 return true;
             }
             if entry[0] == high && entry[1] == low {
-                if entry[2] < next {
+                // The key's previous record is superseded, and the bitmap saves a lookup of it later.
+                if entry[2] < stored_offset {
                     self.superseded.insert((entry[2] - 1) as Offset);
                 }
-                entry[2] = next;
+                entry[2] = stored_offset;
                 return true;
             }
             index = if index + 1 == self.entries.len() { 0 } else { index + 1 };
@@ -139,19 +160,21 @@ impl OffsetMap {
         last.extend(probes.iter().map(|probe| self.get(probe).is_none_or(|seen| probe.offset >= seen)));
     }
 
+    /// The last offset of the probe's key, or `None` if the map lacks the key.
     fn get(&self, probe: &Probe) -> Option<Offset> {
         let [high, low] = probe.hash;
         let mut index = self.home_slot(probe.hash);
         loop {
             match self.entries[index] {
                 [_, _, 0] => return None,
-                [h, l, next] if h == high && l == low => return Some((next - 1) as Offset),
+                [h, l, stored_offset] if h == high && l == low => return Some((stored_offset - 1) as Offset),
                 _ => index = if index + 1 == self.entries.len() { 0 } else { index + 1 },
             }
         }
     }
 
     /// Maps the hash to a slot index without a division.
+    /// The search for a key starts at this slot.
     fn home_slot(&self, hash: [u64; 2]) -> usize {
         ((u128::from(hash[0]) * self.entries.len() as u128) >> 64) as usize
     }

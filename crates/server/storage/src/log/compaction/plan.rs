@@ -47,6 +47,7 @@ impl Cleanable {
 impl Log {
     /// Returns the cleanable range, or `None` if compaction is off or the log is empty. `cleaned_to` is the offset at
     /// which the last run ended.
+    /// A record is dirty until a compaction run has cleaned it.
     pub fn cleanable(
         &self,
         cleaned_to: Option<Offset>,
@@ -54,38 +55,44 @@ impl Log {
     ) -> Result<Option<Cleanable>, StorageError> {
         let options = self.options();
         let state = self.state.load();
+        // A tiered log may be compacted only in the local segments that the object store already has, so that the store
+        // gets every record. For any other log, `cleanable_end` is `Offset::MAX`.
         let cleanable_end = self.cleanable_end();
         let start = if self.is_tiered() { state.local_start() } else { state.log_start };
         let may_clean = options.compact && cleanable_end > start;
         let (true, Some(active)) = (may_clean, state.active()) else { return Ok(None) };
 
-        let fits = |offset: &Offset| (start..=state.end.offset).contains(offset);
-        let known = cleaned_to.filter(fits);
-        self.purged.cleaned_end.store(known.unwrap_or(0), Ordering::Relaxed);
-        let first_dirty = known.unwrap_or(start);
+        let is_in_log = |offset: &Offset| (start..=state.end.offset).contains(offset);
+        let valid_cleaned_to = cleaned_to.filter(is_in_log);
+        // Publish the end of the last run for `Log::cleaned_end`. 0 means that nothing is known to be compacted.
+        self.purged.cleaned_end.store(valid_cleaned_to.unwrap_or(0), Ordering::Relaxed);
+        let first_dirty = valid_cleaned_to.unwrap_or(start);
         let dirty = dirty_segments(&state, first_dirty);
 
-        let mut limit = state.last_stable.offset.min(active.base_offset).min(cleanable_end);
+        // A run touches neither undecided transactions nor the active segment.
+        let mut run_end = state.last_stable.offset.min(active.base_offset).min(cleanable_end);
         if let Some(too_recent) = first_within_min_lag(dirty, &options, now_ms)? {
-            limit = limit.min(too_recent);
+            run_end = run_end.min(too_recent);
         }
-        let limit = limit.max(first_dirty);
+        let run_end = run_end.max(first_dirty);
         // A run ends where a segment begins.
-        let first_uncleanable = state.floor(limit).map_or(state.log_start, |index| state.segments[index].base_offset);
+        // `floor` gives the index of the segment that contains the offset.
+        let first_uncleanable = state.floor(run_end).map_or(state.log_start, |index| state.segments[index].base_offset);
 
-        let bytes = |low: Offset, high: Offset| -> u64 {
+        // The total size of the segments from the one that contains `low` up to the last one that starts below `high`.
+        let segment_bytes = |low: Offset, high: Offset| -> u64 {
             let range = state.floor(low).unwrap_or(0)..state.segments.len();
             let within = range.filter(|&index| state.segments[index].base_offset < high);
             within.map(|index| state.size_of(index)).sum()
         };
-        let first_dirty_segment = first_dirty.min(first_uncleanable);
+        let dirty_start = first_dirty.min(first_uncleanable);
         Ok(Some(Cleanable {
             first_dirty,
             first_uncleanable,
-            clean_bytes: bytes(Offset::MIN, first_dirty),
-            dirty_bytes: bytes(first_dirty_segment, first_uncleanable),
+            clean_bytes: segment_bytes(Offset::MIN, first_dirty),
+            dirty_bytes: segment_bytes(dirty_start, first_uncleanable),
             overdue_ms: overdue(dirty, &options, now_ms)?,
-            is_reset: known.is_none() && cleaned_to.is_some(),
+            is_reset: valid_cleaned_to.is_none() && cleaned_to.is_some(),
         }))
     }
 }
@@ -105,25 +112,29 @@ fn first_within_min_lag(
     if options.min_compaction_lag_ms <= 0 {
         return Ok(None);
     }
-    let limit = now_ms.saturating_sub(options.min_compaction_lag_ms);
+    let cutoff_ms = now_ms.saturating_sub(options.min_compaction_lag_ms);
     for segment in dirty {
-        if segment.size() > 0 && segment.newest_ms()?.is_some_and(|newest| newest > limit) {
+        if segment.size() > 0 && segment.newest_ms()?.is_some_and(|newest| newest > cutoff_ms) {
             return Ok(Some(segment.base_offset));
         }
     }
     Ok(None)
 }
 
+/// By how many milliseconds the oldest dirty segment exceeds `max.compaction.lag.ms`, or 0 if none does. A segment's
+/// age counts from its first batch.
 fn overdue(dirty: &[Arc<Segment>], options: &LogOptions, now_ms: TimestampMs) -> Result<i64, StorageError> {
     // No record can be that old, so there is no need to open a file.
     if options.max_compaction_lag_ms >= now_ms {
         return Ok(0);
     }
-    let limit = now_ms - options.max_compaction_lag_ms.max(0);
+
+    let cutoff_ms = now_ms - options.max_compaction_lag_ms.max(0);
     let mut earliest = TimestampMs::MAX;
     for segment in dirty {
         let first = first_timestamp(segment, &segment.file()?, segment.size())?;
+        // A segment without a positive timestamp has no known age, and is never overdue.
         earliest = earliest.min(first.filter(|&timestamp| timestamp > 0).unwrap_or(TimestampMs::MAX));
     }
-    Ok(limit.saturating_sub(earliest).max(0))
+    Ok(cutoff_ms.saturating_sub(earliest).max(0))
 }

@@ -26,10 +26,12 @@ pub struct Purged {
 
 impl Purged {
     /// The state of a log that is not a copy.
+    /// A copy is a log that a replica has started empty and fetches from a compacted leader.
     pub fn own(offset: Offset) -> Purged {
         Purged { offset, copied_in: NO_EPOCH, cleaned: 0 }
     }
 
+    /// Parses `<offset> <copied_in> [<cleaned>]`. Returns `None` if the content is not exactly one such line.
     fn decode(content: &[u8]) -> Option<Purged> {
         let mut words = std::str::from_utf8(content).ok()?.strip_suffix('\n')?.split(' ');
         let offset = words.next()?.parse().ok().filter(|offset| *offset >= 0)?;
@@ -83,8 +85,10 @@ impl Log {
             return Ok(purged);
         }
         let purged = match self.dir.read_if_exists(names::PURGED)? {
+            // Without the file, compaction has not removed any tombstone or marker.
             None => Purged::own(0),
-            // If the file is corrupt, anything that compaction can reach may be missing.
+            // If the file is corrupt, anything that compaction can reach may be missing: the committed records before
+            // `closed_end`, the base offset of the active segment.
             Some(bytes) => Purged::decode(&bytes).unwrap_or(Purged::own(self.closed_end().min(self.high_watermark()))),
         };
         self.purged.offset.store(purged.offset, Ordering::SeqCst);
@@ -93,12 +97,14 @@ impl Log {
 
     /// Changes the purged offset durably.
     pub fn update_purged(&self, change: impl FnOnce(&mut Purged)) -> Result<(), StorageError> {
+        // The writer's lock serializes the changes of the file.
         self.with_writer(|_| {
             let before = self.purged()?;
             let mut purged = before;
             change(&mut purged);
             if purged != before {
-                self.dir.write(names::PURGED, purged.encode().as_bytes(), true)?;
+                let durably = true;
+                self.dir.write(names::PURGED, purged.encode().as_bytes(), durably)?;
                 *self.purged.content.lock() = Some(purged);
                 self.purged.offset.store(purged.offset, Ordering::SeqCst);
             }

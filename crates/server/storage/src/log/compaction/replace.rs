@@ -21,7 +21,9 @@ use crate::names;
 use crate::segment::{FinishedSegment, Segment};
 
 impl Log {
-    /// Returns `None` and changes nothing if the log was truncated or deleted since `old` was read.
+    /// Replaces `old`, a run of adjacent closed segments, with the segment that was written from them. Returns the
+    /// pending removal of the old files, or `None`, with the log unchanged, if it was truncated or deleted since `old`
+    /// was read.
     pub(in crate::log) fn replace(
         &self,
         old: &[Arc<Segment>],
@@ -30,6 +32,7 @@ impl Log {
         let mut writer = self.writer.lock();
         let open = match self.opened(&mut writer) {
             Ok(open) => open,
+            // The new segment's files are removed together with the deleted log's directory.
             Err(StorageError::Deleted { .. }) => return Ok(None),
             Err(error) => {
                 finished.remove(&self.dir)?;
@@ -44,17 +47,20 @@ impl Log {
         };
 
         let next_base_offset = state.segments[first + old.len()].base_offset;
+        // The log directory's journal (a write-ahead log) may have batches of the old segments. Withdraw them, so that
+        // a replay after a crash cannot write them into the new segment.
         self.leave_journal(next_base_offset)?;
         if let Err(error) = finished.rename(&self.dir, names::CLEANED, names::SWAP) {
             finished.remove(&self.dir)?;
             return Err(error);
         }
-        // `vltava-run` will record the new length. If a power failure restored the shorter file, it would look
-        // truncated.
+        // `vltava-run` lists each segment's length, so that startup can detect a truncated file. It will record the new
+        // length, so a power failure must not restore the shorter file.
         if finished.size > old[0].size() {
             self.dir.sync_directory()?;
         }
 
+        // Rename the old files to `.deleted`, and collect their paths for the removal.
         let mut paths = Vec::new();
         for (index, segment) in old.iter().enumerate() {
             // The producer state at the group's base offset is unchanged.
@@ -63,11 +69,14 @@ impl Log {
             if !keeps_snapshot {
                 open.producers.snapshots.remove(&segment.base_offset);
             }
+            // The marker at a segment's end makes recovery treat a gap there as lost records, but the cleaned segment
+            // may leave such a gap. `fail` takes the log directory offline.
             let next = old.get(index + 1).map_or(next_base_offset, |next| next.base_offset);
             self.remove_unsynced_marker(next).inspect_err(|error| self.dir.health().fail(error))?;
         }
 
         self.complete_swap(&finished, &mut paths)?;
+
         let segment = Arc::new(Segment::new(self.dir.clone(), finished.base_offset, finished.size));
         self.publish(|state, _| {
             let mut segments = state.segments.to_vec();
@@ -75,8 +84,11 @@ impl Log {
             state.segments = segments.into();
             clear_positions(state, old);
         });
+
+        // List the new segments in `vltava-run`.
         self.record_segments();
-        // A failure here is tolerable: the segment is in place, and the background scan writes a missing checksum.
+        // Store the checksum of the transaction index. A failure is tolerable unless it has taken the directory
+        // offline: the segment is in place, and the background scan writes a missing checksum.
         segment.record_aborted_checksum().or_else(|_| self.dir.check())?;
         drop(writer);
 
@@ -94,17 +106,18 @@ impl Log {
             Err(error) if error.is_full() => {
                 let disk = self.dir.disk.clone();
                 let health = self.dir.health();
-                Removal::new(disk, health, std::mem::take(paths), 0).run()?;
+                let delay_ms = 0;
+                Removal::new(disk, health, std::mem::take(paths), delay_ms).run()?;
                 rename()
             }
             renamed => renamed,
         };
-        // The next startup can still complete the rename.
+        // Take the log directory offline, because only the next startup can complete the rename.
         renamed.inspect_err(|error| self.dir.health().fail(error))
     }
 }
 
-/// The index of these segments in the log, or `None` if they have changed.
+/// The index of the first of these segments in the log, or `None` if they have changed or are not all closed.
 fn index_of(state: &LogState, old: &[Arc<Segment>]) -> Option<usize> {
     let first = state.segments.iter().position(|segment| Arc::ptr_eq(segment, &old[0]))?;
     let current = state.segments.get(first..first + old.len())?;

@@ -12,7 +12,9 @@ use crate::producers::LastRecords;
 
 /// The inputs that determine which records are retained.
 pub(super) struct Rules<'a> {
+    /// The last offset of each key in the dirty range, which is the part of the log that no run has cleaned yet.
     pub map: &'a OffsetMap,
+    /// By producer id: the offset of its last record, if it has one in its epoch, and that epoch.
     pub producers: &'a LastRecords,
     /// The end of the run. The last batch before it is retained, so that the log does not end in a gap.
     pub first_uncleanable: Offset,
@@ -36,6 +38,7 @@ pub(super) struct Scratch {
     pub probes: Vec<Probe>,
     /// The rewritten batch, if it changed.
     pub output: Vec<u8>,
+    /// For each of `probes`, whether its record is the last one with that key.
     last: Vec<bool>,
     retained: Retained,
 }
@@ -60,28 +63,35 @@ impl Rules<'_> {
         scratch: &mut Scratch,
     ) -> Result<Kept, StorageError> {
         scratch.output.clear();
+        // `discardable` is true for an aborted batch, and for a marker whose transaction has no batches left.
         let discardable = transactions.observe(batch)?;
+        // The delete horizon is the time from which the batch's tombstones or marker may be removed (KIP-534).
         let horizon = batch.delete_horizon_ms();
         // A marker whose records are all removed is retained until its delete horizon, like a tombstone.
         let drops_all = match batch.is_control() {
             true => discardable && batch.count() > 0 && self.purges(batch.last_offset(), horizon),
             false => discardable,
         };
+        // A batch that is needed keeps its header even if it loses all records.
         let is_needed = self.is_last_of_producer(batch) || batch.next_offset() == self.first_uncleanable;
         if drops_all || batch.count() == 0 {
             return self.empty(batch, is_needed, &mut scratch.output);
         }
 
+        // Decompress the records, and select those that stay.
         let Scratch { unpacked, probes, output, last, retained } = scratch;
         let records = unpacked.of(batch, DecompressionLimit::for_stored(batch.bytes().len()))?;
         let superseded = self.map.superseded();
         if batch.is_control() {
+            // The marker stays, or the batch would have been emptied above.
             retained.filter(batch, records, |_| true)?;
         } else if superseded.covers(batch.base_offset()) && superseded.covers(batch.last_offset()) {
+            // The bitmap of superseded offsets covers the whole batch, so no key needs to be hashed.
             retained.filter(batch, records, |record| {
                 self.keeps(record, record.key.is_some() && !superseded.contains(record.offset), horizon)
             })?;
         } else {
+            // Look up all keys at once. `last` gets one result for each record that has a key.
             probes.clear();
             walk_keys(batch, records, |record, _| {
                 probes.extend(record.key.map(|key| self.map.probe(key, record.offset)));
@@ -97,19 +107,21 @@ impl Rules<'_> {
         if retained.kept == 0 {
             return self.empty(batch, is_needed, output);
         }
-        // Beyond the end of a full offset map, the values that a tombstone deletes are still readable.
-        let has_deleted = retained.has_tombstones && batch.last_offset() <= self.map.latest();
-        let is_expirable = has_deleted || (discardable && batch.is_control());
+        // A tombstone may start to expire only once this run removes the values that it deletes. Beyond the end of a
+        // full offset map, those values are still readable.
+        let has_applied_tombstones = retained.has_tombstones && batch.last_offset() <= self.map.latest();
+        let is_expirable = has_applied_tombstones || (discardable && batch.is_control());
         let sets_horizon = horizon.is_none() && is_expirable && !self.has_skipped;
         if retained.dropped == 0 && !sets_horizon {
             return Ok(Kept::Untouched);
         }
 
-        let horizon = sets_horizon.then(|| self.now_ms.saturating_add(self.delete_retention_ms));
-        retained.write(batch, records, horizon, output)?;
+        let new_horizon = sets_horizon.then(|| self.now_ms.saturating_add(self.delete_retention_ms));
+        retained.write(batch, records, new_horizon, output)?;
         Ok(Kept::Rewritten(retained.kept))
     }
 
+    /// Handles a batch that loses all its records: removes it, or writes only its header to `output` if `is_needed`.
     fn empty(&self, batch: &BatchView<'_>, is_needed: bool, output: &mut Vec<u8>) -> Result<Kept, StorageError> {
         if !is_needed {
             return Ok(Kept::Nothing);
@@ -123,20 +135,25 @@ impl Rules<'_> {
         batch.has_producer_id()
             && match self.producers.get(&batch.producer_id()) {
                 Some((Some(last_offset), _)) => batch.last_offset() == *last_offset,
+                // The producer has written no records in its epoch, so only a marker records that epoch.
                 Some((None, epoch)) => batch.is_control() && batch.producer_epoch() == *epoch,
                 None => false,
             }
     }
 
-    /// A record without a key is invalid in a compacted log and could never be superseded, so `is_last` is false for
-    /// it.
+    /// Returns true if the record stays. `is_last` means that no later record has its key. A record without a key is
+    /// invalid in a compacted log and could never be superseded, so `is_last` is false for it.
     fn keeps(&self, record: &KeyedRecord<'_>, is_last: bool, horizon: Option<TimestampMs>) -> bool {
+        // A canary is a deliberate bug that only tests enable.
         let is_last = is_last && !canary::planted("compaction-drops-last-value");
         let horizon = if canary::planted("tombstone-gone-early") { Some(TimestampMs::MIN) } else { horizon };
+        // The map knows nothing about records beyond its end. Of the others, the last one of each key stays, unless it
+        // is an expired tombstone.
         record.offset > self.map.latest() || (is_last && (record.has_value || !self.purges(record.offset, horizon)))
     }
 
-    /// Decides whether the tombstone or marker at this offset is removed, and records the decision.
+    /// Returns true if the tombstone or marker at this offset is removed. If its delete horizon has passed, records the
+    /// decision in `purged` or `last_kept`.
     fn purges(&self, offset: Offset, horizon: Option<TimestampMs>) -> bool {
         if horizon.is_none_or(|horizon| self.now_ms < horizon) {
             return false;

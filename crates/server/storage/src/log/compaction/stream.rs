@@ -18,10 +18,14 @@ use crate::remote_index::AbortedList;
 /// One compaction run. It first builds its offset map from the dirty batches, and then filters all batches from the log
 /// start on.
 pub struct StreamCleaner {
+    /// The last offset of each key in `dirty`.
     map: OffsetMap,
+    /// The offsets that no run has cleaned yet.
     dirty: Range<Offset>,
     is_full: bool,
+    /// The transaction state of the first pass, which keeps aborted records out of the map.
     mapped: SeenTransactions,
+    /// The last record of each producer. Its batch is retained, because it carries the producer's sequence number.
     producers: LastRecords,
     now_ms: TimestampMs,
     delete_retention_ms: i64,
@@ -59,6 +63,7 @@ impl Log {
             producers: self.with_writer(|open| Ok(open.producers.last_records()))?,
             now_ms: self.clock.now_ms(),
             delete_retention_ms: self.options.load().delete_retention_ms,
+            // A tombstone in the dirty range must not be removed in the same run as the value that it deletes.
             keeps_from: keeps_from.min(dirty.start),
             dirty,
         };
@@ -72,6 +77,7 @@ impl StreamCleaner {
     pub fn map(&mut self, batches: &[u8]) -> Result<bool, StorageError> {
         let mut scratch = Scratch::default();
         for batch in Batches::stored(batches) {
+            // `map_keys` returns false when the map is full. Later batches are then ignored.
             self.is_full =
                 self.is_full || !map_keys(batch?, self.dirty.start, &mut self.map, &mut self.mapped, &mut scratch)?;
         }
@@ -80,6 +86,7 @@ impl StreamCleaner {
 
     /// Call this after the last dirty batch. Returns the offset up to which the run cleans.
     pub fn finish_map(&mut self) -> Offset {
+        // The map also covers any gap between the last batch and the end of the dirty range.
         if !self.is_full {
             self.map.covers(self.dirty.end - 1);
         }
@@ -94,6 +101,7 @@ impl StreamCleaner {
         segment_end: Offset,
         position: &mut CleanerPosition,
     ) -> Result<Vec<u8>, StorageError> {
+        // No segment is skipped here. `purged` and `last_kept` are outputs that only local compaction reads.
         let rules = Rules {
             map: &self.map,
             producers: &self.producers,
@@ -109,6 +117,8 @@ impl StreamCleaner {
         let mut output = Vec::new();
         for batch in Batches::stored(batches) {
             let batch = batch?;
+            // A message of format 0 or 1 is filtered as a batch of format 2. If nothing changes, its original bytes are
+            // kept.
             let upgraded = upgrade(&batch)?;
             let current = upgraded.as_deref().map_or(Ok(batch), BatchView::parse)?;
             match rules.apply(&current, &mut position.0, &mut scratch)? {

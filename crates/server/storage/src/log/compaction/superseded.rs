@@ -23,6 +23,7 @@ impl Superseded {
         size_of_val(&self.words[..])
     }
 
+    /// The index of the offset's word and the mask of its bit, or `None` if the bitmap does not cover the offset.
     fn locate(&self, offset: Offset) -> Option<(usize, u64)> {
         let bit = usize::try_from(offset - self.first).ok()?;
         (bit / 64 < self.words.len()).then(|| (bit / 64, 1 << (bit % 64)))

@@ -18,6 +18,7 @@ use crate::segment::{Headers, PartitionDirectory, Segment, Step};
 
 /// Returns true if the directory has a segment that the log did not have at its clean shutdown. A second `rsync` leaves
 /// such segments behind.
+/// `closed` has the base offsets and lengths of the segments at that shutdown, and is empty if they are unknown.
 pub(super) fn has_added_segment(dir: &Arc<PartitionDirectory>, files: &[Entry], closed: &[(Offset, u64)]) -> bool {
     let is_added =
         |segment: &Arc<Segment>| closed.binary_search_by_key(&segment.base_offset, |(base, _)| *base).is_err();
@@ -27,6 +28,7 @@ pub(super) fn has_added_segment(dir: &Arc<PartitionDirectory>, files: &[Entry], 
 /// Truncates or removes closed segments until each ends with a whole batch and none overlap. Returns the offsets that
 /// are missing between them. `closed` has the segments of the last clean shutdown, if there was one; they take
 /// precedence over the others.
+/// `keep` stores a copy of a segment that may have records that no other one has.
 pub(super) fn join_segments(
     dir: &Arc<PartitionDirectory>,
     files: &[Entry],
@@ -36,14 +38,15 @@ pub(super) fn join_segments(
 ) -> Result<Vec<Range<Offset>>, StorageError> {
     let (mut segments, _) = find_segments(dir, files);
     let mut holes = Vec::new();
+    // The gap limits are the offsets below which compaction or another known cause may have left gaps.
     let limits = GapLimits::in_files(files).unwrap_or(GapLimits::UNRECORDED);
     let was_closed = |segment: &Segment| closed.binary_search_by_key(&segment.base_offset, |(base, _)| *base).is_ok();
     // The most recent overlap check: the segment's base offset and the result.
-    let mut checked: Option<(Offset, Overlap)> = None;
+    let mut last_check: Option<(Offset, Overlap)> = None;
     let mut index = 0;
     while let [segment, next, ..] = &segments[index..] {
-        // The indexes of a leftover segment may have been copied at a different time from its batches, and no scan
-        // rebuilds them.
+        // A leftover is a segment that the log did not have at its clean shutdown. Its indexes may have been copied at
+        // a different time from its batches, and no scan rebuilds them. Without the files, they are rebuilt as missing.
         if !closed.is_empty() && closed.binary_search_by_key(&segment.base_offset, |(base, _)| *base).is_err() {
             dir.remove(&segment.name(names::OFFSET_INDEX))?;
             dir.remove(&segment.name(names::TIME_INDEX))?;
@@ -52,13 +55,17 @@ pub(super) fn join_segments(
         let (mut position, mut end) = whole_batches(segment, Offset::MAX)?;
         let is_incomplete = position < segment.size();
         if is_incomplete && intact_batches(dir, segment, position)?.is_some() {
-            // Copying cannot cause this. The recovery scan reports the corruption.
+            // Intact batches follow the invalid bytes, which copying cannot cause. The recovery scan reports the
+            // corruption.
             index += 1;
             continue;
         }
 
+        // The segment overlaps the next one.
         if end > next.base_offset {
+            // A current segment has the same base offset and length as at the clean shutdown.
             let is_current = closed.binary_search(&(segment.base_offset, segment.size())).is_ok();
+            // A leftover gives way to a segment of the clean shutdown.
             if was_closed(next) && !was_closed(segment) {
                 keep_segment(dir, segment, keep)?;
                 remove(dir, segment)?;
@@ -66,21 +73,25 @@ pub(super) fn join_segments(
                 continue;
             }
 
-            let overlap = match checked {
+            let overlap = match last_check {
                 // A leftover has nothing that the log needs, and two segments of one shutdown never overlap.
                 _ if !closed.is_empty() && !was_closed(next) => Overlap::Merged,
                 _ if is_current => Overlap::Corrupt,
+                // A merged segment can cover several later ones. It is read only once, while all of them still exist.
                 Some((base_offset, overlap)) if base_offset == segment.base_offset => overlap,
                 _ => check_overlap(segment, &segments[index + 1..])?,
             };
+            // Leave both segments to the recovery scan.
             if overlap == Overlap::Corrupt {
                 index += 1;
                 continue;
             }
             if closed.is_empty() {
-                checked = Some((segment.base_offset, overlap));
+                last_check = Some((segment.base_offset, overlap));
             }
 
+            // If this segment replaces all of the next one, remove that, and compare with the one after it. If the
+            // merge is not certain, keep a copy first.
             if is_current || whole_batches(next, Offset::MAX)?.1 <= end {
                 if overlap == Overlap::Unconfirmed {
                     keep_segment(dir, next, keep)?;
@@ -89,6 +100,7 @@ pub(super) fn join_segments(
                 segments.remove(index + 1);
                 continue;
             }
+            // The next segment has later records, so it stays, and this one is truncated where it starts.
             (position, end) = whole_batches(segment, next.base_offset)?;
         }
         if position < segment.size() {
@@ -97,6 +109,7 @@ pub(super) fn join_segments(
         }
 
         let missing = end.max(log_start)..next.base_offset;
+        // A segment that ends inside a batch has lost records, even if compaction could explain a gap there.
         if !missing.is_empty() && (is_incomplete || limits.judge(missing.end, log_start) == GapVerdict::Lost) {
             holes.push(missing);
         }
@@ -117,6 +130,7 @@ fn whole_batches(segment: &Segment, limit: Offset) -> Result<(u64, Offset), Stor
     Ok(end)
 }
 
+/// Durably removes a segment and its indexes.
 fn remove(dir: &PartitionDirectory, segment: &Segment) -> Result<(), StorageError> {
     let partition = &dir.partition;
     tracing::warn!(%partition, segment = segment.base_offset, "removing a copied segment that another one has replaced");

@@ -14,6 +14,8 @@ use crate::segment::{Headers, Segment, Step};
 impl Recovery<'_> {
     /// Returns true if the offsets just before this one may be absent.
     pub(super) fn allows_gap_before(&self, offset: Offset) -> bool {
+        // The gap limits are the offsets below which gaps are legitimate. A log that records none may have gaps
+        // anywhere.
         self.gap_limits.unwrap_or(GapLimits::UNRECORDED).judge(offset, self.hints.log_start) != GapVerdict::Lost
     }
 
@@ -29,6 +31,8 @@ impl Recovery<'_> {
         if base <= expected || header.is_legacy() {
             return Ok(None);
         }
+        // Even where gaps are allowed, the base offset is too high if the next batch starts in the gap or inside this
+        // batch.
         let overlaps = |next: Header| (expected + 1..header.next_offset()).contains(&next.base_offset());
         let is_corrupt =
             !self.allows_gap_before(base) || self.header_after(segment, position, header)?.is_some_and(overlaps);
@@ -45,10 +49,12 @@ impl Recovery<'_> {
         expected: Offset,
     ) -> Result<bool, StorageError> {
         let found = header.base_offset();
+        // If a gap may start at `expected`, the higher offset that was found could be correct.
         if (found ^ expected).count_ones() != 1 || header.is_legacy() || self.allows_gap_before(expected + 1) {
             return Ok(false);
         }
 
+        // With the corrected offset, the batch must end exactly where the next batch or segment starts.
         let end = expected + i64::from(header.last_offset_delta()) + 1;
         let next_batch = self.header_after(segment, position, header)?.map(|next| next.base_offset());
         let next_segment = self.segment_after(segment, position, header).map(|next| next.base_offset);
@@ -56,6 +62,7 @@ impl Recovery<'_> {
             return Ok(false);
         }
 
+        // The base offset is the first field of the batch.
         let written = segment.file()?.write_all_at(&[IoSlice::new(&expected.to_be_bytes())], position);
         written.map_err(|error| segment.failed("write", error))?;
         segment.sync()?;
@@ -71,12 +78,15 @@ impl Recovery<'_> {
         (segment, position): (&Segment, u64),
         header: &Header,
     ) -> Result<bool, StorageError> {
+        // Without an epoch in the batch or in the history, there is nothing to compare.
         if header.leader_epoch() == NO_EPOCH || self.epochs.epoch_of(header.base_offset()).is_none() {
             return Ok(false);
         }
         Ok(match self.header_after(segment, position, header)? {
+            // If the next batch agrees with the history, only this batch is wrong.
             Some(next) => self.epochs.epoch_of(next.base_offset()) == Some(next.leader_epoch()),
-            // Above the recovery point, the file can lack the newest epoch.
+            // The last batch has no such witness. The history is trusted only in a log that records its gaps, and below
+            // the recovery point, because above it the file can lack the newest epoch.
             None => self.gap_limits.is_some() && header.last_offset() < self.hints.recovery_point,
         })
     }

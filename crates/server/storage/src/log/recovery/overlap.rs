@@ -29,23 +29,27 @@ pub(super) fn check_overlap(segment: &Segment, later: &[Arc<Segment>]) -> Result
     let Some(limit) = later.first().map(|next| next.base_offset) else { return Ok(Overlap::Merged) };
     let mut batches = WholeBatches::new(segment.file()?, 0, segment.size());
     let mut previous_end = segment.base_offset;
-    let mut first = None;
-    let mut count = 0;
+    // For the first batch that reaches beyond `limit`: the end of the batch before it, its offsets and its CRC.
+    let mut first_overlapping = None;
+    let mut overlapping_count = 0;
     while let Step::Batch(_, batch) = batches.next().map_err(|error| segment.failed("read", error))? {
         if batch.next_offset() > limit {
             if !batch.crc_is_valid() || batch.base_offset() < previous_end {
                 return Ok(Overlap::Corrupt);
             }
-            first.get_or_insert((previous_end, batch.base_offset()..batch.next_offset(), batch.crc()));
-            count += 1;
+            first_overlapping.get_or_insert((previous_end, batch.base_offset()..batch.next_offset(), batch.crc()));
+            overlapping_count += 1;
         }
         previous_end = batch.next_offset();
     }
 
-    let Some((previous_end, offsets, crc)) = first else { return Ok(Overlap::Corrupt) };
-    if count > 1 {
+    // The caller has seen an overlap in the headers, so finding none here means corruption.
+    let Some((previous_end, offsets, crc)) = first_overlapping else { return Ok(Overlap::Corrupt) };
+    // One corrupt base offset cannot move several batches.
+    if overlapping_count > 1 {
         return Ok(Overlap::Merged);
     }
+    // A later segment that has the same batch confirms the merge.
     if let Some(original) = later.iter().rfind(|segment| segment.base_offset <= offsets.start) {
         let mut batches = WholeBatches::new(original.file()?, 0, original.size());
         while let Step::Batch(_, batch) = batches.next().map_err(|error| original.failed("read", error))? {
@@ -57,15 +61,18 @@ pub(super) fn check_overlap(segment: &Segment, later: &[Arc<Segment>]) -> Result
 
     // Tests whether clearing this bit of the base offset makes the batch fit between its neighbours.
     let is_flipped = |bit: u32| {
-        let value: Offset = offsets.start & (1_i64 << bit);
-        let start = offsets.start - value;
-        let end = offsets.end - value;
+        let bit_value: Offset = offsets.start & (1_i64 << bit);
+        let start = offsets.start - bit_value;
+        let end = offsets.end - bit_value;
+        // An exact fit counts for any bit. A fit with gaps counts only for a high bit.
         start == previous_end && end == limit || bit >= FIRST_HIGH_BIT && start >= previous_end && end <= limit
     };
+    // Bit 63 is the sign, which a valid offset never has.
     Ok(if (0..63).any(is_flipped) { Overlap::Corrupt } else { Overlap::Unconfirmed })
 }
 
 /// Copies the intact batches of a segment that is about to be removed.
+/// `keep` stores the copy durably.
 pub(super) fn keep_segment(
     dir: &PartitionDirectory,
     segment: &Arc<Segment>,
@@ -73,6 +80,7 @@ pub(super) fn keep_segment(
 ) -> Result<(), StorageError> {
     let Some((offsets, slice)) = intact_batches(dir, segment, 0)? else { return Ok(()) };
     let first_offset = offsets.start;
+    // The leader epoch and the high watermark are unknown here.
     keep(CopySource {
         partition: &dir.partition,
         topic_id: read_topic_id(dir)?,

@@ -20,6 +20,7 @@ const SECTOR: u64 = 512;
 impl Recovery<'_> {
     /// Corrects one flipped bit in the length or the magic byte of the batch at `position`, and returns true if it did.
     /// The CRC confirms the result.
+    /// `expected` is the offset after the previous batch.
     pub(super) fn restore_framing(
         &self,
         segment: &Segment,
@@ -28,20 +29,24 @@ impl Recovery<'_> {
     ) -> Result<bool, StorageError> {
         let Some(found) = header_at(segment, position)? else { return Ok(false) };
         let base = found.base_offset();
+        // Only a plausible base offset shows that a batch starts here.
         if base != expected && (base < expected || !self.allows_gap_before(base)) {
             return Ok(false);
         }
 
+        // The candidate lengths: with a correct magic byte, each length that differs in one bit. If the magic byte has
+        // the flipped bit, the length must be correct.
         let lengths: Vec<i32> = match (found.magic() ^ MAGIC).count_ones() {
             0 => (0..i32::BITS).map(|bit| found.length() ^ (1 << bit)).collect(),
             1 => vec![found.length()],
             _ => return Ok(false),
         };
 
-        let sizes = HEADER_LENGTH as u64..=(segment.size() - position).min(MAX_RESTORED_BYTES);
+        let valid_sizes = HEADER_LENGTH as u64..=(segment.size() - position).min(MAX_RESTORED_BYTES);
         for length in lengths {
+            // The length field does not count `LOG_OVERHEAD`, the bytes of the base offset and of the field itself.
             let size = (i64::from(length) + LOG_OVERHEAD as i64) as u64;
-            if !sizes.contains(&size) {
+            if !valid_sizes.contains(&size) {
                 continue;
             }
             let mut bytes = read(segment, position, size as usize)?;
@@ -65,27 +70,37 @@ impl Recovery<'_> {
 
     /// Returns true if no interrupted write can explain the bytes from this position on. A killed process leaves the
     /// first part of its last write, followed by the end of the file or by padding.
+    /// `index` is the index of the segment.
     pub(super) fn is_corrupt(&self, index: usize, position: u64) -> Result<bool, StorageError> {
-        // A voter fetches truncated records from the quorum again.
+        // After a restart of the machine, any write that was not fsynced can be torn. The metadata log is exempt,
+        // because a voter fetches truncated records from the quorum again.
         if !self.hints.is_same_boot || *self.dir.partition.topic == *CLUSTER_METADATA {
             return Ok(false);
         }
+
         let segment = &self.segments[index];
+        // Later records show that this was not the last write. That does not matter if this whole segment is below the
+        // log start offset.
         if self.segments[index + 1..].iter().any(|later| later.size() > 0) {
             return Ok(self.segments[index + 1].base_offset > self.hints.log_start);
         }
+
         let header = header_at(segment, position)?;
         let header = header
             .filter(|header| header.magic() == MAGIC && header.size() >= HEADER_LENGTH && header.base_offset() >= 0);
         let first_intact = intact_batches(self.dir, segment, position)?.map(|(offsets, _)| offsets.start);
+        // Without a valid header, only an intact batch after it shows corruption.
         let Some(header) = header else { return Ok(first_intact.is_some()) };
+
         let end = position + header.size() as u64;
         let is_incomplete = end > segment.size() || {
-            // Most batches end in a single zero byte.
+            // In a padded file, an interrupted batch ends in the padding's zeros. But most complete batches end in a
+            // single zero byte too, so that counts only if a write could have stopped just before it.
             let tail = read(segment, end - 2, 2)?;
             tail == [0, 0] || tail.last() == Some(&0) && (end - 1).is_multiple_of(SECTOR)
         };
-        // The records of an incomplete batch can contain batches themselves, so the offset must fit.
+        // An intact batch after an incomplete one shows corruption. The records of an incomplete batch can contain
+        // batches themselves, so the offset must fit.
         let follows = |offset: Offset| offset == header.base_offset() || offset == header.next_offset();
         Ok(!is_incomplete || first_intact.is_some_and(follows))
     }

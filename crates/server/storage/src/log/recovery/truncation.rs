@@ -13,6 +13,8 @@ use crate::segment::Segment;
 
 impl Recovery<'_> {
     /// Truncates the log here if only padding follows, as in a busy log after a kill. Returns true if it did.
+    /// Padding is the zeros that a busy log writes after its last batch. `offset` is the offset that a batch at
+    /// `position` would have.
     pub(super) fn truncate_padding(
         &self,
         segment: &Arc<Segment>,
@@ -29,7 +31,8 @@ impl Recovery<'_> {
             segment.set_size(position);
         }
 
-        // With no records to fsync, not even a clean shutdown would fsync this file again.
+        // With no records above the recovery point, not even a clean shutdown would fsync this file again, so do it
+        // here.
         if is_padding && offset == self.hints.recovery_point {
             segment.sync()?;
         }
@@ -39,16 +42,22 @@ impl Recovery<'_> {
     /// Truncates the log at this position of this segment. Fails if that would remove fsynced or complete data.
     pub(super) fn truncate(&mut self, index: usize, position: u64, reason: String) -> Result<(), StorageError> {
         let segment = self.segments[index].clone();
-        // Records below the log start offset are deleted, so corruption there is harmless.
+        // Returns true if the scan has stopped below this offset, so that records before it would be lost. Records
+        // below the log start offset are deleted, so corruption there is harmless.
         let is_below = |point: Offset| self.end < point && self.hints.log_start < point;
         let next_offset = self.segments.get(index + 1).map(|next| next.base_offset);
-        // Only the last segment of a copy can have changed while it was read.
+        // The segments before `closed_end` are known to be complete. In a copy of a running node's directory, those are
+        // the fsynced ones: only its last segment can have changed while it was read.
         let closed_end = if self.hints.is_copy { self.synced } else { self.hints.closed_end };
         let was_complete = next_offset.is_some_and(|next| self.hints.log_start < next && next <= closed_end);
+        // `self.synced` is the checkpointed recovery point, which can be above the one that this recovery relies on.
         let was_synced = is_below(self.synced) && !(self.hints.is_copy && next_offset.is_none());
+        // Above the recovery point, invalid bytes are corruption only if no interrupted write explains them.
         let is_corrupt = !is_below(self.hints.recovery_point) && self.is_corrupt(index, position)?;
 
         if is_corrupt {
+            // The caller raises the recovery point above this offset, so that later starts do not see a torn write
+            // here.
             self.dir.health().run.record_corrupt_batch(&self.dir.partition, self.end.max(self.hints.log_start));
         }
         if was_complete || is_corrupt {
@@ -61,6 +70,8 @@ impl Recovery<'_> {
             self.dir.sync_directory()?;
         }
 
+        // Report corruption instead of truncating. Between the two recovery points, that takes an intact batch after
+        // the invalid bytes.
         if was_complete
             || is_corrupt
             || is_below(self.hints.recovery_point)
@@ -71,9 +82,11 @@ impl Recovery<'_> {
 
         let partition = &self.dir.partition;
         tracing::warn!(%partition, segment = segment.base_offset, position, reason, log_end = self.end, "truncating an incomplete or corrupt batch at the end of the log");
+        // A voter fetches the truncated records of the metadata log from the quorum again. For a topic, record that the
+        // log may have lost records.
         if *partition.topic != *CLUSTER_METADATA {
             self.dir.health().run.record_torn_log();
-            // Do this even if the segment only ends early: the next one may have been removed.
+            // Keep a copy even if the segment only ends early: the next one may have been removed.
             self.keep_intact_batches(index, position)?;
         }
 
@@ -92,14 +105,18 @@ impl Recovery<'_> {
         segment.sync()
     }
 
+    /// Stores a copy of the intact batches from this position on, including those of later segments, because they may
+    /// have been acknowledged.
     fn keep_intact_batches(&self, index: usize, mut position: u64) -> Result<(), StorageError> {
         let mut found = Vec::new();
         for segment in &self.segments[index..] {
+            // `position` applies only to the first segment. `take` leaves 0 for the others.
             found.extend(intact_batches(self.dir, segment, std::mem::take(&mut position))?);
         }
 
         let Some((last, _)) = found.last() else { return Ok(()) };
         self.dir.health().run.record_discarded_batches();
+        // The high watermark is unknown during recovery.
         (self.keep)(CopySource {
             partition: &self.dir.partition,
             topic_id: read_topic_id(self.dir)?,
