@@ -74,6 +74,7 @@ impl Status {
         self.draining.iter().copied().filter(|id| !self.is_empty(*id)).collect()
     }
 
+    /// Whether a broker is known to have no replica. It is false for a broker without figures.
     fn is_empty(&self, id: NodeId) -> bool {
         self.figures.iter().any(|broker| broker.id == id && broker.replicas == 0)
     }
@@ -160,6 +161,7 @@ pub struct DirectoryMove {
 
 impl DirectoryMove {
     /// Sets the copied bytes, and the rate and the remaining time that follow from them.
+    /// `age` is the time since the move began.
     pub fn set_progress(&mut self, copied_bytes: u64, age: Duration) {
         self.copied_bytes = Some(copied_bytes);
         self.bytes_per_second = (age.as_secs() > 0).then(|| (copied_bytes as f64 / age.as_secs_f64()) as u64);

@@ -201,6 +201,7 @@ impl Change {
     }
 
     /// The changes in a service's report. `None` if it is invalid.
+    /// A report with more than `MAX_REPORTED_CHANGES` entries counts as invalid.
     pub fn parse_report(json: &str) -> Option<Vec<Change>> {
         // Counting allocates nothing, while a change takes a hundred times the size of `{}`.
         let count = serde_json::from_str::<Vec<IgnoredAny>>(json).ok()?.len();
@@ -234,6 +235,7 @@ impl Change {
 
     /// Adds a key that a request sets or removes, also without a difference: the node's metadata may be out of date.
     pub fn set_requested(&mut self, key: &str, before: Option<String>, after: Option<String>) {
+        // A removal must leave its key in one of the maps, so an unknown earlier value gets a placeholder.
         let before = before.or_else(|| after.is_none().then(|| NOT_SET.to_owned()));
         self.before.extend(before.map(|value| (key.to_owned(), value)));
         self.after.extend(after.map(|value| (key.to_owned(), value)));
@@ -265,6 +267,7 @@ impl Change {
     }
 }
 
+/// Truncates a text that is longer than `max_chars`, and appends an ellipsis to show that.
 fn cut(text: &mut String, max_chars: usize) {
     if let Some((end, _)) = text.char_indices().nth(max_chars) {
         text.truncate(end);
@@ -272,6 +275,8 @@ fn cut(text: &mut String, max_chars: usize) {
     }
 }
 
+/// Truncates each key and value, and keeps entries in key order until `MAX_VALUES_BYTES` is reached. One further entry
+/// gives the number of omitted keys.
 fn shorten_values(values: &mut Values) {
     let mut bytes = 0;
     let mut omitted = 0;
@@ -291,6 +296,7 @@ fn shorten_values(values: &mut Values) {
 }
 
 /// The action, the kind and the name in a key of a sum. `None` if the key has no name.
+/// A sum is an entry that counts omitted requests, under keys such as "ACTION KIND NAME".
 pub fn split_sum_key(key: &str) -> Option<[&str; 3]> {
     let mut words = key.splitn(3, ' ');
     Some([words.next()?, words.next()?, words.next()?])
@@ -326,6 +332,9 @@ impl ChangeQuery {
         if self.since_ms.is_some_and(|since_ms| change.at_ms < since_ms) {
             return false;
         }
+
+        // A change also concerns resources other than its own: the topics of a group's offsets, the topic of an ACL,
+        // and the resources that a sum counts.
         let is_resource = |kind: &str, name: &str| {
             self.kind.as_ref().is_none_or(|wanted| wanted == kind)
                 && self.name.as_ref().is_none_or(|wanted| is_name(wanted, name))
@@ -336,6 +345,7 @@ impl ChangeQuery {
             || change.topics_of_deleted_group().any(|topic| is_resource(kind::TOPIC, topic))
             || self.name.as_ref().is_some_and(|name| self.is_about(name, change))
             || (change.is_sum() && summed.any(|[_, kind, name]| is_resource(kind, name)));
+
         let mut users = std::iter::once(&change.user).chain(&change.claimed_user).chain(&change.reported_by);
         let has_user = self.user.as_ref().is_none_or(|wanted| users.any(|user| is_name(wanted, user)));
         let has_time = self.until_ms.is_none_or(|until_ms| change.at_ms < until_ms);
@@ -352,6 +362,7 @@ impl ChangeQuery {
                 change.before.values().chain(change.after.values()).any(|acl| is_on_topic(acl, name))
             }
             (None | Some(kind::QUOTA), kind::QUOTA) => {
+                // The quota of one client of a user has a name that ends with that user.
                 change.name.ends_with(&format!(", user '{}'", name.strip_prefix("User:").unwrap_or(name)))
             }
             _ => false,

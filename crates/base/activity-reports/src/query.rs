@@ -149,6 +149,7 @@ impl GroupLag {
     pub const BEHIND_MS: i64 = 60_000;
 
     /// The larger, the more it needs attention.
+    /// The result is a sort key: whether the group is behind, and then its lag in offsets.
     pub fn rank(waited_ms: i64, offsets: i64) -> (bool, i64) {
         (waited_ms >= GroupLag::BEHIND_MS, offsets)
     }
@@ -262,6 +263,8 @@ impl Client {
     }
 
     /// Adds further connections of the same client.
+    /// Counts and rates are summed, sets are united, and each time keeps the earliest or latest value that its field
+    /// describes.
     pub fn add(&mut self, other: Client) {
         self.add_software(other.software_name, other.software_version);
         for (name, version) in other.other_software {
@@ -290,6 +293,7 @@ impl Client {
         }
     }
 
+    /// Merges the rejected requests of one API and version into one entry, which keeps its reason and its advice.
     fn add_rejected(&mut self, request: RejectedRequest) {
         match self.rejected.iter_mut().find(|known| known.api == request.api && known.version == request.version) {
             Some(known) => {
@@ -300,7 +304,9 @@ impl Client {
         }
     }
 
+    /// The first software with a name becomes the client's own. Different ones go to `other_software`, up to its limit.
     fn add_software(&mut self, name: String, version: String) {
+        // An empty name means that the connection has sent none, so there is nothing to add.
         let is_known = name.is_empty() || (name == self.software_name && version == self.software_version);
         if self.software_name.is_empty() {
             self.software_name = name;

@@ -52,6 +52,7 @@ impl Axis {
 /// Its values hold until the next point starts. NaN means that they are unknown.
 #[derive(Clone, Copy, Debug)]
 struct Point {
+    /// In seconds since 1970, like all points in time of type `u32` in this file.
     start: u32,
     values: Values,
 }
@@ -61,6 +62,7 @@ impl Point {
         !self.values[0].is_nan()
     }
 
+    /// Compares the bits, so that an unknown value (NaN) equals itself.
     fn has(&self, values: Values) -> bool {
         self.values.map(f32::to_bits) == values.map(f32::to_bits)
     }
@@ -74,12 +76,15 @@ struct Series {
 }
 
 impl Series {
+    /// Appends a point at `now`, unless the values are unchanged. `doublings` is how often the steps of `STEPS` have
+    /// doubled to save memory.
     fn push(&mut self, now: u32, values: Values, doublings: u32) {
         if self.points.last().is_some_and(|last| last.has(values)) {
             return;
         }
         // Two samples may share a second, and the clock may go back.
         self.points.truncate(self.points.partition_point(|point| point.start < now));
+        // Thinning instead of growing keeps the series near the size that its steps require.
         if self.points.len() == self.points.capacity() {
             self.thin(now, doublings);
         }
@@ -90,32 +95,43 @@ impl Series {
     fn thin(&mut self, now: u32, doublings: u32) {
         let mut kept: Vec<Point> = Vec::new();
         for (index, point) in self.points.iter().enumerate() {
+            // The last point has no end yet, so it is never merged or dropped.
             let Some(end) = self.points.get(index + 1).map(|next| next.start) else {
                 kept.push(*point);
                 break;
             };
+
             let age = now.saturating_sub(end);
             let step = STEPS.iter().find(|(max_age, _)| age <= *max_age).map_or(1, |(_, step)| step << doublings);
             match kept.last_mut() {
                 _ if age > DAY_SECONDS => {}
+                // The previous point starts in the step in which this one ends. `end` is exclusive.
                 Some(last) if last.start / step == (end - 1) / step => merge(last, point, end),
                 _ => kept.push(*point),
             }
         }
+
+        // `push` thins again when the spare capacity is used up. That grows with the series, so a long one is thinned
+        // rarely.
         self.points = Vec::with_capacity(kept.len() + kept.len() / 8 + 2);
         self.points.extend(kept);
     }
 
+    /// Adds the time-weighted mean of each step of the axis to its element of `line`. An element stays unchanged if the
+    /// series has no known value in that step.
     fn add_to(&self, line: &mut [Option<Values>], axis: Axis, now_ms: TimestampMs) {
         let millis = |point: &Point| i64::from(point.start) * 1_000;
+        // The index of the point that holds at the start of the current step.
         let mut first = 0;
         for (index, sum) in line.iter_mut().enumerate() {
             let from = axis.time_ms(index);
+            // The last point holds only until now, so future steps stay unknown.
             let to = axis.time_ms(index + 1).min(now_ms + 1);
             while self.points.get(first + 1).is_some_and(|next| millis(next) <= from) {
                 first += 1;
             }
 
+            // The sum of each value times the milliseconds for which it held, and the sum of those milliseconds.
             let mut weighted = [0.0; 3];
             let mut covered = 0.0;
             for (at, point) in self.points.iter().enumerate().skip(first).take_while(|(_, point)| millis(point) < to) {
@@ -129,18 +145,20 @@ impl Series {
             }
 
             if covered > 0.0 {
-                let others = sum.unwrap_or_default();
-                *sum = Some(std::array::from_fn(|column| others[column] + (weighted[column] / covered) as f32));
+                let earlier_sum = sum.unwrap_or_default();
+                *sum = Some(std::array::from_fn(|column| earlier_sum[column] + (weighted[column] / covered) as f32));
             }
         }
     }
 
+    /// The estimated memory of the series with its key.
     fn bytes(&self, key: &Key) -> usize {
         SERIES_BYTES + key.0.len() + self.points.capacity() * size_of::<Point>()
     }
 }
 
 /// Makes `last` the mean of itself and the point behind it, which ends at `end`.
+/// The mean is weighted by duration. If only one of the points is known, its values apply to both.
 fn merge(last: &mut Point, next: &Point, end: u32) {
     let weight = (end - next.start) as f32 / (end - last.start) as f32;
     last.values = match (last.is_known(), next.is_known()) {
@@ -161,8 +179,11 @@ pub struct TimeSeries {
     max_bytes: usize,
     /// The memory of the series without their points.
     bytes: usize,
+    /// How often all steps have doubled to meet the memory limit.
     doublings: u32,
+    /// When `doublings` last changed, in either direction.
     doubled_at: u32,
+    /// Counts the calls of `record`.
     round: u32,
     is_full: bool,
 }
@@ -189,6 +210,7 @@ impl TimeSeries {
         for (key, values) in sample {
             if !self.series.contains_key(&key) {
                 let bytes = Series::default().bytes(&key);
+                // The names and the fixed costs of all series may take a third of the limit.
                 // The rest is for the points, so that thinning them always meets the limit.
                 if self.bytes + bytes > self.max_bytes / 3 {
                     self.is_full = true;
@@ -201,6 +223,7 @@ impl TimeSeries {
             series.round = self.round;
         }
 
+        // A series that this sample lacks gets the absent values. It is removed when it has had them for a day.
         self.series.retain(|_, series| {
             if series.round != self.round {
                 series.push(now, self.absent, self.doublings);
@@ -211,6 +234,8 @@ impl TimeSeries {
         self.fit(now);
     }
 
+    /// Lowers the resolution of all series until they fit the memory limit. Raises it by one doubling once it has
+    /// stayed the same for `RECOVERY_SECONDS` and memory allows.
     fn fit(&mut self, now: u32) {
         self.bytes = self.series.keys().map(|key| Series::default().bytes(key)).sum();
         while self.total_bytes() > self.max_bytes && self.doublings < MAX_DOUBLINGS {
@@ -220,7 +245,9 @@ impl TimeSeries {
                 series.thin(now, self.doublings);
             }
         }
+
         let may_recover = self.doublings > 0 && now.abs_diff(self.doubled_at) > RECOVERY_SECONDS;
+        // Halved steps can need twice as many points, so half of the limit must be free.
         if may_recover && self.total_bytes() < self.max_bytes / 2 {
             self.doublings -= 1;
             self.doubled_at = now;
@@ -238,6 +265,7 @@ impl TimeSeries {
 
     /// The topics in which a group or a connector has a series.
     pub fn topics_of(&self, name: &Str) -> Vec<Uuid> {
+        // Keys sort by name first, and the zero id is the lowest, so the range starts at the name's first series.
         let from_name = self.series.range((name.clone(), Uuid::ZERO)..).map(|(key, _)| key);
         from_name.take_while(|key| key.0 == *name).map(|key| key.1).collect()
     }

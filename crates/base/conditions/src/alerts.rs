@@ -85,8 +85,11 @@ struct Rule {
 /// A Prometheus rule file with one alert for each condition that the metrics show, and those for a node that does not
 /// respond and for consumer lag.
 pub fn alert_rules() -> String {
+    // The conditions that explain under-replication only for the partitions that they name. A recording rule compares
+    // their number with that of the under-replicated partitions.
     let log_causes = judgement::causes_in_single_logs(UNDER_REPLICATED.name).join("|");
     let mut text = HEADER.to_owned() + &expanded(&RECORDING_RULES.replace("$LOG_CAUSES", &log_causes));
+    // The table defines every kind of condition in one row, and groups the rows into families with a title.
     for (title, kinds) in table::FAMILIES {
         text += &format!("\n      # {title}\n");
         text.extend(kinds.iter().copied().filter_map(rule).map(|rule| rule.to_yaml()));
@@ -96,15 +99,19 @@ pub fn alert_rules() -> String {
     text + &node_down().to_yaml() + &group_lagging().to_yaml()
 }
 
+/// Builds the alert for one kind of condition. Returns `None` if the metrics do not show it.
 fn rule(kind: &Kind) -> Option<Rule> {
     let name = kind.name;
     let meaning = without_links(kind.meaning.trim());
     let (expression, summary, remedy, details) = match kind.source {
+        // A check of the whole cluster brings its own PromQL expression. The alert shows its remedy up to the first
+        // clause that needs a value other than `{node}`.
         Source::Cluster(expression) => {
             let remedy = plain_clauses(kind.remedy, &["node"]);
             (expression?.to_owned(), filled(&capitalized(kind.problem)), filled(&remedy), HEALTH.to_owned())
         }
         Source::Node | Source::Service => {
+            // A condition is shared if the reports of all nodes are one problem, which then gets one alert.
             let problem = match judgement::is_shared(name) {
                 true => SHARED_PROBLEM.replace("NAME", name),
                 false => ["{{ with $labels.problem }}{{ . }}{{ else }}", name, " on {instance}{{ end }}"].concat(),
@@ -128,6 +135,7 @@ fn rule(kind: &Kind) -> Option<Rule> {
 }
 
 /// The expression for a condition that a process raises: one alert for each problem.
+/// A series that is `unexplained` is not the effect of another condition that has an alert.
 fn raised(kind: &Kind) -> String {
     let name = kind.name;
     if judgement::is_shared(name) {
@@ -140,12 +148,14 @@ fn raised(kind: &Kind) -> String {
         return series("") + "\nunless on ($CLUSTER, broker) broker:vltava_down:max";
     }
 
+    // If the problem's text names the node, each node's series is an alert of its own.
     let is_about_reporter = kind.source == Source::Node
         && template::placeholders(kind.problem).any(|placeholder| matches!(placeholder, "reporter" | "node"));
     if is_about_reporter {
         return series("");
     }
-    // Only reports with the same problem are known to be about the same subject.
+    // Only reports with the same problem are known to be about the same subject. So those are merged across nodes,
+    // and a series without the label `problem` stays an alert of its own.
     format!("max by ($CLUSTER, problem) ({})\nor {}", series(",problem!=\"\""), series(",problem=\"\""))
 }
 
@@ -154,6 +164,8 @@ fn without_effects(name: &str, expression: &str) -> String {
     let by_node = format!("unless on ($TARGET) instance:vltava_effect:info{{name=\"{name}\"}}");
     let expression = expression.replace("$UNLESS_EFFECT", &by_node);
 
+    // No single node can judge the causes that other nodes report, so the alert of such a cause suppresses this one in
+    // the whole cluster.
     let causes = judgement::causes_on_other_nodes(name).join("|");
     if causes.is_empty() {
         return expression;
@@ -202,6 +214,7 @@ fn group_lagging() -> Rule {
 }
 
 impl Rule {
+    /// Renders the rule as one item of the rule file's `rules` list, with that list's indentation.
     fn to_yaml(&self) -> String {
         let name = self.name;
         let expression = expanded(&self.expression).replace('\n', "\n          ");
@@ -209,6 +222,7 @@ impl Rule {
             seconds if seconds > 0 && seconds % 60 == 0 => format!("{}m", seconds / 60),
             seconds => format!("{seconds}s"),
         };
+        // The alerts for a node that is down and for lag have no row in the table, and so no label `condition`.
         let condition = table::kind(name).map(|_| format!("condition: {name}, ")).unwrap_or_default();
         let page = runbooks::page(name).unwrap_or_else(|| format!("reference/conditions.md#{name}"));
         let lines = [
@@ -233,10 +247,12 @@ fn plain_clauses(remedy: &str, known: &[&str]) -> String {
     if clauses.is_empty() { String::new() } else { sentence(&clauses.join("; ")) }
 }
 
+/// Replaces the placeholders of `VALUES` with their Prometheus templates.
 fn filled(text: &str) -> String {
     VALUES.iter().fold(text.to_owned(), |text, (placeholder, value)| text.replace(*placeholder, value))
 }
 
+/// Quotes a text as a single-quoted YAML scalar.
 fn yaml(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }

@@ -1,4 +1,8 @@
 //! `Conditions`: the conditions that one process has raised. It writes their log lines and metrics.
+//!
+//! Each kind of condition is a row of `table`, with a name and text templates. A component holds a condition through
+//! its `Raiser`. The condition is announced, that is, logged and listed, once it has lasted for its kind's grace
+//! period.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -110,6 +114,7 @@ impl Conditions {
     pub fn of_node(role: &str, id: NodeId, clock: Clock, random: Random) -> Conditions {
         let conditions = Conditions::new(&format!("{role} {id}"), clock, random);
         conditions.0.state.lock().node = Some(id);
+        // `{file}` needs a value in every remedy that uses it. It stays empty until `set_value` replaces it.
         conditions.set_value("file", "");
         conditions
     }
@@ -143,6 +148,7 @@ impl Conditions {
             *count += 1;
             limit.clone()
         };
+        // `left_out` is the number of lines that the rate limit has suppressed before this one.
         limit.log_up_to(REPAIR_LINES_PER_MINUTE, self.0.clock.monotonic(), |left_out| {
             tracing::info!(target: "conditions", repair = kind.name, left_out, "{what}");
         });
@@ -169,6 +175,7 @@ impl Conditions {
         Raiser::new(self.clone(), |conditions, lines| {
             let mut deferred = conditions.0.deferred.lock();
             deferred.extend(lines);
+            // This bounds the memory if no tick can write the lines.
             deferred.truncate(MAX_PER_NAME);
         })
     }
@@ -196,6 +203,7 @@ impl Conditions {
         self.write(deferred);
     }
 
+    /// Logs the conditions whose grace period has ended, and drops the reports of services that have expired.
     fn announce(&self) {
         let now = self.0.clock.monotonic();
         let mut lines = Vec::new();
@@ -204,10 +212,12 @@ impl Conditions {
         for of_name in names.values_mut() {
             for entry in of_name.entries.values_mut() {
                 if entry.due.take_if(|due| *due <= now).is_some() {
-                    lines.push(entry.line(reporter, *node, false, &of_name.lines));
+                    let has_ended = false;
+                    lines.push(entry.line(reporter, *node, has_ended, &of_name.lines));
                 }
             }
         }
+
         drop(state);
         self.0.reports.lock().expire(now);
         self.write(lines);
@@ -219,6 +229,7 @@ impl Conditions {
         self.announced()
     }
 
+    /// Lists the announced conditions and those that services have reported, without announcing further ones.
     fn announced(&self) -> Listing {
         let mut listing = Listing::default();
         let state = self.0.state.lock();
@@ -233,6 +244,7 @@ impl Conditions {
         }
         drop(state);
         listing.conditions.extend(self.0.reports.lock().conditions().cloned());
+        // The sort is stable, so conditions of one severity keep their order.
         listing.conditions.sort_by_key(|condition| condition.severity);
         listing
     }
@@ -244,12 +256,16 @@ impl Conditions {
 
     /// Prints one series for each name that this process can have, and a start time and the problems for each that it has.
     pub fn print(&self, page: &mut Page) {
-        self.print_with(Vec::new(), page);
+        let no_cluster_findings = Vec::new();
+        self.print_with(no_cluster_findings, page);
     }
 
     /// The same for a node, whose judgement also covers what it knows of the cluster.
+    /// `findings` are the results of the node's health checks. The judgement groups all findings by cause, so that the
+    /// metrics can tell a problem from its effects.
     pub fn print_with(&self, mut findings: Vec<Finding>, page: &mut Page) {
-        // A check knows more about the clients than the row of the same condition.
+        // A check knows more about the impact on clients than the row of the same condition. So its finding replaces
+        // the raised one.
         let mut raised = finding::findings(self.announced());
         raised.retain(|own| !findings.iter().any(|check| check.check == own.check && check.nodes == own.nodes));
         findings.extend(raised);
@@ -257,9 +273,11 @@ impl Conditions {
         let causes = judgement::causes_by_problem(&findings);
         let causes_of = |name: &str, problem: &str| causes.get(&(name, problem)).cloned().unwrap_or_default();
 
-        let mut found: BTreeMap<&str, (usize, TimestampMs)> = BTreeMap::new();
+        // For each name: the number of conditions and the earliest start. This process's own come first, and then those
+        // that services have reported.
+        let mut totals: BTreeMap<&str, (usize, TimestampMs)> = BTreeMap::new();
         let mut add = |name, count: usize, since_ms: TimestampMs| {
-            let (sum, first_ms) = found.entry(name).or_insert((0, since_ms));
+            let (sum, first_ms) = totals.entry(name).or_insert((0, since_ms));
             *sum += count;
             *first_ms = since_ms.min(*first_ms);
         };
@@ -277,6 +295,7 @@ impl Conditions {
         }
 
         let is_node = state.node.is_some();
+        // A counter for each kind that this process can repair by itself.
         for kind in table::all().filter(|kind| (is_node || kind.source == Source::Service) && !kind.repair.is_empty()) {
             let count = state.repairs.get(kind.name).map_or(0, |(count, _)| *count);
             page.counter("vltava_repairs_total", &[("name", kind.name)], count);
@@ -290,11 +309,12 @@ impl Conditions {
             problems.entry(kind.name).or_default().add(kind, &active.subject, active.problem.clone(), causes);
         }
 
+        // A kind that this process can raise has its series even while the count is 0.
         for kind in table::all().filter(|kind| kind.source == Source::Service || kind.source == Source::Node && is_node)
         {
             let labels = [("name", kind.name), ("severity", kind.severity.name())];
-            page.gauge("vltava_condition", &labels, found.get(kind.name).map_or(0.0, |(count, _)| *count as f64));
-            if let Some((_, since_ms)) = found.get(kind.name) {
+            page.gauge("vltava_condition", &labels, totals.get(kind.name).map_or(0.0, |(count, _)| *count as f64));
+            if let Some((_, since_ms)) = totals.get(kind.name) {
                 page.gauge("vltava_condition_start_time_seconds", &labels, *since_ms as f64 / 1_000.0);
             }
             if let Some(problems) = problems.get(kind.name) {
@@ -304,9 +324,12 @@ impl Conditions {
     }
 
     /// Adds or updates a condition. `held` is the result of this raiser's previous call for it, if any.
+    /// With `is_urgent`, the condition is announced without its grace period. Returns how it is held now, and the log
+    /// line to write if this call has announced it.
     pub(crate) fn hold(&self, mut condition: Condition, held: Option<Held>, is_urgent: bool) -> (Held, Option<Line>) {
         let now = self.0.clock.monotonic();
         let mut state = self.0.state.lock();
+        // Placeholders that the raiser has not filled take the values of `set_value`.
         for name in condition.missing_values() {
             debug_assert!(state.values.contains_key(name), "{} has no value for {name}", condition.kind.name);
             condition.values.extend(state.values.get(name).map(|value| (name.to_owned(), value.clone())));
@@ -314,6 +337,7 @@ impl Conditions {
 
         let State { reporter, node, names, .. } = &mut *state;
         let of_name = names.entry(condition.kind.name).or_default();
+        // A condition that was only counted is placed again, because there may be room for it now.
         if held == Some(Held::Counted) {
             of_name.unlisted -= 1;
         }
@@ -328,14 +352,17 @@ impl Conditions {
             since_ms: self.0.clock.now_ms(),
             due: Some(now + condition.kind.patience),
         });
+        // A raiser counts as one holder, however often it updates the condition.
         entry.holders += usize::from(held != Some(Held::Listed));
         entry.since_ms = condition.since_ms.unwrap_or(entry.since_ms);
         entry.condition = condition;
         let begins = entry.due.take_if(|due| is_urgent || *due <= now).is_some();
-        (Held::Listed, begins.then(|| entry.line(reporter, *node, false, &of_name.lines)))
+        let has_ended = false;
+        (Held::Listed, begins.then(|| entry.line(reporter, *node, has_ended, &of_name.lines)))
     }
 
     /// Ends one raiser's hold on a condition.
+    /// Returns the log line for its end if this was the last holder, and if its start was announced.
     pub(crate) fn release(&self, name: &str, subject: &Subject, held: Held) -> Option<Line> {
         let mut state = self.0.state.lock();
         let State { reporter, node, names, .. } = &mut *state;
@@ -344,15 +371,19 @@ impl Conditions {
             of_name.unlisted -= 1;
             return None;
         }
+
         let entry = of_name.entries.get_mut(subject)?;
         entry.holders -= 1;
         if entry.holders > 0 {
             return None;
         }
+
         let entry = of_name.entries.remove(subject)?;
-        entry.due.is_none().then(|| entry.line(reporter, *node, true, &of_name.lines))
+        let has_ended = true;
+        entry.due.is_none().then(|| entry.line(reporter, *node, has_ended, &of_name.lines))
     }
 
+    /// Writes log lines within the rate limit of each name. `left_out` counts the lines that the limit has suppressed.
     fn write(&self, lines: Vec<Line>) {
         for Line { active, has_ended, limit } in lines {
             let Active { name, severity, subject, problem, cause, remedy, .. } = &active;

@@ -47,6 +47,7 @@ pub struct Subject {
 }
 
 impl Subject {
+    /// The name and the value of each field that is set. The names are also placeholders in the texts of a condition.
     fn fields(&self) -> impl Iterator<Item = (&'static str, String)> {
         let number = |value: Option<i32>| value.map(|number| number.to_string());
         let fields = [
@@ -190,9 +191,12 @@ impl Condition {
     /// The row's placeholders that have no value.
     pub(crate) fn missing_values(&self) -> Vec<&'static str> {
         let names = template::placeholders(self.kind.problem).chain(template::placeholders(self.remedy));
+        // Dummy values for the reporter and the node keep those two from counting as missing: `describe` supplies them.
         names.filter(|name| self.value(name, "", Some(0)).is_none()).collect()
     }
 
+    /// The value of a placeholder: from the subject, else from `values`, else from the process that raises the
+    /// condition.
     fn value(&self, name: &str, reporter: &str, node: Option<NodeId>) -> Option<String> {
         let in_subject = self.subject.fields().find(|(field, _)| *field == name).map(|(_, value)| value);
         in_subject.or_else(|| self.values.get(name).cloned()).or_else(|| match name {

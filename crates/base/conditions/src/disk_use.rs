@@ -65,8 +65,10 @@ impl DiskUse {
     }
 
     /// Adds the figures to the cause of a condition.
+    /// Eviction deletes the local copy of a segment that the object store has.
     pub fn explain(&self, cause: &str) -> String {
         let mut cause = cause.to_owned();
+        // Only a large share of other data is worth naming.
         // A small part of each disk is not in partitions.
         if self.other_bytes > self.total_bytes / 4 {
             cause += &format!("; {} of the disk are not in the broker's partitions", format_size(self.other_bytes));
@@ -74,6 +76,7 @@ impl DiskUse {
 
         let deleted = format!("{} are deleted but still open for unread responses", format_size(self.deleted_bytes));
         let state = match self.eviction {
+            // Without eviction, the figures of the tiered topics are left out.
             Eviction::NoStore | Eviction::Disabled if self.deleted_bytes == 0 => return cause,
             Eviction::NoStore | Eviction::Disabled => return format!("{cause}; {deleted}"),
             Eviction::Working => "are evictable",
@@ -88,16 +91,18 @@ impl DiskUse {
 
     /// What frees the disk. While the object store works, that never deletes a record.
     pub fn remedy(&self) -> &'static str {
+        // The space that the broker frees by itself in time, as segments roll and upload and responses are read.
         let parts = [self.stored_bytes, self.uploading_bytes, self.active_bytes, self.deleted_bytes];
-        let freed_bytes = parts.into_iter().fold(0, u64::saturating_add);
+        let freeable_bytes = parts.into_iter().fold(0, u64::saturating_add);
         match self.eviction {
             // Even without any partition, the disk would stay close to `disk-low`.
             _ if self.other_bytes > self.total_bytes - self.total_bytes / 8 => REMOVE_OTHER_FILES,
             Eviction::NoStore => WITHOUT_STORE,
+            // This remedy starts with repairing the object store.
             Eviction::Failing => FREE_SPACE,
             Eviction::Disabled => ENABLE_EVICTION,
-            // A tenth of the disk ends `disk-low`.
-            Eviction::Working if freed_bytes >= self.total_bytes / 10 => AWAIT_UPLOADS,
+            // A free tenth of the disk ends the condition `disk-low`, so waiting is enough.
+            Eviction::Working if freeable_bytes >= self.total_bytes / 10 => AWAIT_UPLOADS,
             Eviction::Working => TIER_TOPICS,
         }
     }

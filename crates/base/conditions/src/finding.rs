@@ -41,22 +41,25 @@ impl Finding {
         let nodes = Vec::new();
         let partitions = Vec::new();
         let conditions = Vec::new();
+        // Each kind of condition has a row in the table. For a check without one, the impact is not known.
         let clients =
             table::kind(check).map_or(ClientImpact::AffectedIf("its cause stops partitions"), |kind| kind.clients);
         Finding { severity, check, problem: problem.into(), cause, remedy, clients, nodes, partitions, conditions }
     }
 
     /// When it began, if a part has raised it.
+    /// It is `None` for a check of the whole cluster, and for a condition whose start time is 0, which means unset.
     pub fn since_ms(&self) -> Option<TimestampMs> {
         self.conditions.first().map(|condition| condition.since_ms).filter(|since_ms| *since_ms > 0)
     }
 
     /// The commands in its remedy.
     pub fn commands(&self) -> impl Iterator<Item = &str> {
+        // Commands stand between backticks, so they are every second piece.
         self.remedy.split('`').skip(1).step_by(2).filter(|command| command.starts_with("vltava "))
     }
 
-    /// The same for an error.
+    /// An error without cause and remedy.
     pub fn error(check: &'static str, problem: impl Into<String>) -> Finding {
         Finding::new(Severity::Error, check, problem)
     }
@@ -84,7 +87,8 @@ impl Finding {
     /// Adds the affected partitions. Without any there is no finding.
     pub fn affecting(self, partitions: impl IntoIterator<Item = TopicPartition>) -> Option<Finding> {
         let mut partitions: Vec<TopicPartition> = partitions.into_iter().collect();
-        // A text names only the first few, and users look for their own topics.
+        // A text names only the first few, and users look for their own topics. So internal topics, whose names start
+        // with an underscore, go last.
         partitions.shared_sort_by_key(|partition| partition.topic.starts_with('_'));
         (!partitions.is_empty()).then_some(Finding { partitions, ..self })
     }
@@ -92,15 +96,20 @@ impl Finding {
 
 /// One finding for the conditions with the same name and problem. It has the cause and the remedy of the oldest.
 pub fn findings(listing: Listing) -> Vec<Finding> {
+    // For each name, the number of conditions that the listing only counts. The first finding with that name takes
+    // them.
     let mut unlisted: BTreeMap<String, usize> =
         listing.unlisted.into_iter().map(|entry| (entry.name, entry.count)).collect();
     let mut groups: BTreeMap<(String, String), Vec<Active>> = BTreeMap::new();
     for active in listing.conditions {
         groups.entry((active.name.clone(), active.problem.clone())).or_default().push(active);
     }
+
     let findings =
         groups.into_iter().filter_map(|((name, _), group)| finding(group, unlisted.remove(&name).unwrap_or(0)));
     let mut findings: Vec<Finding> = findings.collect();
+
+    // The remaining names have no listed condition at all. `UNKNOWN` stands in for a kind of a later version.
     findings.extend(unlisted.into_iter().map(|(name, count)| {
         let kind = table::kind(&name).unwrap_or(&table::cluster::UNKNOWN);
         Finding::new(kind.severity, kind.name, format!("brokers report {name} for {count} subjects"))
@@ -110,14 +119,18 @@ pub fn findings(listing: Listing) -> Vec<Finding> {
     findings
 }
 
+/// Summarizes conditions with the same name and problem, the oldest first. `unlisted` is the number of further ones
+/// that are only counted. Returns `None` if there is no condition.
 fn finding(conditions: Vec<Active>, unlisted: usize) -> Option<Finding> {
     let oldest = conditions.first()?;
     let check = table::kind(&oldest.name).unwrap_or(&table::cluster::UNKNOWN).name;
     let mut remedy = oldest.remedy.clone();
+    // The finding shows one remedy, so it points to the command that lists the others.
     if unlisted > 0 || conditions.iter().any(|condition| condition.remedy != oldest.remedy) {
         let more = conditions.len() - 1 + unlisted;
         remedy += &format!("; `vltava cluster conditions --name {}` has the commands for {more} more", oldest.name);
     }
+
     let nodes: BTreeSet<NodeId> =
         conditions.iter().filter_map(|condition| condition.subject.node.or(condition.reporting_node)).collect();
     let partition =
@@ -125,6 +138,7 @@ fn finding(conditions: Vec<Active>, unlisted: usize) -> Option<Finding> {
     let partitions: BTreeSet<TopicPartition> = conditions.iter().filter_map(partition).collect();
     let finding =
         Finding::new(oldest.severity, check, &oldest.problem).cause(&oldest.cause).remedy(remedy).nodes(nodes);
+    // `affecting` returns `None` without partitions, but a condition is a finding even then.
     let finding = finding.clone().affecting(partitions).unwrap_or(finding);
     Some(Finding { conditions, ..finding })
 }

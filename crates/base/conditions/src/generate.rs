@@ -5,13 +5,16 @@ use crate::{runbooks, table};
 /// The tables of `docs/reference/conditions.md`.
 pub fn manual() -> String {
     let mut text = String::new();
+    // Each family of conditions gets one table, and each kind one row.
     for (title, kinds) in table::FAMILIES {
         text += &format!("### {title}\n\n| Name | Severity | Meaning | Remedy |\n|---|---|---|---|\n");
         for kind in *kinds {
+            // `patience` is the grace period for which a condition must last before it is logged and listed.
             let patience = match kind.patience.as_secs() {
                 0 => String::new(),
                 seconds => format!(" A failure that may pass is reported after {seconds} s."),
             };
+            // `repair` describes what Vltava does about the condition by itself.
             let repair = if kind.repair.is_empty() { String::new() } else { format!(" {}", kind.repair) };
             let alert = if kind.needs_operator { " Its alert fires at once." } else { "" };
             let name = kind.name;

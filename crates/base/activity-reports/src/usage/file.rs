@@ -45,6 +45,7 @@ pub enum Save {
 
 impl UsageTracker {
     /// The tracker in a file. If lines are corrupt, it keeps the others, but claims to be complete only from `now_ms` on.
+    /// A file without a header of the current format gives an empty tracker.
     pub fn load(content: &[u8], now_ms: TimestampMs) -> UsageTracker {
         let mut tracker = UsageTracker::new(now_ms);
         let mut lines = content.split_inclusive(|byte| *byte == b'\n');
@@ -55,6 +56,7 @@ impl UsageTracker {
         for line in lines.filter(|line| line.ends_with(b"\n")) {
             is_whole &= serde_json::from_slice(line).ok().and_then(|line| tracker.apply(line)).is_some();
         }
+
         if is_whole {
             tracker.since_ms = since_ms.min(now_ms);
         } else {
@@ -66,12 +68,14 @@ impl UsageTracker {
         tracker
     }
 
+    /// Applies one line of the file to the tracker. Returns `None` if the line is corrupt, as is a second header.
     fn apply(&mut self, line: Line) -> Option<()> {
         // No clock gives other times, and sums of them could overflow.
         let checked = |at_ms: TimestampMs| (0..1 << 50).contains(&at_ms).then_some(at_ms);
         match line {
             Line::Header(..) => return None,
             Line::Crash(at_ms) => self.crashed_ms = Some(checked(at_ms)?),
+            // A run is one process of this broker that has kept the tracker.
             Line::Run(id) => self.note_run(id.parse().ok()?),
             Line::Broker(id, span) => {
                 let now = Span { first_ms: checked(span.first_ms)?, last_ms: checked(span.last_ms)?, ..span };
@@ -83,6 +87,7 @@ impl UsageTracker {
                 topic.last.now.add(last);
                 topic.omitted_ms = topic.omitted_ms.max(omitted_ms);
             }
+            // A placement shows that this broker had no replica of the topic. It always follows the topic's own line.
             Line::Placement(id, placement) => self.topics.get_mut(&id.parse().ok()?)?.placement.now = placement,
             Line::User(id, user) => {
                 self.note_user(id.parse().ok()?, [&user.principal, &user.client_id, &user.host], user.last);
@@ -100,11 +105,13 @@ impl UsageTracker {
 
     /// What has to be written now, if anything.
     pub fn save(&mut self) -> Option<Save> {
+        // `replaced` is the file's length after it was last replaced. The file takes appends until it has doubled.
         let has_room = |(length, replaced): &(usize, usize)| *length < MIN_REPLACED_BYTES.max(2 * replaced);
         let Some((length, replaced)) = self.file_bytes.filter(has_room) else { return Some(self.save_all()) };
 
         let mut content = Vec::new();
-        self.write_lines(false, &mut content);
+        let writes_all = false;
+        self.write_lines(writes_all, &mut content);
         self.file_bytes = Some((length + content.len(), replaced));
         (!content.is_empty()).then_some(Save::Append(length as u64, content))
     }
@@ -119,7 +126,8 @@ impl UsageTracker {
         for id in &self.runs {
             write_line(&Line::Run(id.to_string()), &mut content);
         }
-        self.write_lines(true, &mut content);
+        let writes_all = true;
+        self.write_lines(writes_all, &mut content);
         self.file_bytes = Some((content.len(), content.len()));
         Save::Replace(content)
     }
@@ -129,7 +137,10 @@ impl UsageTracker {
         self.file_bytes = None;
     }
 
+    /// Appends the lines for brokers, topics, users and sizes to `content`, and notes them as saved. Without
+    /// `writes_all`, it writes only those that the file lacks or has in an outdated form.
     fn write_lines(&mut self, writes_all: bool, content: &mut Vec<u8>) {
+        // Each entry has its current value in `now`, and the value that the file has in `saved`.
         for (id, span) in &mut self.brokers {
             let is_behind =
                 |saved: Span| span.now.last_ms - saved.last_ms > PRECISION_MS || span.now.epoch != saved.epoch;
@@ -140,17 +151,19 @@ impl UsageTracker {
         }
 
         for (id, topic) in &mut self.topics {
+            // A placement records that this broker had no replica of the topic, so that a crash cannot have lost a use.
+            // A replaced file starts without placements, and the default one needs no line.
             let saved = topic.placement.saved.replace(topic.placement.now).filter(|_| !writes_all);
-            let has_placement = topic.placement.now != saved.unwrap_or_default();
+            let writes_placement = topic.placement.now != saved.unwrap_or_default();
             // A placement claims that the file has the topic's exact times.
-            if writes_all || has_placement || is_outdated(topic.last.saved, topic.last.now) {
+            if writes_all || writes_placement || is_outdated(topic.last.saved, topic.last.now) {
                 topic.last.saved = Some(topic.last.now);
                 write_line(
                     &Line::Topic(id.to_string(), topic.first_seen_ms, topic.last.now, topic.omitted_ms),
                     content,
                 );
             }
-            if has_placement {
+            if writes_placement {
                 write_line(&Line::Placement(id.to_string(), topic.placement.now), content);
             }
             for user in topic.users.iter_mut().filter(|user| writes_all || is_outdated(user.saved, user.now.last)) {
@@ -167,7 +180,9 @@ impl UsageTracker {
     }
 }
 
+/// Whether the file lacks this use, or has a time that is more than `PRECISION_MS` earlier.
 fn is_outdated(saved: Option<LastUse>, now: LastUse) -> bool {
+    // `None` is less than any time, so a first write or a first read is always later.
     let is_later = |now: Option<TimestampMs>, saved: Option<TimestampMs>| {
         now > saved.map(|saved_ms| saved_ms.saturating_add(PRECISION_MS))
     };

@@ -134,6 +134,7 @@ pub struct Span {
 
 impl Span {
     /// Adds what another tracker knows about the same broker.
+    /// The handover with the later epoch wins.
     pub fn add(&mut self, other: Span) {
         self.first_ms = self.first_ms.min(other.first_ms);
         self.last_ms = self.last_ms.max(other.last_ms);
@@ -240,14 +241,17 @@ pub enum Cause {
 /// A broker without a report may have served clients until the others last saw it, unless it has handed over its uses.
 /// One whose tracker is younger than the others' memory of it has lost its disk, or has run another version.
 pub fn known_since(reports: &BTreeMap<NodeId, UsageReport>) -> Option<(TimestampMs, Cause)> {
+    // Combine what all reporting brokers have seen of each broker.
     let mut spans: BTreeMap<NodeId, Span> = BTreeMap::new();
     for (broker, span) in reports.values().flat_map(|report| &report.brokers) {
         spans.entry(*broker).or_insert(*span).add(*span);
     }
 
+    // The start of the tracker itself, even after a crash, because `Crashes` accounts for crashes by topic.
     let start_of = |report: &UsageReport| report.started_ms.unwrap_or(report.since_ms);
     let mut since = (reports.values().map(start_of).min()?, Cause::Start);
     for (broker, span) in spans {
+        // A handover counts only if the broker has not been seen with a later epoch, in which it may have served again.
         let handed_over = span.handed_over.filter(|handover| handover.epoch >= span.epoch);
         let tracker_since_ms = reports.get(&broker).map(start_of).or(handed_over.map(|handover| handover.since_ms));
         match tracker_since_ms {
@@ -255,6 +259,7 @@ pub fn known_since(reports: &BTreeMap<NodeId, UsageReport>) -> Option<(Timestamp
             Some(start_ms) if start_ms > span.first_ms + START_SLACK_MS => {
                 since = since.max((start_ms, Cause::NewTracker(broker)));
             }
+            // The tracker has covered the broker since the others first saw it.
             Some(_) => {}
         }
     }
@@ -277,6 +282,7 @@ impl Crashes {
     /// Finds them in the reports.
     pub fn of(reports: &BTreeMap<NodeId, UsageReport>) -> Crashes {
         let mut crashes = Vec::new();
+        // A report has `started_ms` only after a crash. Its `since_ms` is then the time of the restart.
         for (broker, report) in reports.iter().filter(|(_, report)| report.started_ms.is_some()) {
             let spared =
                 report.topics.iter().filter_map(|topic| topic.spared_since_ms.map(|ms| (topic.topic.clone(), ms)));
@@ -288,6 +294,8 @@ impl Crashes {
     /// Moves the result of [`known_since`] behind the last crash that may have lost a use of this topic.
     pub fn limit(&self, topic: &str, mut since: (TimestampMs, Cause)) -> (TimestampMs, Cause) {
         for crashed in &self.0 {
+            // The broker's record is complete from its restart on, or from earlier if it had no replica of the topic
+            // when it crashed.
             let complete_ms = crashed.spared.get(topic).copied().unwrap_or(crashed.restarted_ms);
             if complete_ms > since.0 {
                 since = (complete_ms, Cause::Crash(crashed.broker));

@@ -101,9 +101,11 @@ impl UsageTracker {
     }
 
     /// Notes a process that keeps this tracker. It must be saved before that process registers.
+    /// `incarnation` is the id with which the process registers at the controller.
     pub fn note_run(&mut self, incarnation: Uuid) {
         self.runs.drain(..self.runs.len().saturating_sub(MAX_RUNS - 1));
         self.runs.push(incarnation);
+        // Only a save that replaces the file writes the runs.
         self.file_bytes = None;
     }
 
@@ -119,6 +121,7 @@ impl UsageTracker {
     pub fn claim_only_since(&mut self, now_ms: TimestampMs) {
         self.since_ms = now_ms;
         self.crashed_ms = None;
+        // The start time is in the file's header, so the next save must replace the file.
         self.file_bytes = None;
     }
 
@@ -127,6 +130,8 @@ impl UsageTracker {
     pub fn note_crash(&mut self, now_ms: TimestampMs) {
         for topic in self.topics.values_mut() {
             let spared_ms = topic.placement.now.spared_since_ms.take();
+            // If the topic turns out to have had no replica here, its uses are complete since the last crash that may
+            // have lost some. That is the previous crash unless it spared the topic too, and 0 if there was none.
             topic.unconfirmed_ms = Some(self.crashed_ms.map_or(0, |at_ms| spared_ms.unwrap_or(at_ms)));
         }
         self.crashed_ms = self.crashed_ms.max(Some(now_ms));
@@ -138,6 +143,8 @@ impl UsageTracker {
     pub fn note_placement(&mut self, topic: Uuid, epochs: Option<i64>) {
         let Some(topic) = self.topics.get_mut(&topic) else { return };
         let placement = &mut topic.placement.now;
+        // In the first call after a crash, unchanged epochs show that this broker has had no replica in between, so the
+        // crash has lost no use of the topic.
         if let Some(since_ms) = topic.unconfirmed_ms.take()
             && epochs.is_some()
             && epochs == placement.epochs
@@ -146,11 +153,13 @@ impl UsageTracker {
         }
 
         // A request to a replica that has just been removed may not have been counted yet.
+        // So the epochs count only when two calls in a row have the same.
         if std::mem::replace(&mut topic.noted_epochs, epochs) == epochs {
             placement.epochs = epochs;
         }
     }
 
+    /// From when the tracker has every use: its start, or the last start after a crash.
     fn complete_since_ms(&self) -> TimestampMs {
         self.since_ms.max(self.crashed_ms.unwrap_or(self.since_ms))
     }
@@ -174,6 +183,7 @@ impl UsageTracker {
             let part = topics.split_off(topics.len() - HANDOVER_TOPICS);
             requests.push(UsageHandover { broker, topics: part, ..UsageHandover::default() });
         }
+        // Only the last request tells the receiver that it has everything.
         let complete = Some(HandedOver { epoch, since_ms: self.complete_since_ms() });
         requests.push(UsageHandover { broker, topics, brokers: self.report().brokers, complete });
         requests
@@ -193,6 +203,7 @@ impl UsageTracker {
             }
         }
 
+        // The rest applies only to the last request of a handover, and only if no use was lost.
         let Some(complete) = handover.complete.filter(|_| knows_all_topics) else { return knows_all_topics };
         for (id, span) in handover.brokers.iter().filter(|(id, _)| **id != own_id) {
             self.add_span(*id, *span);
@@ -204,6 +215,7 @@ impl UsageTracker {
 
     /// Adds the cluster's new topics, and forgets the deleted ones.
     pub fn set_topics(&mut self, ids: &mut dyn Iterator<Item = Uuid>, now_ms: TimestampMs) {
+        // The topics that still exist move back, so the deleted ones remain here.
         let mut deleted = std::mem::take(&mut self.topics);
         for id in ids {
             let topic = deleted.remove(&id).unwrap_or_else(|| Topic { first_seen_ms: now_ms, ..Topic::default() });
@@ -225,6 +237,7 @@ impl UsageTracker {
         let Some(topic) = self.topics.get_mut(&topic) else { return };
         topic.last.now.add(last);
 
+        // Siblings have the same principal and address, and differ only in their client ids.
         let is_sibling = |user: &User| user.host == host && user.principal == principal;
         if let Some(known) =
             topic.users.iter_mut().find(|user| user.now.client_id == client_id && is_sibling(&user.now))
@@ -248,6 +261,7 @@ impl UsageTracker {
         }
     }
 
+    /// Frees memory by forgetting the quarter of all users that was seen longest ago.
     fn displace_oldest_quarter(&mut self) {
         let mut times: Vec<(Option<TimestampMs>, Uuid)> = Vec::new();
         for (id, topic) in &self.topics {
@@ -255,6 +269,8 @@ impl UsageTracker {
         }
         times.shared_sort_by(|a, b| a.0.cmp(&b.0));
 
+        // Each entry stands for one user. The entries are in order of age, so that user is the oldest that its topic
+        // still has.
         for (_, id) in &times[..times.len().div_ceil(4)] {
             self.user_bytes -= self.topics.get_mut(id).map_or(0, |topic| topic.displace_oldest(&|_| true));
         }
@@ -267,6 +283,7 @@ impl UsageTracker {
             for expired in topic.users.extract_if(.., |user| user.now.last.latest_ms() < oldest_ms) {
                 self.user_bytes -= memory_of(&expired.now);
             }
+            // A displaced user would have expired by now too, so the list no longer omits anyone.
             topic.omitted_ms = topic.omitted_ms.filter(|at_ms| Some(*at_ms) >= oldest_ms);
         }
     }
@@ -281,6 +298,7 @@ impl UsageTracker {
     /// Notes the bytes of this broker's replicas of each topic.
     pub fn note_sizes(&mut self, bytes: BTreeMap<Uuid, u64>, at_ms: TimestampMs) {
         self.sizes.push_back(Sizes { at_ms, bytes, is_saved: false });
+        // Four intervals are a day. The oldest sample is dropped as soon as the next one is a day old too.
         while self.sizes.get(1).is_some_and(|second| at_ms / SIZES_INTERVAL_MS - second.at_ms / SIZES_INTERVAL_MS >= 4)
         {
             self.sizes.pop_front();
@@ -288,6 +306,7 @@ impl UsageTracker {
     }
 
     /// The bytes by which this broker's replicas of a topic grow in a day, given their size now.
+    /// It extrapolates from the oldest sample. Returns `None` while that is younger than `MIN_GROWTH_WINDOW_MS`.
     pub fn growth_per_day(&self, topic: Uuid, bytes: u64, now_ms: TimestampMs) -> Option<i64> {
         let earlier = self.sizes.front().filter(|size| now_ms - size.at_ms >= MIN_GROWTH_WINDOW_MS)?;
         let growth = bytes as f64 - earlier.bytes.get(&topic).copied().unwrap_or(0) as f64;
@@ -305,6 +324,7 @@ impl UsageTracker {
     }
 
     /// The uses of a topic, with the users that `is_listed` accepts.
+    /// Returns `None` for an unknown topic. The caller fills in the name, the rates, the sizes and the dependents.
     pub fn topic(&self, id: Uuid, is_listed: &dyn Fn(&User) -> bool) -> Option<TopicUse> {
         let topic = self.topics.get(&id)?;
         let users = topic.users.iter().map(|user| &user.now);

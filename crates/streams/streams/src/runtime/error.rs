@@ -79,6 +79,7 @@ pub(super) enum Fault {
 
 impl Fault {
     /// Classifies an error of the cluster. Codes that only an operator can fix are fatal.
+    /// All other errors are retried, also those without a code, such as a lost connection.
     pub fn of_cluster(code: Option<ErrorCode>, error: &dyn Display) -> Fault {
         use ErrorCode::*;
         match code {
@@ -110,10 +111,12 @@ impl Fault {
         }
     }
 
+    /// A fatal error of the cluster, which stops the instance.
     pub fn rejected(error: &dyn Display) -> Fault {
         Fault::Fatal(StreamsError::Cluster(error.to_string()))
     }
 
+    /// The error that the application gets when the instance has given up on recovering from this fault.
     pub fn into_error(self) -> StreamsError {
         match self {
             Fault::Retry(reason) | Fault::Reload(reason) => StreamsError::Cluster(reason),
@@ -165,6 +168,7 @@ impl From<ConsumerError> for Fault {
     fn from(error: ConsumerError) -> Fault {
         use ConsumerError::{Corrupt, NoOffset, OffsetOutOfRange, Truncated};
         match error {
+            // Starting again from the last commit would meet the same record or offset, so these are fatal.
             Corrupt { .. } | NoOffset { .. } | OffsetOutOfRange { .. } | Truncated { .. } => Fault::rejected(&error),
             error => Fault::of_cluster(error.code(), &error),
         }

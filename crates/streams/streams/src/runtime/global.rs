@@ -1,4 +1,7 @@
 //! Global tables: the supervisor thread loads them before the stream threads start, and then follows their topics.
+//!
+//! Every instance has a full copy of a global table. One task for each partition of its topic writes to that copy.
+//! Each such task has one input, whose index is 0, and the copy is stored under partition 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,7 +41,9 @@ pub(super) struct Globals {
 
 impl Globals {
     /// Opens the stores, and adds their backends to `storage`.
+    /// Fails if the topic of a table does not exist. It reads no records yet.
     pub async fn open(instance: &Arc<Instance>, admin: &Admin, storage: &mut Storage) -> Result<Globals, Fault> {
+        // The consumer does not reset its offsets, because `step` reloads the tables if an offset is out of range.
         let config = reader_config(instance).isolation_level(IsolationLevel::ReadCommitted);
         let mut globals = Globals {
             instance: instance.clone(),
@@ -50,20 +55,25 @@ impl Globals {
             topics: Topics::new(),
             next_check: Instant::now() + TOPIC_CHECK_INTERVAL,
         };
+
         let plan = &instance.plan;
+        // The name of a table's only source topic. Its `TopicId` is an index into the plan's topics.
         let name = |table: &Arc<Subtopology>| plan.topics[table.sources[0].0.0].name.to_string();
         let names: BTreeSet<String> = plan.globals.iter().map(name).collect();
+        // Every topic is required, so the look-up waits a moment for one that is missing.
         let topics = topics::look_up(admin, names.clone(), |_| true).await?;
         let missing: Vec<String> = names.into_iter().filter(|name| !topics.contains_key(name)).collect();
         if !missing.is_empty() {
             return Err(StreamsError::MissingSourceTopics(missing).into());
         }
+
         for table in &plan.globals {
             globals.open_table(table, topics[&name(table)], storage).await?;
         }
         Ok(Globals { topics, ..globals })
     }
 
+    /// Opens the store of one global table, and starts a task for each partition of its topic at the saved offset.
     async fn open_table(
         &mut self,
         table: &Arc<Subtopology>,
@@ -78,11 +88,14 @@ impl Globals {
         let starts = self.consumer.beginning_offsets(partitions.clone()).await?;
         let mut ends = self.consumer.end_offsets(partitions.clone()).await?;
 
-        let mut backend = storage.open(store, 0, topic.id, false)?;
+        // The store is emptied if it was built from a topic with another id, or if a saved offset is outside the log.
+        let must_reset = false;
+        let mut backend = storage.open(store, 0, topic.id, must_reset)?;
         for ((partition, start), end) in starts.iter().zip(ends.values()) {
             if backend.offset(partition.partition)?.is_some_and(|saved| !(*start..=*end).contains(&saved)) {
                 tracing::warn!(%partition, "the offset of a global table is not in its topic; rebuilding the table");
-                backend = storage.open(store, 0, topic.id, true)?;
+                let must_reset = true;
+                backend = storage.open(store, 0, topic.id, must_reset)?;
             }
         }
 
@@ -95,7 +108,7 @@ impl Globals {
                 limits: Some(self.instance.limits.clone()),
                 ..TaskConfig::default()
             };
-            // A task opens all global stores, but this one reads no other.
+            // A task opens all global stores, but this one reads no other. So the others get an empty stand-in.
             let task = Task::new(plan, table, partition.partition, options, &mut |info| {
                 Ok(if info.id == store.id {
                     backend.clone()
@@ -122,19 +135,23 @@ impl Globals {
         while !self.is_loaded() {
             self.step(State::Restoring, POSITION_TICK).await?;
         }
+        // The tasks of a table share one backend, so the task of partition 0 makes it available to queries.
         for (_, hosted) in self.tasks.iter_mut().filter(|(partition, _)| partition.partition == 0) {
             hosted.publish(&self.instance.stores, 0);
         }
+        // The global tables report under the index after the last stream thread.
         self.instance.report(self.instance.threads(), State::Running, &mut Metrics::default());
         Ok(())
     }
 
+    /// Whether the consumer has reached the end offsets of the start, and the tasks have no buffered record left.
     fn is_loaded(&self) -> bool {
         let positions = self.consumer.positions();
         self.ends.iter().all(|(partition, end)| positions.get(partition).map_or(0, |position| position.offset) >= *end)
             && self.tasks.values().all(|hosted| hosted.task.buffered(0).0 == 0)
     }
 
+    /// Keeps the tables up to date. It returns only with an error, and waits forever if there is no global table.
     pub async fn follow(&mut self) -> Result<(), Fault> {
         while !self.tasks.is_empty() {
             self.step(State::Running, IDLE_TICK).await?;
@@ -143,12 +160,15 @@ impl Globals {
     }
 
     /// Fails if a topic was deleted or has new partitions.
+    /// It asks the cluster only once in each `TOPIC_CHECK_INTERVAL`. The error makes the instance load the tables
+    /// again.
     async fn check_topics(&mut self) -> Result<(), Fault> {
         if Instant::now() < self.next_check {
             return Ok(());
         }
         let found = topics::look_up(self.consumer.admin(), self.topics.keys().cloned().collect(), |_| true).await;
         self.next_check = Instant::now() + TOPIC_CHECK_INTERVAL;
+        // A failed look-up shows no change, and the next check repeats it.
         let Ok(found) = found else { return Ok(()) };
         let changed = self.topics.iter().find(|(name, topic)| found.get(*name) != Some(*topic));
         changed
@@ -156,8 +176,10 @@ impl Globals {
     }
 
     /// Applies the records of one poll to the stores.
+    /// `state` is the state to report to the instance, and `wait` limits the poll.
     async fn step(&mut self, state: State, wait: Duration) -> Result<(), Fault> {
         let polled = self.consumer.poll(wait).await;
+        // The topic no longer has the position. `open_table` decides whether the store must be rebuilt.
         if let Err(error @ (ConsumerError::OffsetOutOfRange { .. } | ConsumerError::Truncated { .. })) = &polled {
             return Err(Fault::Reload(error.to_string()));
         }
@@ -182,21 +204,25 @@ impl Globals {
         let waker = Waker::from(self.wakeup.clone());
         let mut metrics = Metrics::default();
         for hosted in self.tasks.values_mut() {
+            // Process until the input's buffer has no record. The task may have to wait for a codec in between, which
+            // signals its progress through `wakeup`.
             while hosted.task.buffered(0).0 > 0 {
                 let wait = hosted.process(clock, &waker, &mut metrics)?;
                 if !wait.is_zero() && hosted.task.buffered(0).0 > 0 {
                     let _ = tokio::time::timeout(wait, self.wakeup.0.notified()).await;
                 }
             }
+            // No group has offsets for a global table, so a commit only sends the dead letters and writes the store.
             if hosted.task.needs_commit() && hosted.task.prepare_commit(clock.now_ms())?.is_some() {
                 metrics.produced += self.output.send(&mut hosted.task).await?;
                 self.output.flush().await?;
+                // A global store has no changelog, and so no changelog offset.
                 hosted.task.committed(&|_| None)?;
             }
         }
 
         self.instance.report(self.instance.threads(), state, &mut metrics);
-        // The supervisor shares this thread.
+        // The supervisor shares this thread, and must get a turn even if every poll is ready at once.
         tokio::task::yield_now().await;
         Ok(())
     }

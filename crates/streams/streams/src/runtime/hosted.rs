@@ -104,7 +104,9 @@ impl Hosted {
     }
 
     /// Fails if a topic was deleted or truncated since the task was opened. Opening it again decides what to do.
+    /// `snapshot` is the supervisor's periodic listing of topic ids and changelog offsets.
     pub fn check_topics(&mut self, snapshot: &Snapshot) -> Result<(), Fault> {
+        // A snapshot from before the task was opened could be older than what the task knows.
         if snapshot.started <= self.opened {
             return Ok(());
         }
@@ -113,6 +115,7 @@ impl Hosted {
                 return Err(Fault::Retry(format!("topic {name} was deleted")));
             }
         }
+
         for Changelog { partition, known, .. } in &mut self.changelogs {
             let Some(range) = snapshot.ranges.get(partition) else { continue };
             if range.start > known.start || range.end < known.end {
@@ -124,6 +127,7 @@ impl Hosted {
     }
 
     /// Ends the restoration.
+    /// The task continues from its committed offsets and initializes its operators.
     pub fn start(&mut self, clock: &Clock, waker: &Waker) -> Result<(), Fault> {
         for offset in self.start_offsets.iter() {
             self.task.resume(offset);
@@ -141,6 +145,7 @@ impl Hosted {
         self.published = Some((stores.clone(), partition));
     }
 
+    /// Copies fetched records into the buffer of the input with this index.
     pub fn add_records(&mut self, input: usize, records: &[ConsumerRecord]) {
         let mut headers = Vec::new();
         for record in records {
@@ -148,6 +153,7 @@ impl Hosted {
         }
     }
 
+    /// Applies fetched records to the store of the changelog with this index.
     pub fn restore(&mut self, changelog: usize, records: &[ConsumerRecord]) -> Result<(), Fault> {
         let store = self.changelogs[changelog].store;
         let mut headers = Vec::new();
@@ -156,6 +162,8 @@ impl Hosted {
 
     /// Processes one run of records. Returns how long the thread may sleep if no records arrive.
     pub fn process(&mut self, clock: &Clock, waker: &Waker, metrics: &mut Metrics) -> Result<Duration, Fault> {
+        // A codec may be waiting for work, such as a request to a schema registry. The task cannot continue before that
+        // ends, which wakes the thread.
         if let Some(fetch) = &mut self.fetch {
             let Poll::Ready(result) = fetch.as_mut().poll(&mut std::task::Context::from_waker(waker)) else {
                 return Ok(IDLE_TICK);
@@ -163,32 +171,44 @@ impl Hosted {
             self.fetch = None;
             result.map_err(|error| TaskError::Codec(CodecError::Invalid(error)))?;
         }
+
         let started = clock.monotonic();
         if self.last_run.replace(started).is_some_and(|last| started - last > MAX_RUN_GAP)
             && self.task.uses_wall_clock()
         {
-            // Records may have arrived while the thread stalled, so that time must not close idle windows.
+            // Records may have arrived while the thread stalled, so that time must not close idle windows. An unknown
+            // lag keeps the task from counting as caught up.
             (0..self.inputs.len()).for_each(|input| self.task.set_lag(input, None));
         }
+
         let pause = self.task.process(clock.now_ms(), self.run_records)?;
         self.count(metrics);
+
+        // Adapt the number of records in a run to `RUN_TIME`. It shrinks fast after a slow run, and grows only if the
+        // limit has ended a fast one.
         if clock.monotonic() - started > RUN_TIME * 2 {
             self.run_records = self.run_records.div_ceil(4);
         } else if matches!(pause, Pause::Limit) && clock.monotonic() - started < RUN_TIME {
             self.run_records = MAX_RUN_RECORDS.min(self.run_records * 2);
         }
+
         Ok(match pause {
+            // More records can be processed at once.
             Pause::Limit => Duration::ZERO,
+            // The next call polls the codec's work, which registers the waker.
             Pause::Codec(fetch) => {
                 self.fetch = Some(fetch);
                 Duration::ZERO
             }
+            // The task waits for an empty input that may still get earlier records, or for that input's lag.
             Pause::OtherInput => POSITION_TICK,
+            // The task has no records, or waits for asynchronous calls. Both wake the thread, but its timers do not.
             Pause::Empty | Pause::Calls if self.task.uses_wall_clock() => CLOCK_TICK,
             Pause::Empty | Pause::Calls => IDLE_TICK,
         })
     }
 
+    /// Adds what the task has counted since the last call to `metrics`.
     pub fn count(&mut self, metrics: &mut Metrics) {
         let now = self.task.counters();
         let before = std::mem::replace(&mut self.counted, now);
@@ -202,6 +222,7 @@ impl Hosted {
 impl Drop for Hosted {
     fn drop(&mut self) {
         if let Some((stores, partition)) = &self.published {
+            // Withdraw the stores from queries.
             for (store, _) in self.task.stores() {
                 stores.set(store.id, *partition, None);
             }
@@ -217,6 +238,8 @@ pub(super) fn by_partition(records: &ConsumerRecords) -> impl Iterator<Item = (&
     records.iter().as_slice().chunk_by(is_same).map(|run| (&run[0].partition, run))
 }
 
+/// Views a consumer's record as a task's record, with its headers encoded into the reused buffer `headers`. It omits
+/// the stamp, an internal header that names the commit which wrote a repartition record.
 #[inline(always)]
 fn borrow<'a>(record: &'a ConsumerRecord, headers: &'a mut Vec<u8>) -> RecordRef<'a> {
     headers.clear();

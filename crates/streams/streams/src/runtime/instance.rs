@@ -1,4 +1,7 @@
 //! What the threads of an instance share, and the supervisor thread that starts and stops them.
+//!
+//! Each commit saves in its offsets' metadata an origin, which names the cluster, and a mark for each topic that it
+//! relies on. A mark has hashes of the topic's name and id, so that a later start notices a recreated topic.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -81,7 +84,9 @@ pub(super) struct Instance {
 
 impl Instance {
     pub fn new(id: String, process_id: String, plan: Arc<Plan>, config: StreamsConfig, clock: Clock) -> Arc<Instance> {
+        // A topology with only global tables needs no stream thread.
         let threads = if plan.subtopologies.is_empty() { 0 } else { config.threads };
+        // The smaller limit on a record's size, with the name of its key for error messages.
         let producer_limit = (config.producer.max_request_size, "max.request.size")
             .min((config.producer.buffer_memory, "buffer.memory"));
         Arc::new(Instance {
@@ -105,6 +110,8 @@ impl Instance {
         })
     }
 
+    /// Validates the topology and the configuration, locks the state directory, and starts the supervisor. It does not
+    /// wait for the cluster.
     pub fn start(topology: &Topology, config: StreamsConfig) -> Result<Arc<Instance>, StreamsError> {
         let id = topology.application_id();
         let plan = topology.plan()?;
@@ -113,6 +120,7 @@ impl Instance {
         let instance = Instance::new(id, directory.process_id.clone(), plan, config, environment::clock());
         instance.warn_of_keys();
 
+        // Register the instance for `await_cancelled_start`, and forget those that were dropped.
         let mut all = INSTANCES.lock();
         all.retain(|other| other.strong_count() > 0);
         all.push(Arc::downgrade(&instance));
@@ -126,6 +134,7 @@ impl Instance {
             });
             return Ok(instance);
         }
+        // The supervisor is a plain thread even if the application has a host for its stream threads.
         spawn(None, "streams-main", move || {
             let error = supervise(&supervised, directory).err().map(Fault::into_error);
             supervised.finish(error);
@@ -134,24 +143,30 @@ impl Instance {
     }
 
     /// An instance whose start was cancelled, as by a timeout, needs a moment to unlock its state directory.
+    /// This waits until any such instance with the same directory has stopped.
     pub async fn await_cancelled_start(directory: &Path) {
         let all: Vec<_> = INSTANCES.lock().iter().filter_map(Weak::upgrade).collect();
         for other in all {
             let is_cancelled = other.is_stopping.load(Ordering::Relaxed) && !other.status.borrow().has_started;
             if is_cancelled && other.config.state_dir.join(&other.id) == directory {
+                // With a condition that never holds, only the stop ends the wait.
                 other.wait_for(|_| false).await;
             }
         }
     }
 
+    /// Warns of configuration keys that are unknown or have no effect, including `topic.*` keys that the topology
+    /// overrides.
     fn warn_of_keys(&self) {
         for warning in self.config.warnings.iter() {
             self.warn(warning.clone(), "");
         }
+
         for (key, value) in &self.config.topic_configs {
             for warning in key_warnings::of_topic(key) {
                 self.warn(warning, "");
             }
+            // The internal topics that keep their own value of the key, because the topology has fixed it.
             let internal = self.plan.topics.iter().filter(|topic| topic.kind != TopicKind::External);
             let kept = internal
                 .clone()
@@ -174,12 +189,15 @@ impl Instance {
         }
     }
 
+    /// Creates the mark of a topic with this id in the current cluster.
     pub fn mark(&self, topic: &str, id: [u8; 16]) -> TopicMark {
         TopicMark::new(self.origin.get().map_or("", |origin| origin.cluster_id.as_str()), topic, id)
     }
 
     /// Returns the mark of `topic` in the metadata of a committed offset.
+    /// It finds only a mark that was made in the current cluster.
     pub fn saved_mark(&self, metadata: &str, topic: &str) -> Option<TopicMark> {
+        // A mark's `topic` is the hash of the cluster id and the name, so any topic id will do.
         let wanted = self.mark(topic, [0; 16]).topic;
         TopicMark::read(metadata).find(|mark| mark.topic == wanted)
     }
@@ -193,6 +211,7 @@ impl Instance {
     /// Like [`Instance::saved_mark`], for a commit of any cluster.
     pub fn any_saved_mark(&self, metadata: &str, topic: &str) -> Option<TopicMark> {
         let Some(origin) = self.moved_from(metadata) else { return self.saved_mark(metadata, topic) };
+        // The hash covers the id of the cluster in which the commit was made. The topic id does not affect it.
         let wanted = TopicMark::new(&origin.cluster_id, topic, [0; 16]).topic;
         TopicMark::read(metadata).find(|mark| mark.topic == wanted)
     }
@@ -201,14 +220,17 @@ impl Instance {
     pub fn compaction_lag_ms(&self, subtopology: usize) -> i64 {
         let lags = self.compaction_lags.lock();
         let changelogs = self.subtopologies[subtopology].changelog_topics.iter();
+        // A topic that was not described yet counts as 0, and one that is not compacted is left out.
         changelogs.filter_map(|topic| lags.get(&topic.name).copied().unwrap_or(Some(0))).min().unwrap_or(0)
     }
 
     /// The number of stream threads.
     pub fn threads(&self) -> usize {
+        // The last report is that of the global tables.
         self.reports.lock().len() - 1
     }
 
+    /// Asks the supervisor to close or to abort. A signal only gets stronger, so a close cannot undo an abort.
     pub fn signal(&self, signal: Signal) {
         self.is_stopping.fetch_or(signal != Signal::Run, Ordering::Relaxed);
         self.signal.send_modify(|current| *current = signal.max(*current));
@@ -222,11 +244,14 @@ impl Instance {
     }
 
     /// Publishes a thread's state and tasks, and moves the counters of `added` into its totals.
+    /// The index `threads()` stands for the global tables.
     pub fn report(&self, thread: usize, state: State, added: &mut Metrics) {
         let mut reports = self.reports.lock();
+        // Counters add up, but each report has the thread's whole list of tasks.
         reports[thread].1.tasks.clear();
         reports[thread].1.add(&std::mem::take(added));
         if std::mem::replace(&mut reports[thread].0, state) != state {
+            // The instance is restoring if any thread is, else rebalancing if any thread is, and otherwise running.
             let mut states = [State::Restoring, State::Rebalancing].into_iter();
             let state =
                 states.find(|state| reports.iter().any(|(reported, _)| reported == state)).unwrap_or(State::Running);
@@ -243,6 +268,7 @@ impl Instance {
         sum
     }
 
+    /// Publishes the final state, which ends every `wait_for`.
     fn finish(&self, error: Option<StreamsError>) {
         if let Some(error) = &error {
             tracing::error!(application = self.id, %error, "the instance has failed");
@@ -252,6 +278,8 @@ impl Instance {
     }
 }
 
+/// Starts a thread. A `host`, such as a language's interpreter that runs the user's functions, starts it in its own
+/// way.
 fn spawn(
     host: Option<&dyn Host>,
     name: &str,
@@ -300,11 +328,13 @@ async fn supervise_as_task(instance: &Arc<Instance>, directory: StateDirectory) 
     result
 }
 
+/// Opens the database, or returns `None` if all stores are in memory.
 fn open_disk(instance: &Instance, directory: &StateDirectory) -> Result<Option<Arc<Disk>>, Fault> {
     let needs_disk = instance.plan.stores.iter().any(|store| !store.in_memory);
     needs_disk.then(|| directory.open_database(instance.config.disk_memory_bytes)).transpose()
 }
 
+/// Runs the threads, and restarts them whenever the global tables must be loaded again. The database stays open.
 fn run(instance: &Arc<Instance>, directory: &StateDirectory) -> Result<(), Fault> {
     let disk = open_disk(instance, directory)?;
     loop {
@@ -315,22 +345,28 @@ fn run(instance: &Arc<Instance>, directory: &StateDirectory) -> Result<(), Fault
     }
 }
 
+/// Runs the supervisor on a new tokio runtime, and returns when it and all stream threads have ended.
 fn run_threads(instance: &Arc<Instance>, disk: Option<Arc<Disk>>) -> Result<(), Fault> {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
+    // The runtime only does the network I/O and the heartbeats. It gets one thread for two stream threads.
     builder.worker_threads(instance.config.threads.div_ceil(2)).thread_name("streams-io").enable_all();
     let io = builder.build().map_err(|error| StreamsError::System(format!("cannot start the I/O threads: {error}")))?;
+
     let mut supervisor = Supervisor::new(instance, disk);
     let result = io.block_on(supervisor.run());
+
     for thread in supervisor.threads {
         // The threads catch their panics.
         let _ = thread.join();
     }
     io.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
+    // Clear the tasks of each thread and of the global tables, because the caller may start them again.
     (0..=instance.threads()).for_each(|thread| instance.report(thread, State::Rebalancing, &mut Metrics::default()));
     result
 }
 
 /// The first requests of an instance wait for a minute if no broker is reachable.
+/// This awaits `request`, and logs a hint if it takes longer than `SLOW_START`.
 async fn warn_if_slow<T>(request: impl Future<Output = T>) -> T {
     let mut request = std::pin::pin!(request);
     if let Ok(response) = tokio::time::timeout(SLOW_START, &mut request).await {
@@ -340,6 +376,7 @@ async fn warn_if_slow<T>(request: impl Future<Output = T>) -> T {
     request.await
 }
 
+/// Each stream thread sends its result through this when it ends.
 type Ended = mpsc::UnboundedSender<Result<(), Fault>>;
 
 struct Supervisor<'a> {
@@ -367,9 +404,14 @@ impl<'a> Supervisor<'a> {
             Some(result) = endings.recv() => result,
             _ = signal.wait_for(|signal| *signal != Signal::Run) => Ok(()),
         };
+
+        // User code may have ignored the error of a corrupt store, so the database's record of it takes precedence.
         if let Some(cause) = self.disk.as_ref().and_then(|disk| disk.corruption()) {
             result = Err(Fault::Corrupt(cause.clone()));
         }
+
+        // Let the threads commit and leave the group, unless their stores are corrupt or the caller aborts. The first
+        // error is kept.
         if !matches!(result, Err(Fault::Corrupt(_))) && *signal.borrow() != Signal::Abort {
             self.stop.send_replace(Signal::Close);
             let deadline = Instant::now() + CLOSE_TIMEOUT;
@@ -378,6 +420,7 @@ impl<'a> Supervisor<'a> {
                     biased;
                     ending = endings.recv() => match ending {
                         Some(ending) => result = result.and(ending),
+                        // All senders are dropped, so every thread has ended.
                         None => break,
                     },
                     _ = signal.wait_for(|signal| *signal == Signal::Abort) => break,
@@ -388,6 +431,8 @@ impl<'a> Supervisor<'a> {
                 }
             }
         }
+
+        // This stops the threads that are still running.
         self.stop.send_replace(Signal::Abort);
         result
     }
@@ -396,23 +441,32 @@ impl<'a> Supervisor<'a> {
     async fn serve(&mut self, ended: Ended) -> Result<(), Fault> {
         let instance = self.instance;
         let admin = Admin::new(AdminConfig::new(instance.config.consumer.client.clone()))?;
+        // The plan has the number of tasks and the internal topics that are missing.
         let planned = warn_if_slow(topics::plan(&admin, &instance.subtopologies)).await?;
         topics::warn_of_missing_outputs(&admin, &instance.plan).await;
 
+        // A second client, for the requests that the simulation does not support.
         let describer = SupervisorAdmin::new(AdminConfig::new(instance.config.consumer.client.clone()))?;
-        let cluster = describer.describe_cluster(false).await?;
+        let includes_fenced = false;
+        let cluster = describer.describe_cluster(includes_fenced).await?;
         monitor::read_configs(instance, &describer).await;
+        // If the offsets come from another cluster, this rolls the state back to them or checks that it fits.
         let commits = moves::check(instance, &admin, &describer, cluster.cluster_id).await?;
+        // Stop if the commits show that a store was renamed or was built for another operator, windows or codecs.
         changed_stores::check_application(instance, &commits)?;
+        // Create the changelogs with the compaction lag that a later rollback needs, before the group creates them
+        // without.
         rollback::create_changelogs(instance, &describer, &planned.missing_topics).await;
         instance.routes.lock().task_counts = planned.tasks.iter().map(|tasks| tasks.count).collect();
 
+        // Codecs may need work before the first record, such as registering a schema.
         for preparation in instance.plan.prepare_codecs() {
             preparation.await.map_err(|error| TaskError::Codec(CodecError::Invalid(error)))?;
         }
 
         let mut storage = Storage::new(self.disk.clone().map(|disk| disk as _));
         let mut globals = Globals::open(instance, &admin, &mut storage).await?;
+        // `Streams::start` returns here, before the global tables are loaded.
         instance.status.send_modify(|status| status.has_started = true);
         globals.load().await?;
 
@@ -430,6 +484,7 @@ impl<'a> Supervisor<'a> {
         .map(drop)
     }
 
+    /// Starts one stream thread, which sends its result to `ended`. An abort cancels its work at the next await.
     fn start_thread(&mut self, thread: usize, storage: Arc<Storage>, ended: Ended) -> Result<(), Fault> {
         let instance = self.instance.clone();
         let mut stop = self.stop.subscribe();

@@ -1,5 +1,10 @@
 //! Before a task opens, compares its internal topics with its last commit and its local stores. A store is emptied only
 //! if its changelog has the state, if the application was reset, or if the operator has accepted the loss.
+//!
+//! A commit saves a *mark* for each topic: a hash of its id, and for a changelog the offsets that it must have. An
+//! exactly-once commit also saves a `Position` for each store: an offset and the number of committed records from there
+//! on. A *move* is a restore or a failover that has brought the offsets from another cluster. A *claim* is a thread's
+//! exclusive hold on a task's local stores.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -34,7 +39,9 @@ struct Evidence<'a> {
     backend: Arc<dyn Backend>,
     /// The id of the topic from which the local copy was built, and its offset in that topic.
     origin: [u8; 16],
+    /// The next offset that the local copy would read from that topic, if it has saved one.
     position: Option<i64>,
+    /// The changelog's mark in the last commit.
     mark: Option<TopicMark>,
     /// Whether this copy was already written to the changelog since the last commit.
     is_rewritten: bool,
@@ -46,8 +53,11 @@ struct Evidence<'a> {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Loss {
+    /// The changelog was deleted and created again.
     Topic,
+    /// Its first records are gone, and the store needs them.
     Head,
+    /// Its last records are gone.
     Tail,
 }
 
@@ -64,10 +74,12 @@ enum Remedy {
 
 impl Evidence<'_> {
     /// Whether the local copy has state that did not come from this changelog.
+    /// `NO_ORIGIN` means that the copy was built while the store had no changelog.
     fn is_foreign(&self) -> bool {
         self.origin != self.id && (self.position > Some(0) || self.origin == NO_ORIGIN)
     }
 
+    /// The local copy's offset, if that is an offset in this changelog.
     fn own_position(&self) -> Option<i64> {
         self.position.filter(|_| self.origin == self.id && !self.has_diverged)
     }
@@ -75,8 +87,10 @@ impl Evidence<'_> {
     /// Whether the local copy includes the last commit.
     fn is_current(&self) -> bool {
         match self.mark {
+            // The rewrite has changed the copy's origin and offset, so they cannot be compared with the mark.
             Some(_) if self.is_rewritten && self.position.is_some() => true,
             Some(mark) => mark.has_id(self.origin) && self.position >= Some(mark.end),
+            // Without a mark there is nothing to compare with, so any copy with state counts.
             None => self.is_foreign() || self.position.is_some(),
         }
     }
@@ -86,14 +100,20 @@ impl Evidence<'_> {
         self.own_position().unwrap_or(0) < self.range.start
     }
 
+    /// What the changelog has lost, if anything. `history` decides only if the last commit has no mark for it.
     fn loss(&self, history: History) -> Option<Loss> {
         let Range { start, end } = self.range.clone();
         let position = self.own_position();
+        // `needed_from` is the first offset that the changelog must still have. A mark that ends at 0 had no records to
+        // lose.
         let (is_recreated, needed_from) = match self.mark {
+            // Ids differ between clusters, so only an empty changelog, or one that this copy has refilled, shows the
+            // loss.
             Some(mark) if self.has_moved => ((end == 0 || self.is_rewritten) && mark.end > 0, Some(mark.start)),
             Some(mark) => (!mark.has_id(self.id) && mark.end > 0, Some(mark.start)),
             None => (history == History::Broken || (history == History::Continued && self.is_foreign()), position),
         };
+
         if is_recreated {
             Some(Loss::Topic)
         } else if position.max(self.mark.map(|mark| mark.end)) > Some(end) {
@@ -103,6 +123,7 @@ impl Evidence<'_> {
         }
     }
 
+    /// What to do about a loss. `action` is the operator's `state.lost.action`.
     fn remedy(&self, loss: Loss, action: LostState, is_standby: bool) -> Remedy {
         // Stopping would destroy a store in memory, so that store repairs its changelog without being asked to.
         let rewrites = action == LostState::Rewrite || self.store.in_memory;
@@ -117,6 +138,7 @@ impl Evidence<'_> {
         }
     }
 
+    /// Describes a loss for a log line or an error.
     fn explain(&self, loss: Loss) -> String {
         let Evidence { store, changelog: TopicPartition { topic, partition }, range, .. } = self;
         let event = match loss {
@@ -129,7 +151,9 @@ impl Evidence<'_> {
         format!("partition {partition} of {topic}, the changelog of store {}, {event}", store.name)
     }
 
+    /// The error that stops the instance at a loss, with the steps that keep the local state.
     fn error(&self, instance: &Instance, loss: Loss) -> Fault {
+        // A rewrite does not repair a changelog that has lost its tail, so the operator must delete that one first.
         let first = if loss == Loss::Tail { "delete the changelog topic and " } else { "" };
         let holder = if self.is_current() { "this instance" } else { "the instance that last ran the task" };
         let risk = if self.has_moved { ", which may count the records after the offsets twice" } else { "" };
@@ -155,6 +179,7 @@ pub(super) fn reset_command(instance: &Instance) -> String {
     )
 }
 
+/// The fatal error for lost state. It adds the two ways to continue to `problem`.
 pub(super) fn stop(instance: &Instance, problem: &str) -> Fault {
     Fault::Fatal(StreamsError::LostState(format!(
         "{problem}. To process the input again, stop all instances and run `{}`. To continue with what the topics \
@@ -190,6 +215,8 @@ impl<'a> Survey<'a> {
     }
 
     /// Prepares the stores of a task, and returns the marks for its commits. `commits` is `None` for a standby.
+    /// Nothing is emptied if any store makes the task stop or wait. `commits` has the committed offsets of the task's
+    /// inputs.
     pub async fn check(
         &mut self,
         task: TaskId,
@@ -202,6 +229,7 @@ impl<'a> Survey<'a> {
         let is_standby = commits.is_none();
         let inputs = topics::task_inputs(instance, self.topics, task);
 
+        // A store is doubtful if the local copy and the changelog's offsets alone cannot rule out a loss.
         let is_doubtful = |store: &Evidence<'_>| {
             store.has_diverged
                 || store.loss(History::Continued).is_some()
@@ -216,6 +244,7 @@ impl<'a> Survey<'a> {
             None if !stores.iter().any(is_doubtful) => return Ok(Vec::new()),
             None => {
                 fetched = self.consumer.committed(&inputs).await?;
+                // The changelogs' offsets must be at least as new as the commits, so they are listed again.
                 let changelogs = stores.iter().map(|store| store.changelog.clone()).collect();
                 self.ranges.extend(topics::ranges(self.consumer.admin(), changelogs).await?);
                 stores = self.evidence(task, claim)?;
@@ -223,31 +252,38 @@ impl<'a> Survey<'a> {
             }
         };
 
-        let own = || inputs.iter().filter_map(|input| commits.get(input)).map(|commit| &commit.metadata);
-        let saved = |topic: &str| own().find_map(|metadata| instance.saved_mark(metadata, topic));
+        // The metadata of this task's commits, and a topic's mark in them if it was made in this cluster.
+        let own_metadata = || inputs.iter().filter_map(|input| commits.get(input)).map(|commit| &commit.metadata);
+        let saved = |topic: &str| own_metadata().find_map(|metadata| instance.saved_mark(metadata, topic));
         if !is_standby {
-            changed_stores::check_task(instance, task.subtopology, &saved_definitions(&stores, own())?)?;
+            // Stop if a store was built for another operator, other windows or other codecs.
+            changed_stores::check_task(instance, task.subtopology, &saved_definitions(&stores, own_metadata())?)?;
         }
         for store in &mut stores {
-            store.mark = own().find_map(|metadata| instance.any_saved_mark(metadata, &store.changelog.topic));
+            store.mark = own_metadata().find_map(|metadata| instance.any_saved_mark(metadata, &store.changelog.topic));
+            // A mark that exists only under another cluster's id shows a move.
             store.has_moved = store.mark.is_some() && saved(&store.changelog.topic).is_none();
             store.is_rewritten = store.mark.is_some_and(|mark| claim.rewritten.contains(&mark));
         }
 
-        let mut history = if own().all(String::is_empty) { History::None } else { History::Continued };
+        // Offsets without metadata come from a reset or from `auto.offset.reset`, and not from a commit of the task.
+        let mut history = if own_metadata().all(String::is_empty) { History::None } else { History::Continued };
         if history == History::None && !stores.is_empty() {
             history = self.upstream_history(task).await?;
         }
+        // The operator wants to keep the local state, so a foreign copy must not pass for the remains of a reset.
         if action == LostState::Rewrite {
             history = history.max(History::Continued);
         }
 
+        // A repartition topic that this task writes is lost if its id differs from that in its mark.
         let outputs = &instance.subtopologies[task.subtopology].repartition_sink_topics;
         let lost_output =
             outputs.iter().find(|output| saved(output).is_some_and(|mark| !mark.has_id(self.topics[*output].id)));
         let lost_output = lost_output
             .map(|topic| format!("repartition topic {topic} was deleted, and may have had unprocessed records"));
 
+        // Decide for all stores before changing any. The blocker is the first error that keeps the task from opening.
         let remedies =
             stores.iter().map(|store| store.loss(history).map(|loss| (loss, store.remedy(loss, action, is_standby))));
         let remedies: Vec<_> = remedies.collect();
@@ -264,6 +300,8 @@ impl<'a> Survey<'a> {
         }));
 
         if let Some(fault) = blocker {
+            // The task will not open, and its stores in memory may be dropped. So those are saved in their changelogs
+            // first.
             for (store, remedy) in stores.iter().zip(remedies) {
                 if store.store.in_memory && matches!(remedy, Some((_, Remedy::Rewrite))) {
                     rewrite(instance, store).await?;
@@ -272,10 +310,11 @@ impl<'a> Survey<'a> {
             return Err(fault);
         }
 
+        // A changelog that has lost nothing may still be newer than the commit.
         for (store, _) in stores.iter().zip(&remedies).filter(|(_, remedy)| !is_standby && remedy.is_none()) {
             if let Some(position) = last_position(commits, &inputs, store) {
                 self.check_position(store, position, &inputs).await?;
-            } else if own().all(String::is_empty) && !store.range.is_empty() {
+            } else if own_metadata().all(String::is_empty) && !store.range.is_empty() {
                 tracing::warn!(
                     "{} has records, but the task's offsets have expired or were reset. Store {} keeps its rows, so \
                      input that is read again counts twice; `{}` empties it",
@@ -289,8 +328,12 @@ impl<'a> Survey<'a> {
         for problem in lost_output.iter() {
             tracing::warn!("{problem}");
         }
-        let stream_time =
-            own().filter_map(|metadata| CommitMetadata::decode(metadata)).map(|decoded| decoded.partition_time).max();
+
+        // The stream time of the last commit shows which records the retention of a store has expired.
+        let stream_time = own_metadata()
+            .filter_map(|metadata| CommitMetadata::decode(metadata))
+            .map(|decoded| decoded.partition_time)
+            .max();
         let mut marks = Vec::new();
         for (store, remedy) in stores.iter().zip(remedies) {
             marks.push((TopicUse::Changelog(store.store.id), self.prepare(claim, store, remedy, stream_time).await?));
@@ -311,6 +354,7 @@ impl<'a> Survey<'a> {
     ) -> Result<(), Fault> {
         let Some(event) = compare_position(self.instance, evidence, position).await? else { return Ok(()) };
         // If this thread was paused, another one may have taken over the task and committed.
+        // The mismatch counts only if the commit is still the same.
         let latest = self.consumer.committed(inputs).await?;
         if last_position(&latest, inputs, evidence) != Some(position) {
             return Err(Fault::Retry(format!("another member has committed to {}", evidence.changelog)));
@@ -334,27 +378,34 @@ impl<'a> Survey<'a> {
         let mut mark = self.new_mark(&evidence.changelog.topic);
         mark.start = evidence.range.start;
         mark.end = evidence.range.end;
+        // A store in `claim.stale` is emptied when the task opens, and then restored from its changelog.
         match remedy {
             Some((loss, Remedy::Rewrite)) => {
                 tracing::warn!("{}; writing the store to it again", evidence.explain(loss));
                 mark.end = rewrite(self.instance, evidence).await?;
+                // The local copy now equals the new changelog up to its end.
                 claim.adopt(self.storage, evidence.store, evidence.id, mark.end)?;
                 self.ranges.insert(evidence.changelog.clone(), mark.start..mark.end);
+                // Remember the committed mark. If the next commit fails, the copy must still count as current.
                 claim.rewritten.retain(|earlier| earlier.topic != mark.topic);
                 claim.rewritten.extend(evidence.mark);
                 self.has_rewritten = true;
             }
+            // The remedy is `Rebuild`, because `check` has returned for the other two.
             Some((loss, _)) => {
                 tracing::warn!("{}; continuing with what the changelog has", evidence.explain(loss));
                 claim.stale.insert(evidence.store.id);
             }
+            // The changelog is intact, but the copy's offset is from before a move.
             None if evidence.has_diverged => {
                 mark.end = evidence.mark.map_or(mark.end, |saved| saved.end);
                 claim.stale.insert(evidence.store.id);
             }
             None => {
+                // Keep the end that the last commit has saved, if it refers to this topic.
                 mark.end = evidence.mark.filter(|saved| saved.has_id(evidence.id)).map_or(mark.end, |saved| saved.end);
                 // Retention has passed the offset of an idle store. A rebuild would only lose rows.
+                // So a complete copy moves its offset to the log start offset.
                 let is_complete = evidence.is_current() && (evidence.mark.is_some() || evidence.range.is_empty());
                 if is_complete && evidence.own_position().is_some_and(|position| position < mark.start) {
                     claim.adopt(self.storage, evidence.store, evidence.id, mark.start)?;
@@ -376,15 +427,20 @@ impl<'a> Survey<'a> {
     /// Whether the first remaining record of a changelog is older than the store's retention. If it is not, the deleted
     /// records were current or a pause followed them. Their timestamps are gone, so this is no reason to stop.
     async fn has_expired_head(&self, evidence: &Evidence<'_>, stream_time: Option<i64>) -> bool {
+        // Without a stream time, a retention or a record, nothing shows that the deleted records had expired.
         let Some(time) = stream_time.filter(|_| evidence.store.retention > 0 && !evidence.range.is_empty()) else {
             return false;
         };
+        // Look for the first record within the retention. If it is not the log's first one, an expired record precedes
+        // it.
         let request =
             (evidence.changelog.clone(), OffsetSpec::Timestamp(time.saturating_sub(evidence.store.retention).max(0)));
         let listed = self.consumer.admin().list_offsets([request], IsolationLevel::ReadUncommitted).await;
         listed.into_values().flatten().any(|first| first.offset.is_none_or(|offset| offset > evidence.range.start))
     }
 
+    /// Collects the state of the local copy and the changelog for each of the task's stores that has a changelog. The
+    /// fields that depend on the last commit are left for `check`.
     fn evidence(&self, task: TaskId, claim: &mut Claim) -> Result<Vec<Evidence<'a>>, Fault> {
         let plan = &self.instance.plan;
         let mut found = Vec::new();
@@ -396,6 +452,9 @@ impl<'a> Survey<'a> {
             let range = self.ranges[&changelog].clone();
             let position = backend.offset(task.partition)?;
             let expires = topics::has_retention(&self.instance.subtopologies, topic);
+
+            // The copy saves a tag with the cluster and the number of moves at which it was last opened. A copy without
+            // a tag has diverged if it has an offset and the application has ever moved.
             let mut tag = Vec::new();
             let has_diverged = match self.instance.origin.get() {
                 Some(origin) if backend.get(CLUSTER_KEY, &mut tag)? => tag != origin.tag(),
@@ -421,6 +480,8 @@ impl<'a> Survey<'a> {
 
     /// Deleting a repartition topic deletes its committed offsets, with or without a reset. The offsets of the source
     /// topics tell these cases apart.
+    /// This follows the task's repartition topics upstream, and returns the worst history that their writers' commits
+    /// show.
     async fn upstream_history(&self, task: TaskId) -> Result<History, Fault> {
         let all = &self.instance.subtopologies;
         let mut history = History::None;
@@ -439,7 +500,9 @@ impl<'a> Survey<'a> {
                     self.consumer.committed(&inputs).await?.values().filter(|commit| !commit.metadata.is_empty())
                 {
                     history = history.max(match self.instance.saved_mark(&commit.metadata, topic) {
+                        // The writer knows the current topic, so the task simply has not committed yet.
                         Some(mark) if mark.has_id(self.topics[topic].id) => History::None,
+                        // The writer has committed with an earlier topic of that name.
                         Some(_) => History::Broken,
                         None => History::Continued,
                     });
@@ -451,6 +514,7 @@ impl<'a> Survey<'a> {
 }
 
 /// What the stores of a task were built for, according to its commits, or else to its local copies.
+/// A definition names a store's operator, windows and codecs.
 fn saved_definitions<'a>(
     stores: &[Evidence<'_>],
     metadata: impl Iterator<Item = &'a String>,
@@ -464,6 +528,8 @@ fn saved_definitions<'a>(
             }
         }
     }
+
+    // An empty store has no rows that a change could invalidate, so only its layout must stay the same.
     let is_empty = |store: &str| {
         stores.iter().any(|evidence| {
             evidence.store.name == store && evidence.range.end == 0 && evidence.position.unwrap_or(0) == 0
@@ -478,12 +544,14 @@ fn saved_definitions<'a>(
 /// The position of a store in the last commit of its task, unless another program has moved the offsets since.
 fn last_position(commits: &Commits, inputs: &[TopicPartition], evidence: &Evidence<'_>) -> Option<Position> {
     let own = || inputs.iter().filter_map(|input| commits.get(input));
-    // A copy may have lowered the offsets to the ends of its topics. That makes the positions no less valid.
+    // A restore or a mirror may have lowered the offsets to the ends of its topics. That makes the positions no less
+    // valid.
     let is_current = evidence.has_moved || own().all(|commit| Position::belongs_to(&commit.metadata, commit.offset));
     own().filter_map(|commit| Position::read(&commit.metadata, &evidence.store.name)).max().filter(|_| is_current)
 }
 
 /// Returns the problem unless a changelog has the records of the last exactly-once commit, and no later ones.
+/// The problem is a clause about the changelog.
 async fn compare_position(
     instance: &Instance,
     evidence: &Evidence<'_>,
@@ -491,34 +559,42 @@ async fn compare_position(
 ) -> Result<Option<&'static str>, Fault> {
     let Position { offset, records } = position;
     let end = offset.saturating_add(records);
-    // A marker follows the records, and that of the previous commit may precede them.
+    // A transaction marker follows the records, and that of the previous commit may precede them.
     let markers = if records > 0 { 2 } else { 1 };
     let is_other_topic = evidence.mark.is_some_and(|mark| !mark.has_id(evidence.id));
+    // Without a move, the records are read only if the same topic is longer than the commit and its markers explain.
     if !instance.config.is_exactly_once()
         || (!evidence.has_moved && (is_other_topic || evidence.range.end - markers <= end))
     {
         return Ok(None);
     }
+
+    // One record more than the commit has is enough to show a later commit.
     let range = offset.max(evidence.range.start)..evidence.range.end;
     let (count, last) =
         moves::committed_records(instance, &evidence.changelog, range, records.saturating_add(1)).await?;
-    // Compaction can hide later records from the count.
+    // Compaction can hide later records from the count, so after a move the last offset is checked too.
     let is_newer = count > records || (evidence.has_moved && last >= Some(end.saturating_add(MAX_MARKERS)));
     // An operator can repair a row with a plain producer, which writes no marker.
+    // The log then ends with a record, and that is accepted.
     let is_repaired = !evidence.has_moved && last == Some(evidence.range.end - 1);
     if is_newer && !is_repaired {
         return Ok(Some("is newer than the committed offsets, so records would count twice"));
     }
+    // The moved changelog has none of the commit's records, although its start has not passed them.
     Ok((evidence.has_moved && count == 0 && records > 0 && offset >= evidence.range.start)
         .then_some("lacks the last commit"))
 }
 
 /// Appends all entries of the local copy to the changelog, and returns its new end. It can be repeated after a crash.
 async fn rewrite(instance: &Instance, copy: &Evidence<'_>) -> Result<i64, Fault> {
+    // The records are written outside the thread's transaction.
     let producer = Producer::new(ProducerConfig { transactional_id: None, ..instance.config.producer.clone() })?;
     let store = ByteStore::open(copy.store.clone(), copy.backend.clone())?;
     let headers = copy.store.layout.changelog_headers();
     let headers: Vec<_> = headers.map(|(key, value)| (str::from_utf8(key).unwrap_or_default(), value)).collect();
+
+    // A scan of all keys, from the empty one to the end.
     let mut cursor = ByteStore::keys(&[], None);
     let mut end = copy.range.end;
     while let Some(page) = store.next_changelog_records(&mut cursor)? {

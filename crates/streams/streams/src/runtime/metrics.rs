@@ -59,6 +59,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
+    /// Adds the counters of `other`, and appends its tasks.
     pub(super) fn add(&mut self, other: &Metrics) {
         self.processed += other.processed;
         self.dropped += other.dropped;
@@ -90,6 +91,7 @@ impl fmt::Display for Metrics {
         }
         writeln!(f, "# TYPE vltava_streams_task_lag gauge")?;
         for TaskMetrics { subtopology, partition, state, lag, .. } in &self.tasks {
+            // A task whose lag is unknown has no series.
             let (Some(lag), state) = (lag, format!("{state:?}").to_lowercase()) else { continue };
             writeln!(f, "vltava_streams_task_lag{{task=\"{subtopology}_{partition}\",state=\"{state}\"}} {lag}")?;
         }

@@ -104,9 +104,11 @@ impl Streams {
     pub async fn start(topology: Topology, config: StreamsConfig) -> Result<Streams, StreamsError> {
         Instance::await_cancelled_start(&config.state_dir.join(topology.application_id())).await;
         let instance = Instance::start(&topology, config)?;
+        // The guard exists before the wait, so that cancelling this future aborts the instance.
         let streams = Streams { _guard: Arc::new(AbortOnDrop(instance.clone())), instance };
         match streams.instance.wait_for(|status| status.has_started).await {
             status if status.has_started => Ok(streams),
+            // The instance has stopped before its checks had passed.
             status => status.error.map_or(Ok(streams), Err),
         }
     }
@@ -123,6 +125,7 @@ impl Streams {
 
     /// Waits until the instance has stopped, and returns the error that stopped it.
     pub async fn stopped(&self) -> Result<(), StreamsError> {
+        // With a condition that never holds, only the stop ends the wait.
         self.instance.wait_for(|_| false).await.error.map_or(Ok(()), Err)
     }
 

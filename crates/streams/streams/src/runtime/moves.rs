@@ -24,15 +24,19 @@ use super::topics;
 use crate::task::{Origin, TopicMark};
 use crate::topology::TopicKind;
 
+/// A read-only topic configuration that changes with each restore and each failover of the cluster.
 const LOSS_ID: &str = "vltava.loss.id";
 
 /// Sets the instance's origin, and returns all committed offsets of the group.
+/// The origin is what each commit saves about its cluster: the cluster id, the loss id, and a number that rises with
+/// each move. If the last commits are from another cluster, this also rolls back or checks the internal topics.
 pub(super) async fn check(
     instance: &Instance,
     admin: &Admin,
     describer: &SupervisorAdmin,
     cluster_id: String,
 ) -> Result<Commits, Fault> {
+    // An application without state of its own has nothing that could disagree with its offsets.
     if instance.plan.stores.iter().all(|store| store.is_global) && internal_topics(instance).next().is_none() {
         instance.origin.get_or_init(|| Origin { cluster_id, ..Origin::default() });
         return Ok(Commits::new());
@@ -45,6 +49,7 @@ pub(super) async fn check(
     let origins: Vec<Origin> = own().filter_map(|(_, commit)| Origin::read(&commit.metadata)).collect();
 
     // The loss id distinguishes the local stores of a rehearsal from those of a later failover to the same cluster.
+    // Stores save the number of moves, so a move adds the loss id's hash to it, and at least 1.
     let step = 1 + loss_id.as_ref().map_or(0, |id| i64::from(murmur2(id.as_bytes())));
     let moves = origins
         .iter()
@@ -53,10 +58,13 @@ pub(super) async fn check(
 
     // A commit in this cluster shows that an instance has passed these checks.
     let has_moved = !origins.is_empty() && origins.iter().all(|origin| origin.cluster_id != cluster_id);
+    // An unchanged loss id means that the move has lost nothing, so the offsets fit the topics.
     let is_exact = loss_id.as_ref().is_some_and(|id| origins.iter().all(|origin| origin.loss_id == *id));
     let origin = Origin { cluster_id, loss_id: loss_id.unwrap_or_default(), moves: moves.unwrap_or(0) };
     instance.origin.get_or_init(|| origin);
 
+    // A mark is a commit's record of a topic, under a hash that includes the cluster id. A commit with marks, but none
+    // for its own input, is from another cluster.
     let is_unverifiable = |(input, commit): (&TopicPartition, &CommittedOffset)| {
         TopicMark::read(&commit.metadata).next().is_some()
             && instance.any_saved_mark(&commit.metadata, &input.topic).is_none()
@@ -69,6 +77,7 @@ pub(super) async fn check(
     }
 
     if has_moved {
+        // The repartition topics are checked here unless a rollback has made them fit.
         if is_exact || !roll_back(instance).await? {
             check_repartition_topics(instance, admin, describer, &commits, is_exact).await?;
         }
@@ -84,6 +93,8 @@ pub(super) async fn check(
 }
 
 /// Returns whether the internal topics are now known to fit the offsets.
+/// It is false if the commits lack what a rollback needs, or if the rollback is impossible and `state.lost.action`
+/// allows continuing.
 async fn roll_back(instance: &Instance) -> Result<bool, Fault> {
     match rollback::run(instance).await? {
         Outcome::Done => Ok(true),
@@ -104,8 +115,10 @@ fn internal_topics(instance: &Instance) -> impl Iterator<Item = &str> {
     instance.plan.topics.iter().filter(|topic| topic.kind != TopicKind::External).map(|topic| &*topic.name)
 }
 
+/// All committed offsets of the application's group. Partitions with an error are left out, and a new group has none.
 async fn group_offsets(instance: &Instance, admin: &SupervisorAdmin) -> Result<Commits, Fault> {
-    match admin.list_group_offsets(&instance.id, None).await {
+    let all_partitions = None;
+    match admin.list_group_offsets(&instance.id, all_partitions).await {
         Ok(listed) => Ok(listed.into_iter().filter_map(|(input, commit)| Some((input, commit.ok()??))).collect()),
         Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok(Commits::new()),
         Err(error) => Err(Fault::rejected(&format!("cannot read the offsets of group {}: {error}", instance.id))),
@@ -113,6 +126,7 @@ async fn group_offsets(instance: &Instance, admin: &SupervisorAdmin) -> Result<C
 }
 
 /// Returns `None` if no internal topic can be described.
+/// The id is empty if no topic has one, as before the first restore or failover.
 async fn loss_id(instance: &Instance, admin: &SupervisorAdmin) -> Option<String> {
     let resources: Vec<_> = internal_topics(instance).map(ConfigResource::topic).collect();
     let described = admin.describe_configs(resources, DescribeConfigs::default()).await;
@@ -121,7 +135,9 @@ async fn loss_id(instance: &Instance, admin: &SupervisorAdmin) -> Option<String>
     values.map(|entry| entry.and_then(|entry| entry.value).unwrap_or_default()).max()
 }
 
-/// `is_exact` means that the switch has lost nothing, as after a `promote`.
+/// Checks that the repartition topics fit offsets from another cluster. A problem stops the instance, unless
+/// `state.lost.action` allows it. `is_exact` means that the switch to this cluster has lost nothing, as after the
+/// `promote` of a mirror.
 async fn check_repartition_topics(
     instance: &Instance,
     admin: &Admin,
@@ -133,6 +149,7 @@ async fn check_repartition_topics(
     let names: BTreeSet<String> = read.map(|topic| topic.name.clone()).collect();
     let found = topics::look_up(admin, names.clone(), |_| true).await?;
 
+    // A missing topic is a problem only if a commit has a mark for it, which shows that the topic was in use.
     let was_written =
         |name: &str| commits.values().any(|commit| instance.any_saved_mark(&commit.metadata, name).is_some());
     let missing = names.iter().filter(|name| !found.contains_key(*name) && was_written(name));
@@ -143,6 +160,8 @@ async fn check_repartition_topics(
         partitions.extend((0..topic.partitions).map(|number| TopicPartition::new(name.as_str(), number)));
     }
 
+    // `rewound` collects the offsets that are beyond the end of their topic, lowered to that end. With exactly-once, a
+    // single unread record is a problem too, because its writer may send it again.
     let mut rewound = Vec::new();
     for (partition, range) in topics::ranges(admin, partitions).await? {
         let offset = commits.get(&partition).map_or(range.start, |commit| commit.offset);
@@ -160,7 +179,8 @@ async fn check_repartition_topics(
 
     let Some(problem) = problems.first() else { return Ok(()) };
     if instance.config.lost_state == LostState::Stop {
-        // The records may be those of an instance that has started at the same time.
+        // The records may be those of an instance that has started at the same time. A new commit in this cluster
+        // shows that, and that instance has passed the checks.
         let is_here = |commit: &CommittedOffset| {
             Origin::read(&commit.metadata).is_some() && instance.moved_from(&commit.metadata).is_none()
         };
@@ -179,6 +199,7 @@ async fn check_repartition_topics(
 }
 
 /// Counts the committed records in a range, up to `limit` or a little more. Also returns the offset of the last one.
+/// Records behind an open transaction are not counted.
 pub(super) async fn committed_records(
     instance: &Instance,
     partition: &TopicPartition,

@@ -52,8 +52,10 @@ pub(super) struct Output {
 }
 
 /// Lets the tasks of this thread produce in the middle of a record. The I/O threads send the records meanwhile.
+/// A task calls the result when one record has filled its output buffer. The call blocks the stream thread.
 pub(super) fn overflow(output: Arc<Mutex<Output>>, stop: watch::Receiver<Signal>) -> Overflow {
     let runtime = tokio::runtime::Handle::current();
+    // `cx` is the task's context, which has its buffered output.
     Arc::new(move |cx| {
         let send = async {
             let mut output = output.lock().await;
@@ -103,6 +105,7 @@ impl Output {
         Ok(())
     }
 
+    /// Opens a transaction, unless one is open or transactions are disabled.
     fn begin(&mut self) -> Result<(), Fault> {
         if self.transaction == Transaction::Ready {
             self.producer.begin_transaction()?;
@@ -112,6 +115,8 @@ impl Output {
     }
 
     /// Moves a task's output into the producer's batches. Returns the number of records.
+    /// That includes the records that overflows have sent since the last call, and an overflow's error is returned
+    /// here.
     pub async fn send(&mut self, task: &mut Task) -> Result<u64, Fault> {
         let overflowed = std::mem::replace(&mut self.overflowed, Ok(0))?;
         if task.output().next().is_none() {
@@ -122,12 +127,16 @@ impl Output {
         Ok(overflowed + count)
     }
 
+    /// Groups a task's buffered records by partition, and hands each of these runs to the producer. Returns the number
+    /// of records.
     async fn send_records(&mut self, task: &task::Context) -> Result<u64, Fault> {
         self.begin()?;
+        // The headers of all records are in one vector, from which each record takes its slice in order.
         let headers = task.output().flat_map(|(_, record)| record.headers);
         let headers: Vec<_> = headers.map(|(key, value)| (str::from_utf8(key).unwrap_or("\u{fffd}"), value)).collect();
         let mut unused_headers = &headers[..];
 
+        // The partition counts by `TopicId`. 0 means that the topic has not been looked up yet.
         let mut counts = Vec::new();
         // The hasher is fixed, so that a simulation sends the runs in the same order each time.
         let mut runs = std::collections::HashMap::<(TopicId, i32), Vec<ProducerRecord<'_>>, FixedState>::default();
@@ -140,8 +149,9 @@ impl Output {
                 counts[id.0] = self.partition_count(topic).await?;
             }
 
-            let any = || (self.turn % counts[id.0].cast_unsigned()).cast_signed();
-            let partition = destination.route.partition(counts[id.0]).unwrap_or_else(any);
+            // A record without a key may go to any partition. All such records of one call share one.
+            let keyless_partition = || (self.turn % counts[id.0].cast_unsigned()).cast_signed();
+            let partition = destination.route.partition(counts[id.0]).unwrap_or_else(keyless_partition);
             let (headers, rest) = unused_headers.split_at(record.headers.count());
             unused_headers = rest;
             runs.entry((id, partition)).or_default().push(ProducerRecord {
@@ -156,6 +166,8 @@ impl Output {
 
         let count = runs.values().map(|records| records.len() as u64).sum();
         for (partition, run) in runs {
+            // With exactly-once, the first record of a run to a repartition topic gets a stamp: a header that names the
+            // task's commit, so that a rollback can tell which commit wrote the run.
             let stamp = task.stamp(partition.0).map(Stamp::to_bytes);
             let stamped = stamp.as_deref().map(|stamp| [run[0].headers, &[(Stamp::HEADER, Some(stamp))]].concat());
             let mut records = run;
@@ -163,6 +175,7 @@ impl Output {
                 records[0].headers = headers;
             }
             let deliveries = self.producer.send_all(&records).await?;
+            // The future is boxed because its type has no name. It finishes when the whole run is acknowledged.
             self.pending.push_back((partition, Box::pin(deliveries.written())));
         }
 
@@ -180,6 +193,7 @@ impl Output {
     }
 
     /// Checks the sends that have finished, and waits until at most `limit` are pending.
+    /// It records the end offset of each acknowledged run, and returns the first error.
     async fn settle(&mut self, limit: usize) -> Result<(), Fault> {
         while let Some((partition, mut written)) = self.pending.pop_front() {
             let last = match poll_now(&mut written) {
@@ -200,6 +214,7 @@ impl Output {
     }
 
     /// Waits until everything that was sent is written.
+    /// Returns the end offsets of the partitions that were written since the last flush.
     pub async fn flush(&mut self) -> Result<EndOffsets, Fault> {
         self.producer.flush().await;
         self.settle(0).await?;
@@ -208,13 +223,16 @@ impl Output {
     }
 
     /// Commits everything that was sent, together with the offsets. The coordinator rejects a member that was fenced.
+    /// Returns the same end offsets as `flush`.
     pub async fn commit_transaction(
         &mut self,
         offsets: &[(TopicPartition, CommittedOffset)],
         member: &ConsumerGroupMetadata,
     ) -> Result<EndOffsets, Fault> {
+        // A commit of offsets without any output needs a transaction too.
         self.begin()?;
         let producer = self.producer.clone();
+        // The offsets are sent while the records wait for their acknowledgements, which saves a round trip.
         let (ends, added) = tokio::join!(self.flush(), producer.send_offsets_to_transaction(offsets.to_vec(), member));
         let ends = ends?;
         added?;
@@ -235,11 +253,13 @@ impl Output {
     /// Aborts an open transaction, so that readers need not wait for its timeout.
     pub async fn abort(&mut self) {
         if self.transaction == Transaction::Open {
+            // If the abort fails, the transaction's timeout or the next producer with this id ends it.
             let _ = tokio::time::timeout(ABORT_TIMEOUT, self.producer.abort_transaction()).await;
         }
     }
 }
 
+/// Checks a send without waiting, and without registering for a wake-up.
 fn poll_now(written: &mut Written) -> Poll<Result<Option<RecordMetadata>, SendError>> {
     written.as_mut().poll(&mut Context::from_waker(Waker::noop()))
 }

@@ -20,6 +20,8 @@ struct ErrorKeys {
 }
 
 impl ErrorKeys {
+    /// Builds the error handler. A dead letter topic takes a failed record unless the key for its kind of failure says
+    /// to stop. Without such a topic, the default is to stop.
     fn into_handler(self) -> ErrorHandler {
         ErrorHandler::new(move |failure| {
             let continues = match failure.kind {
@@ -44,20 +46,25 @@ impl StreamsConfig {
     pub fn from_properties<K: AsRef<str>, V: AsRef<str>>(
         pairs: impl IntoIterator<Item = (K, V)>,
     ) -> Result<(StreamsConfig, Vec<KeyWarning>), ConfigError> {
+        // A size or a duration with a unit becomes a plain number in the unit of its key.
         let pairs = ::config::units::all_plain(pairs);
         read(pairs.iter().map(|(key, value)| (key.as_str(), value.trim())).collect())
     }
 
     /// Returns false if the key is not one of Streams.
+    /// Otherwise it applies the key to the configuration, or collects it in `errors` if it belongs to the error
+    /// handler.
     fn set(&mut self, errors: &mut ErrorKeys, key: &str, value: &str) -> Result<bool, ConfigError> {
         let millis = || number(key, value).map(|millis: u32| Duration::from_millis(millis.into()));
         let text = || Some(value.to_owned()).filter(|text| !text.is_empty());
+        // An exception handler's value may be a Java class, whose package is ignored. `None` keeps the default.
         let continues = || match value.rsplit('.').next().unwrap_or(value) {
             class if class == "continue" || class.starts_with("LogAndContinue") => Ok(Some(true)),
             class if class == "fail" || class.starts_with("LogAndFail") => Ok(Some(false)),
             "DefaultProductionExceptionHandler" => Ok(None),
             _ => Err(invalid(key, value, "continue, fail, or one of Java's LogAndContinue and LogAndFail classes")),
         };
+
         match (key, value) {
             ("application.id", _) => self.application_id = text(),
             ("application.server", _) => self.application_server = text(),
@@ -89,6 +96,7 @@ impl StreamsConfig {
             ("statestore.uncommitted.max.bytes", _) => self.uncommitted_bytes = number(key, value)?,
             ("task.timeout.ms", _) => self.task_timeout = millis()?,
             ("errors.dead.letter.queue.topic.name", _) => errors.dead_letter_topic = text(),
+            // The older names of the handlers' keys start with `default.`.
             _ => match key.strip_prefix("default.").unwrap_or(key) {
                 "deserialization.exception.handler" => errors.decode = continues()?,
                 "processing.exception.handler" => errors.process = continues()?,
@@ -100,10 +108,14 @@ impl StreamsConfig {
     }
 }
 
+/// Sorts the keys into those of Streams, of the internal topics and of the clients, and builds the configuration.
 fn read(pairs: Vec<(&str, &str)>) -> Result<(StreamsConfig, Vec<KeyWarning>), ConfigError> {
+    // The bootstrap servers come with the clients' keys below.
     let mut config = StreamsConfig::new("");
     let mut errors = ErrorKeys::default();
     let mut warnings = Vec::new();
+    // The clients' keys without their prefix: for both clients, and for one. `of_clients` has all as the user wrote
+    // them.
     let mut shared = Vec::new();
     let mut of_consumer = Vec::new();
     let mut of_producer = Vec::new();
@@ -128,13 +140,16 @@ fn read(pairs: Vec<(&str, &str)>) -> Result<(StreamsConfig, Vec<KeyWarning>), Co
         }
     }
 
+    // A later pair overrides an earlier one, so a prefixed key wins over a shared one, and that over Streams' default.
     let (consumer, consumer_warnings) =
         ConsumerConfig::from_properties([&CONSUMER_DEFAULTS[..], &shared[..], &of_consumer[..]].concat())?;
     let (producer, producer_warnings) =
         ProducerConfig::from_properties([&PRODUCER_DEFAULTS[..], &shared[..], &of_producer[..]].concat())?;
 
+    // Translate the clients' warnings back to the keys as the user wrote them.
     for (key, value) in of_clients {
         let (prefix, name) = key_warnings::split_prefix(key);
+        // A client renames librdkafka's keys to Java's, so its warning may have either name.
         let java_names = with_java_names([(name, value)]);
         let is_about_key = |warning: &&KeyWarning| {
             key_of(warning) == name || java_names.iter().any(|(name, _)| key_of(warning) == name)
@@ -148,6 +163,7 @@ fn read(pairs: Vec<(&str, &str)>) -> Result<(StreamsConfig, Vec<KeyWarning>), Co
             _ => of_consumer,
         };
         warnings.extend(warning.map(|warning| key_warnings::of_client(key, warning)));
+        // Exactly-once processing always reads with `read_committed`.
         if config.is_exactly_once() && (name, value) == ("isolation.level", "read_uncommitted") {
             warnings.push(KeyWarning::WithoutEffect(key.to_owned()));
         }

@@ -38,6 +38,7 @@ impl Streams {
     /// Finds the instances that have `key` of a store. For a windowed store, this is the key without a window. The
     /// input topic must have been partitioned by Kafka's default partitioner.
     pub fn locate_key<K: Data>(&self, store: &str, key: &K) -> Result<KeyLocation, QueryError> {
+        // A store without codecs is internal to an operator, and cannot be queried.
         let codecs = self.find_store(store)?.0.codecs.as_ref();
         let codecs = codecs.ok_or_else(|| QueryError::UnknownStore(store.to_owned()))?;
         let serde = codecs.key.downcast_ref::<Serde<K>>().ok_or_else(|| QueryError::WrongType {
@@ -49,15 +50,20 @@ impl Streams {
 
     /// Like [`locate_key`](Streams::locate_key), with another codec than the store's.
     pub fn locate<K: Data>(&self, store: &str, key: &K, codec: impl Codec<K>) -> Result<KeyLocation, QueryError> {
+        // A codec may depend on its topic, as with a schema registry, so it is bound to the keys that the changelog
+        // stores.
         let field = Field::key(&format!("{}-{store}-changelog", self.instance.id)).written();
         self.locate_route(store, route(&SharedCodec::new(codec).bound(field), key)?)
     }
 
+    /// Finds the partition that a key's hash selects, and the instances that have it.
     fn locate_route(&self, store: &str, route: Route) -> Result<KeyLocation, QueryError> {
         let (info, subtopology) = self.find_store(store)?;
         let routes = self.instance.routes.lock();
         let count = subtopology.and_then(|index| routes.task_counts.get(index));
+        // A global store has no task count, and is kept under partition 0.
         let partition = count.and_then(|count| route.partition(*count)).unwrap_or(0);
+        // The endpoints whose tasks satisfy `has`. Every instance has a global store, so all match for that.
         let hosts = |has: fn(&Assignment, &TaskId) -> bool| -> Vec<String> {
             let task = subtopology.map(|subtopology| TaskId { subtopology, partition });
             let hosts = routes.hosts.iter().filter(|(_, tasks)| task.is_none_or(|task| has(tasks, &task)));
@@ -102,6 +108,7 @@ impl Streams {
     }
 }
 
+/// Encodes a key and hashes it as Kafka's default partitioner does. The codec may leave out a part, such as the window.
 fn route<K: Data>(serde: &Serde<K>, key: &K) -> Result<Route, TaskError> {
     let encoded = serde.to_vec(Some(key))?;
     Ok(Route::of_key(encoded.as_ref().map(|key| serde.codec.partition_key(key))))

@@ -4,6 +4,8 @@
 //! <state.dir>/<application id>/process-id   identifies the instance across restarts; locked while it runs
 //! <state.dir>/<application id>/stores/      the database
 //! ```
+//!
+//! The *origin* of a store is the id of the topic that it was built from.
 #![allow(clippy::disallowed_methods, reason = "the state directory is on the application's own file system")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,6 +42,8 @@ pub(super) struct StateDirectory {
 }
 
 impl StateDirectory {
+    /// Creates the directory for its owner only, locks it, and reads the instance's process id. Fails if another
+    /// instance has the lock.
     pub fn lock(path: PathBuf) -> Result<StateDirectory, StreamsError> {
         let mut builder = DirBuilder::new();
         #[cfg(unix)]
@@ -70,6 +74,7 @@ impl StateDirectory {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(unusable(&self.path, &error)),
             _ => Ok(()),
         };
+        // Remove what a crash during an earlier deletion has left. A directory that does not exist is no error.
         check(std::fs::remove_dir_all(&deleted))?;
         check(std::fs::rename(stores, &deleted))?;
         check(std::fs::remove_dir_all(&deleted))
@@ -148,6 +153,7 @@ impl Storage {
     }
 
     /// Opens a partition of a store. See [`Disk::store`].
+    /// A store on disk is emptied if `must_reset` is set or its origin differs. A store in memory is always new.
     pub fn open(
         &self,
         store: &StoreInfo,
@@ -161,6 +167,7 @@ impl Storage {
         }
     }
 
+    /// The database that has a store, or `None` for a store in memory and in the simulation.
     fn disk_of(&self, store: &StoreInfo) -> Option<&Disk> {
         self.disk.as_ref().filter(|_| !store.in_memory)?.as_disk()
     }
@@ -174,6 +181,7 @@ impl Storage {
     pub fn claim(&self, task: TaskId) -> Option<Claim> {
         let is_free = self.claimed.lock().insert(task);
         is_free.then(|| {
+            // Take back the stores in memory that the task's last claim has left.
             let kept = self.released.lock().remove(&task).map(|(_, backends, rewritten)| (backends, rewritten));
             let (backends, rewritten) = kept.unwrap_or_default();
             let claimed = self.claimed.clone();
@@ -209,13 +217,15 @@ pub(super) struct Claim {
 
 impl Claim {
     /// Returns a store as it is. A store that does not exist is created for the topic `id`.
+    /// The result also has the store's origin, which may differ from `id`.
     pub fn inspect(&mut self, storage: &Storage, store: &StoreInfo, id: [u8; 16]) -> Result<LocalCopy, StoreError> {
         if let Some(copy) = self.backends.get(&store.id) {
             return Ok(copy.clone());
         }
         let origin = storage.disk_of(store).map(|disk| disk.origin(&store.name, self.task.partition));
         let origin = origin.transpose()?.flatten().unwrap_or(id);
-        let copy = (origin, storage.open(store, self.task.partition, origin, false)?);
+        let must_reset = false;
+        let copy = (origin, storage.open(store, self.task.partition, origin, must_reset)?);
         self.backends.insert(store.id, copy.clone());
         Ok(copy)
     }
@@ -225,6 +235,7 @@ impl Claim {
         let (_, backend) = self.inspect(storage, store, id)?;
         match storage.disk_of(store) {
             Some(disk) => disk.adopt(&store.name, self.task.partition, id, offset)?,
+            // A store in memory saves only the offset. Its origin is kept in `backends`.
             None => backend.write(BTreeMap::new(), Some((self.task.partition, offset)))?,
         }
         self.stale.remove(&store.id);
@@ -241,6 +252,7 @@ impl Claim {
     ) -> Result<Arc<dyn Backend>, StoreError> {
         let is_stale = self.stale.remove(&store.id);
         let known = self.backends.get(&store.id).filter(|(known, _)| *known == origin && !is_stale);
+        // A global store has one backend that all tasks share.
         if let Some(backend) = storage.globals.get(&store.id).or(known.map(|(_, backend)| backend)) {
             return Ok(backend.clone());
         }
@@ -254,6 +266,8 @@ impl Drop for Claim {
     fn drop(&mut self) {
         let mut backends = std::mem::take(&mut self.backends);
         let rewritten = std::mem::take(&mut self.rewritten);
+        // Keep the stores in memory that still follow a changelog, in case the task returns. A store on disk is simply
+        // opened again.
         backends.retain(|store, (origin, backend)| {
             backend.is_in_memory() && *origin != NO_ORIGIN && !self.stale.contains(store)
         });

@@ -7,6 +7,9 @@
 //! 2. Fetch the changelogs' high watermarks. They are now past everything that the previous owner has committed.
 //! 3. Check that the changelogs have the committed state, and no later one (`lost_state.rs`).
 //! 4. Read the changelogs up to there with `read_committed`.
+//!
+//! A thread needs a task's `Claim`, an exclusive hold on its stores, to open it. Each commit saves a *mark* for each of
+//! the task's topics, with a hash of the topic's id, so that a recreated topic is noticed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -71,11 +74,13 @@ pub(super) fn reader_config(instance: &Instance) -> ConsumerConfig {
     ConsumerConfig { group_id: None, auto_commit: false, allow_auto_create_topics: false, ..base }
 }
 
+/// The isolation level for the inputs. Exactly-once processing always reads with `read_committed`.
 fn main_isolation(config: &StreamsConfig) -> IsolationLevel {
     if config.is_exactly_once() { IsolationLevel::ReadCommitted } else { config.consumer.isolation_level }
 }
 
 impl Tasks {
+    /// `waker` wakes this thread, and `overflow` produces a task's output when one record has filled its buffer.
     pub fn new(
         instance: Arc<Instance>,
         storage: Arc<Storage>,
@@ -84,6 +89,8 @@ impl Tasks {
     ) -> Result<Tasks, Fault> {
         let committed = reader_config(&instance).isolation_level(IsolationLevel::ReadCommitted);
         let main = reader_config(&instance).isolation_level(main_isolation(&instance.config));
+        // The group id is only for reading committed offsets. Neither consumer resets an offset by itself, because this
+        // file handles and reports an offset that is out of range.
         let consumer = Consumer::new(main.in_group(instance.id.clone()).offset_reset(OffsetReset::None))?;
         let restorer = Consumer::new(committed.offset_reset(OffsetReset::None))?;
         let (hosted, claims, assigned, inputs, changelogs, polls_changelogs_first) = Default::default();
@@ -121,6 +128,7 @@ impl Tasks {
     pub fn assign(&mut self, assigned: &Assignment) -> Result<(), Fault> {
         let Assignment { active, standby } = assigned;
         self.hosted.retain(|id, hosted| if hosted.state == TaskState::Standby { standby } else { active }.contains(id));
+        // A task that only changes its role keeps its claim, and with it its stores in memory.
         self.claims.retain(|id, _| active.contains(id) || standby.contains(id));
         self.assigned = assigned.clone();
         self.assign_partitions()
@@ -142,6 +150,7 @@ impl Tasks {
     pub async fn drop_grown(&mut self) -> Result<(), Fault> {
         let Instance { plan, subtopologies, .. } = &*self.instance;
         let names = subtopologies.iter().flat_map(topics::inputs).cloned().collect();
+        // No topic is required, so the look-up does not wait for a missing one.
         let topics = topics::look_up(self.consumer.admin(), names, |_| false).await?;
         self.hosted.retain(|id, hosted| {
             let exists = |topic: TopicId| {
@@ -153,6 +162,8 @@ impl Tasks {
         self.assign_partitions()
     }
 
+    /// Assigns the inputs of the running tasks to the main consumer, and the changelogs of the others to the restore
+    /// consumer. It also divides the cache among the running tasks that have stores.
     fn assign_partitions(&mut self) -> Result<(), Fault> {
         (self.inputs, self.changelogs) = Default::default();
         for (id, hosted) in &self.hosted {
@@ -165,6 +176,7 @@ impl Tasks {
                     .extend(changelogs.map(|(index, changelog)| (changelog.partition.clone(), (*id, index))));
             }
         }
+
         let config = &self.instance.config;
         let stateful = self
             .hosted
@@ -174,6 +186,7 @@ impl Tasks {
         for (_, hosted) in self.running() {
             hosted.task.set_cache_limit(cache_bytes);
         }
+
         self.consumer.assign(self.inputs.keys().cloned())?;
         Ok(self.restorer.assign(self.changelogs.keys().cloned())?)
     }
@@ -207,6 +220,8 @@ impl Tasks {
 
         let storage = &*self.storage;
         let consumer = &self.consumer;
+        // Check each task's stores against its changelogs. A standby passes no commits. The check goes on after a
+        // failure, so that every store in memory can repair its changelog, and a fatal error is kept over any other.
         let mut survey =
             Survey { instance: &instance, storage, consumer, topics: &topics, ranges, has_rewritten: false };
         let mut checked = Vec::new();
@@ -248,23 +263,30 @@ impl Tasks {
     }
 
     /// Keeps a task from committing the offsets of a recreated input as those of the deleted topic.
+    /// If the consumer has gone back in an input, this compares the topic ids at once instead of at the next snapshot.
     pub async fn check_rewind(&mut self) -> Result<(), Fault> {
         if !std::mem::take(&mut self.is_rewound) {
             return Ok(());
         }
         let started = Instant::now();
         let topics = topics::look_up(self.consumer.admin(), topics::all_names(&self.instance), |_| true).await?;
+        // The snapshot has no offsets, so only the ids are compared.
         self.check_topics(&Snapshot { started, topics, ranges: Ranges::new() })
     }
 
+    /// Creates a claimed task with its stores. It starts as restoring or as a standby, and is not yet assigned to a
+    /// consumer.
     fn create(&mut self, id: TaskId, topics: &Topics, commits: &Commits, ranges: &Ranges) -> Result<Hosted, Fault> {
         let Instance { plan, config, subtopologies, limits, .. } = &*self.instance;
         let subtopology = &plan.subtopologies[id.subtopology];
         let info = |topic: TopicId| topics.get(&*plan.topics[topic.0].name);
         let partition = |topic: TopicId| TopicPartition::new(plan.topics[topic.0].name.clone(), id.partition);
 
+        // With -1, the task never waits for an empty input.
         let max_idle_ms = config.max_task_idle.map_or(-1, millis);
         let is_internal = |topic: &TopicId| plan.topics[topic.0].kind != TopicKind::External;
+        // The source topics whose keys the task checks against murmur2. A repartition topic uses that partitioner, so a
+        // topic that is joined with one must too. `checks_partitions` extends this to all joined topics.
         let hashed = subtopology
             .copartition_groups
             .iter()
@@ -288,6 +310,7 @@ impl Tasks {
         let claim = self.claims.get_mut(&id).expect("the task is claimed");
         let storage = &self.storage;
         let mut task = Task::new(plan, subtopology, id.partition, options, &mut |store| {
+            // A store is emptied if it was built from another topic than its current changelog.
             claim.backend(storage, store, store.changelog.and_then(info).map_or(NO_ORIGIN, |topic| topic.id))
         })?;
         task.set_overflow(self.overflow.clone());
@@ -295,6 +318,8 @@ impl Tasks {
         let mut changelogs = Vec::new();
         for (store, backend) in task.stores() {
             let Some(topic) = store.changelog else { continue };
+            // The store saves which cluster it follows, and what it is built for: its operator, windows and codecs.
+            // `lost_state.rs` compares both when the task opens again.
             if let Some(origin) = self.instance.origin.get() {
                 let definition = subtopology.definitions.iter().find(|definition| definition.store == store.name);
                 let definition =
@@ -305,6 +330,7 @@ impl Tasks {
             let partition = partition(topic);
             let range = &ranges[&partition];
             let expires = topics::has_retention(subtopologies, &partition.topic);
+            // A later rise of the start counts as a truncation, unless retention may cause it.
             let start = if expires { i64::MAX } else { range.start };
             changelogs.push(Changelog {
                 store: store.id,
@@ -330,12 +356,15 @@ impl Tasks {
             }
         }
 
+        // `check_topics` compares these ids with the cluster's.
         let described = &subtopologies[id.subtopology];
         let names = topics::names(described).chain(described.repartition_sink_topics.iter().cloned());
         hosted.topic_ids = names.filter_map(|name| topics.get(&name).map(|topic| (name, topic.id))).collect();
         Ok(hosted)
     }
 
+    /// Returns the offset at which each input starts: its committed offset, its start if the topic was recreated since
+    /// the commit, or else the result of `auto.offset.reset`.
     async fn fetch_start_offsets(&self, partitions: Vec<TopicPartition>, topics: &Topics) -> Result<Commits, Fault> {
         if partitions.is_empty() {
             return Ok(Commits::new());
@@ -343,6 +372,7 @@ impl Tasks {
 
         let mut committed = self.consumer.committed(&partitions).await?;
         let starts = self.consumer.beginning_offsets(committed.keys().cloned().collect::<Vec<_>>()).await?;
+        // Both maps have the same keys in the same order.
         for ((input, commit), start) in committed.iter_mut().zip(starts.into_values()) {
             let topic = &*input.topic;
             let partition = input.partition;
@@ -383,9 +413,9 @@ impl Tasks {
             requests.push((partition, spec));
         }
         // The ends come first. If no record has the time yet, the task then misses none that arrives in between.
-        let without_time = requests.iter().filter(|(_, spec)| matches!(spec, OffsetSpec::Timestamp(_)));
+        let by_time = requests.iter().filter(|(_, spec)| matches!(spec, OffsetSpec::Timestamp(_)));
         let mut offsets =
-            self.consumer.end_offsets(without_time.map(|(partition, _)| partition.clone()).collect::<Vec<_>>()).await?;
+            self.consumer.end_offsets(by_time.map(|(partition, _)| partition.clone()).collect::<Vec<_>>()).await?;
         for (partition, found) in self.consumer.admin().list_offsets(requests, main_isolation(config)).await {
             offsets.extend(found?.offset.map(|offset| (partition, offset)));
         }
@@ -405,6 +435,7 @@ impl Tasks {
 
     /// Starts the active tasks that have reached the ends of their changelogs.
     fn start_restored(&mut self) -> Result<(), Fault> {
+        // For each task that starts: its input partitions with their start offsets.
         let mut started = Vec::new();
         for (id, hosted) in self.hosted.iter_mut().filter(|(_, hosted)| hosted.state == TaskState::Restoring) {
             hosted.lag = Some(
@@ -423,6 +454,7 @@ impl Tasks {
                 started.push(hosted.start_offsets.iter().filter_map(partition).collect::<Vec<_>>());
             }
         }
+        // The consumer can seek only in partitions that are assigned to it.
         if !started.is_empty() {
             self.assign_partitions()?;
         }
@@ -450,6 +482,7 @@ impl Tasks {
             for (index, input) in inputs.iter_mut().enumerate() {
                 let (records, bytes) = task.buffered(index);
                 let is_full = records >= MAX_BUFFERED_RECORDS || bytes >= MAX_BUFFERED_BYTES;
+                // The consumer is called only when the state changes.
                 match (std::mem::replace(&mut input.is_paused, is_full), is_full) {
                     (false, true) => self.consumer.pause(input.partition.as_slice())?,
                     (true, false) => self.consumer.resume(input.partition.as_slice())?,
@@ -462,6 +495,7 @@ impl Tasks {
 
     /// Waits for records of either consumer. Cancelling it loses nothing.
     pub async fn poll(&mut self) -> Polled {
+        // Each tuple has a consumer, whether it has any partition, and the variant that wraps its result.
         let mut inputs = (&mut self.consumer, !self.inputs.is_empty(), Polled::Inputs as fn(_) -> _);
         let mut changelogs = (&mut self.restorer, !self.changelogs.is_empty(), Polled::Changelogs as fn(_) -> _);
         // The consumers take turns at being polled first, so that neither starves.
@@ -480,12 +514,15 @@ impl Tasks {
 
     /// Handles a poll that found an input's position outside its log, and returns any other poll. The consumer's own
     /// reset would not report the skipped offsets.
+    /// After it has moved the position, it returns `None` like a poll without records.
     pub async fn reset_position(
         &mut self,
         polled: Option<Polled>,
         metrics: &mut Metrics,
     ) -> Result<Option<Polled>, Fault> {
+        // `end` is the offset at which the leader's log diverges, if the leader has reported one.
         let (input, offset, end) = match polled {
+            // With `auto.offset.reset=none`, the error goes on to `receive` and stops the instance.
             _ if matches!(self.instance.config.consumer.offset_reset, OffsetReset::None) => return Ok(polled),
             Some(Polled::Inputs(Err(ConsumerError::OffsetOutOfRange { partition, offset, .. }))) => {
                 (partition, offset, None)
@@ -495,6 +532,7 @@ impl Tasks {
             }
             other => return Ok(other),
         };
+
         let next = if end.is_some() { end } else { self.reset_offsets(vec![input.clone()]).await?.remove(&input) };
         let next = next.ok_or_else(|| Fault::Retry(format!("cannot list the offsets of {input}")))?;
         let topic = &*input.topic;
@@ -510,11 +548,14 @@ impl Tasks {
     }
 
     /// Gives the tasks what a poll has returned, and then the consumers' positions.
+    /// `None` means that the wait has ended without a poll's result.
     pub fn receive(&mut self, polled: Option<Polled>, metrics: &mut Metrics) -> Result<(), Fault> {
         match polled {
             Some(Polled::Inputs(records)) => {
                 for (partition, records) in by_partition(&records?) {
                     if let Some((hosted, input)) = reader(&self.inputs, &mut self.hosted, partition) {
+                        // A record before the task's position means that the consumer has gone back. `check_rewind`
+                        // finds out why.
                         self.is_rewound |= Some(records[0].offset) < hosted.task.position(input);
                         hosted.add_records(input, records);
                     }
@@ -538,6 +579,8 @@ impl Tasks {
         Ok(())
     }
 
+    /// Writes the restored records of each changelog whose position has moved to its store. It then updates the
+    /// standbys' lag, and starts the tasks that are restored.
     fn save_restored(&mut self) -> Result<(), Fault> {
         for (partition, position) in self.restorer.positions() {
             let Some((hosted, index)) = reader(&self.changelogs, &mut self.hosted, &partition) else { continue };
@@ -547,17 +590,22 @@ impl Tasks {
             }
         }
         for hosted in self.hosted.values_mut().filter(|hosted| hosted.state == TaskState::Standby) {
+            // The sum is `None` if the lag of any changelog is unknown.
             hosted.lag =
                 hosted.changelogs.iter().map(|changelog| self.restorer.current_lag(&changelog.partition)).sum();
         }
         self.start_restored()
     }
 
+    /// Gives each running task the position and the lag of its inputs. The task's total lag is unknown if that of any
+    /// input is.
     fn update_inputs(&mut self) {
         let positions = self.consumer.positions();
         for hosted in self.hosted.values_mut().filter(|hosted| hosted.state == TaskState::Running) {
             hosted.lag = Some(0);
             for (index, input) in hosted.inputs.iter().enumerate() {
+                // Before the first fetch response, the lag follows from the end offset at the task's start. An input
+                // without this partition has no lag.
                 let at_start =
                     |partition: &TopicPartition| Some((input.end? - positions.get(partition)?.offset).max(0));
                 let lag = input
@@ -587,6 +635,7 @@ impl Tasks {
     }
 }
 
+/// The task that reads a partition, with the index of that input or changelog in the task.
 fn reader<'a>(
     readers: &Readers,
     hosted: &'a mut BTreeMap<TaskId, Hosted>,

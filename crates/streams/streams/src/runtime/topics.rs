@@ -32,10 +32,13 @@ pub(super) type Ranges = BTreeMap<TopicPartition, Range<i64>>;
 pub(super) fn describe(plan: &Plan, config: &StreamsConfig) -> Vec<Subtopology> {
     let name = |topic: &TopicId| plan.topics[topic.0].name.to_string();
     let is_external = |topic: &&TopicId| plan.topics[topic.0].kind == TopicKind::External;
+    // The application's `topic.*` keys override an internal topic's configuration, except for the keys that the
+    // topology fixes.
     let internal = |id: &TopicId| {
         let topic = &plan.topics[id.0];
         let mut configs = topic.configs.clone();
         configs.extend(config.topic_configs.clone().into_iter().filter(|(key, _)| !topic.fixed_keys.contains(key)));
+        // With 0, the group derives the partition count, and the cluster's default replication factor applies.
         let partitions = if let TopicKind::Repartition { partitions: Some(count) } = topic.kind { count } else { 0 };
         let replication_factor = config.replication_factor.unwrap_or(0);
         InternalTopic { name: name(id), partitions, replication_factor, configs: configs.into_iter().collect() }
@@ -44,6 +47,7 @@ pub(super) fn describe(plan: &Plan, config: &StreamsConfig) -> Vec<Subtopology> 
         topics.sort_by_key(name);
         topics
     };
+
     let mut described = Vec::new();
     for (index, subtopology) in plan.subtopologies.iter().enumerate() {
         let sources = sorted(subtopology.sources.iter().map(|(topic, _)| *topic).collect());
@@ -62,6 +66,7 @@ pub(super) fn describe(plan: &Plan, config: &StreamsConfig) -> Vec<Subtopology> 
     described
 }
 
+/// The request that creates an internal topic. A replication factor of 0 stands for the cluster's default.
 pub(super) fn new_topic(topic: &InternalTopic) -> NewTopic {
     let mut new = NewTopic::with_defaults(topic.name.clone());
     new.partitions = Some(topic.partitions);
@@ -105,7 +110,9 @@ pub(super) fn has_retention(subtopologies: &[Subtopology], changelog: &str) -> b
     topics.flat_map(|topic| &topic.configs).any(|(key, value)| key == "cleanup.policy" && value.contains("delete"))
 }
 
+/// Lists the log start offset and the high watermark of each partition. It fails if any is missing.
 pub(super) async fn ranges(admin: &Admin, partitions: Vec<TopicPartition>) -> Result<Ranges, Fault> {
+    // With `read_uncommitted`, the latest offset is the high watermark and not the last stable offset.
     let list = |spec| {
         admin.list_offsets(
             partitions.iter().map(move |partition| (partition.clone(), spec)),
@@ -150,6 +157,7 @@ pub(super) async fn look_up(
 }
 
 /// A missing output topic is no error, because the broker may create it.
+/// This only logs a warning for each, and nothing if the look-up fails.
 pub(super) async fn warn_of_missing_outputs(admin: &Admin, plan: &Plan) {
     let outputs =
         plan.subtopologies.iter().flat_map(|subtopology| &subtopology.sinks).map(|topic| &plan.topics[topic.0]);
@@ -166,6 +174,7 @@ pub(super) async fn warn_of_missing_outputs(admin: &Admin, plan: &Plan) {
 
 /// Derives the tasks and the missing internal topics from the topics that exist.
 pub(super) async fn plan(admin: &Admin, subtopologies: &[Subtopology]) -> Result<streams_plan::Plan, Fault> {
+    // The look-up waits only for source topics, because internal topics may not have been created yet.
     let is_source = |name: &str| {
         subtopologies.iter().flat_map(|subtopology| &subtopology.source_topics).any(|source| source == name)
     };

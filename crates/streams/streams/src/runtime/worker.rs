@@ -1,4 +1,7 @@
 //! A stream thread: follows its assignment, processes its tasks in turn, and commits them together.
+//!
+//! The thread's group member publishes each assignment as a `Grant`. A *purge* deletes the processed records of
+//! repartition topics.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -63,6 +66,8 @@ pub(super) struct Worker {
 }
 
 impl Worker {
+    /// Runs one stream thread until it is stopped or fails. Except in an abort, which acts like a crash, it then ends
+    /// its transaction and leaves the group.
     pub async fn run(
         instance: Arc<Instance>,
         storage: Arc<Storage>,
@@ -74,10 +79,12 @@ impl Worker {
         if *worker.stop.borrow() == Signal::Abort {
             return result;
         }
+
         worker.output.lock().await.abort().await;
         worker.purge_after_short_run().await;
         worker.report();
-        // A rebuild restarts the thread, which then continues its membership.
+        // Corruption leads to a rebuild of the stores. That restarts the thread, which then continues its membership.
+        // Otherwise the tasks are dropped before the member leaves, so that their next owner finds them closed.
         if worker.storage.check().is_ok() && !matches!(result, Err(Fault::Corrupt(_))) {
             drop(worker.tasks);
             worker.membership.leave().await;
@@ -91,7 +98,7 @@ impl Worker {
         thread: usize,
         stop: watch::Receiver<Signal>,
     ) -> Result<Worker, Fault> {
-        // Both ids are the same after a restart.
+        // Both ids are the same after a restart, so the member gets its tasks back and fences its earlier producer.
         let member_id = format!("{}-{}", instance.process_id, thread + 1);
         let transactional_id = instance.config.is_exactly_once().then(|| format!("{}-{member_id}", instance.id));
         let output = Output::new(ProducerConfig { transactional_id, ..instance.config.producer.clone() })?;
@@ -100,7 +107,8 @@ impl Worker {
         let waker = Waker::from(wakeup.clone());
         let tasks =
             Tasks::new(instance.clone(), storage.clone(), waker.clone(), overflow(output.clone(), stop.clone()))?;
-        let membership = Membership::join(instance.clone(), member_id, thread == 0)?;
+        let configures_group = thread == 0;
+        let membership = Membership::join(instance.clone(), member_id, configures_group)?;
         Ok(Worker {
             snapshot: instance.snapshot.subscribe(),
             grant: Grant::default(),
@@ -125,6 +133,8 @@ impl Worker {
         })
     }
 
+    /// Repeats `step` until a signal or an error that a retry cannot fix. A close makes one last commit, without a
+    /// retry.
     async fn serve(&mut self) -> Result<(), Fault> {
         loop {
             let signal = *self.stop.borrow_and_update();
@@ -144,6 +154,7 @@ impl Worker {
     /// Gives each task one run, commits if that is due, and waits if no task can continue.
     async fn step(&mut self) -> Result<(), Fault> {
         self.follow_group().await?;
+        // A classic group is rebalancing. The thread has committed, and does nothing until the next grant.
         if self.grant.is_suspended {
             self.report();
             tokio::select! {
@@ -154,20 +165,25 @@ impl Worker {
             return Ok(());
         }
 
+        // The supervisor lists the topics periodically. A task fails with a retry if one of its topics was deleted or
+        // truncated.
         if self.snapshot.has_changed().unwrap_or(false)
             && let Some(snapshot) = &*self.snapshot.borrow_and_update()
         {
             self.tasks.check_topics(snapshot)?;
         }
 
+        // Fence this thread's earlier producer before any task reads its offsets. This does nothing once it has
+        // succeeded.
         self.output.lock().await.init().await?;
+        // An input topic that lacked a task's partition may have grown. Such a task opens again with it.
         if Instant::now() >= self.next_input_check && self.tasks.has_absent_inputs() {
             self.commit().await?;
             self.tasks.drop_grown().await?;
             self.next_input_check = Instant::now() + self.instance.config.consumer.client.metadata_max_age;
         }
         if self.tasks.is_incomplete() {
-            // Opening can take longer than a transaction may stay open.
+            // Opening can take longer than a transaction may stay open, so the running tasks commit first.
             self.commit().await?;
             self.tasks.open().await?;
         }
@@ -177,6 +193,8 @@ impl Worker {
         if self.tasks.running().any(|(_, hosted)| hosted.task.needs_commit()) {
             let limit = self.instance.config.uncommitted_bytes / self.instance.config.threads;
             let uncommitted: usize = self.tasks.running().map(|(_, hosted)| hosted.task.uncommitted_bytes()).sum();
+            // Commit when the interval has passed or the uncommitted writes exceed this thread's share of the memory.
+            // Otherwise wake up in time for the commit.
             match self.next_commit.checked_duration_since(Instant::now()) {
                 Some(remaining) if !remaining.is_zero() && uncommitted <= limit => wait = wait.min(remaining),
                 _ => wait = self.commit().await.map(|()| Duration::ZERO)?,
@@ -188,6 +206,7 @@ impl Worker {
         if wait.is_zero() { Ok(()) } else { self.fetch(wait).await }
     }
 
+    /// Once in each purge interval, moves the offsets that were committed since the last one to the queue of purges.
     fn queue_purge(&mut self) {
         if !self.purgeable.is_empty() && Instant::now() >= self.next_purge {
             self.delayed_purges.push_back((Instant::now(), std::mem::take(&mut self.purgeable)));
@@ -195,16 +214,19 @@ impl Worker {
         }
     }
 
-    /// Otherwise repartition topics would only grow if all runs are shorter than the delay.
+    /// Runs the oldest queued purge without its delay if the thread stops before any purge. Otherwise repartition
+    /// topics would only grow if all runs are shorter than the delay.
     async fn purge_after_short_run(&mut self) {
         self.queue_purge();
         if !self.has_purged
             && let Some((_, offsets)) = self.delayed_purges.pop_front()
         {
+            // The thread is stopping, so a timeout is ignored.
             let _ = self.tasks.purge(offsets, CLOSING_PURGE_TIMEOUT).await;
         }
     }
 
+    /// Starts the queued purges whose delay has passed, as one request in the background.
     fn purge(&mut self) {
         self.queue_purge();
         let config = &self.instance.config;
@@ -221,6 +243,7 @@ impl Worker {
     /// Applies a new assignment. The member gives up revoked tasks only after this has committed and dropped them.
     async fn follow_group(&mut self) -> Result<(), Fault> {
         let Some(grant) = self.membership.grant_after(self.grant.version)? else { return Ok(()) };
+        // In a new session, other members may have had the tasks, so their work must not be committed.
         if grant.session != self.grant.session && !self.tasks.hosted.is_empty() {
             self.drop_uncommitted().await?;
         } else if grant.is_suspended || !self.grant.tasks.active.is_subset(&grant.tasks.active) {
@@ -233,10 +256,14 @@ impl Worker {
     }
 
     /// Returns how long the thread may sleep.
+    /// Gives each running task one run of records, and passes its output to the producer.
     async fn process(&mut self) -> Result<Duration, Fault> {
+        // No event signals the end of a restoration or that another thread has released a task, so the thread checks
+        // often.
         let mut wait = if self.tasks.is_restoring() || self.tasks.is_incomplete() { POSITION_TICK } else { IDLE_TICK };
         for (_, hosted) in self.tasks.running() {
             wait = wait.min(hosted.process(&self.instance.clock, &self.waker, &mut self.metrics)?);
+            // User code may have ignored the error of a corrupt store. Its output must not be sent.
             self.storage.check()?;
             self.metrics.produced += self.output.lock().await.send(&mut hosted.task).await?;
         }
@@ -244,6 +271,8 @@ impl Worker {
         Ok(wait)
     }
 
+    /// Waits up to `wait` for records and gives them to the tasks. An asynchronous call, a new grant or a signal ends
+    /// the wait early.
     async fn fetch(&mut self, wait: Duration) -> Result<(), Fault> {
         self.tasks.limit_buffers()?;
         let polled = tokio::select! {
@@ -254,8 +283,10 @@ impl Worker {
             () = self.membership.changed() => None,
             _ = self.stop.changed() => None,
         };
+        // An input's offset that is out of range is reset here.
         let polled = self.tasks.reset_position(polled, &mut self.metrics).await?;
         self.tasks.receive(polled, &mut self.metrics)?;
+        // If the consumer has gone back in an input, make sure that the topic was not recreated.
         self.tasks.check_rewind().await?;
         self.storage.check()
     }
@@ -265,13 +296,16 @@ impl Worker {
         if !self.tasks.running().any(|(_, hosted)| hosted.task.needs_commit()) {
             return Ok(());
         }
+        // A task cannot commit while it has asynchronous calls. Their progress wakes this thread.
         let (offsets, purgeable) = loop {
             match self.prepare_commit().await? {
                 Some(prepared) => break prepared,
                 None => self.wakeup.0.notified().await,
             }
         };
+
         self.storage.check()?;
+        // Each store saves the end offset of its changelog together with its writes.
         let ends = if self.instance.config.is_exactly_once() {
             self.output
                 .lock()
@@ -279,10 +313,12 @@ impl Worker {
                 .commit_transaction(&offsets, &self.membership.identity(self.grant.session)?)
                 .await?
         } else {
+            // With at-least-once, the output must be written before its input's offsets are committed.
             let ends = self.output.lock().await.flush().await?;
             self.membership.commit(self.grant.session, &offsets).await?;
             ends
         };
+
         for (id, hosted) in self.tasks.running().filter(|(_, hosted)| hosted.task.needs_commit()) {
             hosted.task.committed(&|changelog| ends.get(&(changelog, id.partition)).copied())?;
         }
@@ -310,6 +346,7 @@ impl Worker {
             let prepared = hosted.task.prepare_commit(now)?;
             hosted.count(&mut self.metrics);
             self.metrics.produced += self.output.lock().await.send(&mut hosted.task).await?;
+            // The loop continues after a task that is not ready, so that all tasks make progress.
             is_ready &= prepared.is_some();
             for offset in prepared.into_iter().flatten() {
                 let Some(partition) = hosted.inputs[offset.input].partition.clone() else { continue };
@@ -326,6 +363,7 @@ impl Worker {
         Ok(is_ready.then_some((offsets, purgeable)))
     }
 
+    /// Drops the producer and all tasks, so that the next step opens them again at their last commit.
     async fn drop_uncommitted(&mut self) -> Result<(), Fault> {
         self.metrics.recoveries += 1;
         self.has_worked = false;
@@ -335,33 +373,40 @@ impl Worker {
 
     /// Goes back to the last commit after an error of the cluster, or fails after `task.timeout.ms` of such errors.
     async fn recover(&mut self, reason: String) -> Result<(), Fault> {
+        // A retriable error may only be the consequence of a batch that the broker has rejected for good.
         self.output.lock().await.fatal_error().map_or(Ok(()), Err)?;
         let now = Instant::now();
         let timeout = self.instance.config.task_timeout;
+        // Errors count as one series unless more than the timeout lies between two of them.
         let since = self.failing.filter(|(_, last)| now - *last <= timeout).map_or(now, |(first, _)| first);
         if now - since >= timeout {
             return Err(Fault::rejected(&format!("no commit has succeeded within `task.timeout.ms`: {reason}")));
         }
+
         self.failing = Some((since, now));
         tracing::warn!(reason, "restarting the tasks from their last commit");
         self.drop_uncommitted().await?;
         // The cause may be that the group has fenced the member.
         self.membership.heartbeat_now();
         self.report();
+        // The backoff grows with the time for which the thread has been failing. A signal ends it early.
         let backoff = ((now - since) / 4).clamp(MIN_RETRY_BACKOFF, MAX_RETRY_BACKOFF);
         let _ = tokio::time::timeout(backoff, self.stop.changed()).await;
         Ok(())
     }
 
+    /// Publishes the thread's state, its tasks and its new counts to the instance.
     fn report(&mut self) {
         let state = if self.tasks.is_restoring() {
             State::Restoring
+        // A grant is settled once the group has computed its assignment.
         } else if self.grant.is_settled && !self.tasks.is_incomplete() {
             State::Running
         } else {
             State::Rebalancing
         };
         self.metrics.tasks.extend(self.tasks.hosted.iter().map(|(id, hosted)| {
+            // Records that are fetched but not processed count as lag too.
             let buffered: usize = (0..hosted.inputs.len()).map(|input| hosted.task.buffered(input).0).sum();
             let lag = hosted.lag.map(|lag| lag + buffered as i64);
             let stream_time = hosted.task.stream_time();

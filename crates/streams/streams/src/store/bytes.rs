@@ -2,6 +2,11 @@
 //!
 //! Reads see the uncommitted writes. The backend receives them only after the Kafka commit, and then the changelog
 //! offset. After a crash, the store differs from its changelog only in keys that the tail after the saved offset has.
+//!
+//! The backend has *local* keys, which `layout.rs` derives from the changelog keys. A stored value is an 8-byte
+//! timestamp followed by the value. A *timed* store, such as one of windows, has two local keys for each entry: the
+//! entry key and a key in an index by time. Entries of one key and time differ in their *discriminator*, such as a
+//! session's start.
 
 use std::ops::Bound::{Excluded, Included};
 use std::sync::Arc;
@@ -64,6 +69,7 @@ pub(crate) struct ByteStore {
 }
 
 impl ByteStore {
+    /// Opens a store over its backend, and reads the time that a timed store has saved.
     pub fn open(info: Arc<StoreInfo>, backend: Arc<dyn Backend>) -> Result<ByteStore, StoreError> {
         let mut value = Vec::new();
         let has_time = info.layout.is_timed() && backend.get(STORE_TIME_KEY, &mut value)?;
@@ -88,11 +94,14 @@ impl ByteStore {
         &self.backend
     }
 
+    /// Notes that the task has sent one more record to the changelog.
     pub fn count_changelog_record(&mut self) {
         self.written_end = self.written_end.max(self.saved_offset) + 1;
     }
 
     /// Where the changelog ends after the next commit.
+    /// That is a number of records after the saved offset. If the task has written none since the last commit, it
+    /// repeats the position of that commit.
     pub fn position(&self) -> Position {
         let pending = Position { offset: self.saved_offset, records: (self.written_end - self.saved_offset).max(0) };
         self.last_position.filter(|_| pending.records == 0).unwrap_or(pending)
@@ -119,6 +128,7 @@ impl ByteStore {
     /// Whether retention hides the window or the session that has this changelog key.
     pub fn is_expired_window(&self, key: &[u8]) -> bool {
         matches!(self.info.layout, Layout::Window { .. } | Layout::Session)
+            // The timestamp 0 is unused, because these layouts have their time in the key.
             && self.info.layout.split(key, 0).is_some_and(|key| key.time < self.first_visible())
     }
 
@@ -135,15 +145,20 @@ impl ByteStore {
             self.put_local(plain_key(key), stored());
             return Ok(());
         }
+
         let key = self.info.layout.split(key, timestamp).ok_or_else(|| self.info.corrupt())?;
+        // The entry has already expired, and the backend has no entry at that time which it could replace.
         if self.committed_time < key.time && key.time < self.discarded_before {
             return Ok(());
         }
+
         let mut stored = stored();
+        // A versioned store keeps a deletion as a version with empty bytes, which hides the earlier versions.
         if self.info.layout == Layout::Versioned {
             stored.get_or_insert_default();
         }
         self.observe(key.time);
+        // The write may be older than what was expired so far, and the next expiry must find it.
         self.expired_before = self.expired_before.min(key.time);
         self.put_local(key.index_key(), stored.as_ref().map(|_| Vec::new()));
         self.put_local(key.entry_key(), stored);
@@ -151,6 +166,7 @@ impl ByteStore {
     }
 
     /// Applies a record of a rollback. The records that it undoes may have advanced the time, and expired this entry.
+    /// So this sets the store's time back to `time`.
     pub fn put_and_rewind(
         &mut self,
         key: &[u8],
@@ -158,12 +174,14 @@ impl ByteStore {
         timestamp: i64,
         time: i64,
     ) -> Result<(), StoreError> {
+        // With the limit at 0, `put` does not drop the entry as expired.
         self.discarded_before = 0;
         self.put(key, value, timestamp)?;
         self.time = time;
         Ok(())
     }
 
+    /// Buffers a write or a deletion under a local key, and accounts for its memory.
     fn put_local(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) {
         let key_bytes = key.len() + WRITE_OVERHEAD;
         self.uncommitted_bytes += key_bytes + value.as_ref().map_or(0, Vec::len);
@@ -175,16 +193,20 @@ impl ByteStore {
     /// Drops the writes that have expired before their commit. While a task works off a backlog, most windows then
     /// reach only the changelog. Call it between records, when the windows that have closed are emitted.
     pub fn discard_expired(&mut self) {
+        // An old version may still be the latest of its key, so a versioned store discards nothing.
         let expires = self.info.layout.is_timed() && self.info.layout != Layout::Versioned;
         if !expires || self.first_kept() <= self.discarded_before {
             return;
         }
+
         self.discarded_before = self.first_kept();
-        // A write at an earlier time may replace or delete an entry of the backend.
+        // A write at an earlier time may replace or delete an entry of the backend, so only later ones are dropped.
         let Cursor { from, to } = ByteStore::times(self.committed_time + 1, self.discarded_before - 1);
         if from >= to {
             return;
         }
+
+        // Remove the index keys in that range, and with each its entry.
         let index: Vec<_> = self.uncommitted.extract_if(from..to, |_, _| true).collect();
         for (local, _) in index {
             let entry =
@@ -199,8 +221,10 @@ impl ByteStore {
         match self.info.layout {
             Layout::Versioned => self.get_as_of(key, i64::MAX),
             layout if layout.is_timed() => {
+                // The timestamp 0 is unused, because these layouts have their time in the key.
                 let key = layout.split(key, 0).ok_or_else(|| self.info.corrupt())?;
                 let local = key.entry_key();
+                // The backend has no entry that is this new, so the read is skipped.
                 if key.time > self.committed_time && !self.uncommitted.contains_key(&local) {
                     return Ok(None);
                 }
@@ -210,6 +234,8 @@ impl ByteStore {
         }
     }
 
+    /// Returns the timestamp and the value under a local key. An uncommitted write or deletion hides the backend's
+    /// entry.
     fn get_local(&mut self, key: &[u8]) -> Result<Option<(i64, &[u8])>, StoreError> {
         let stored = match self.uncommitted.get(key) {
             Some(value) => value.as_deref(),
@@ -222,6 +248,7 @@ impl ByteStore {
     pub fn get_as_of(&mut self, key: &[u8], time: i64) -> Result<Option<(i64, &[u8])>, StoreError> {
         let is_in_history = time >= self.time - self.info.retention;
         let version = self.last_version(key, if is_in_history { time } else { i64::MAX })?;
+        // A deletion has empty bytes, for which `split_value` returns `None`.
         Ok(version.filter(|version| *version <= time).and_then(|_| split_value(&self.value)))
     }
 
@@ -231,7 +258,9 @@ impl ByteStore {
         let to = TimedKey::first(key, time.saturating_add(1));
         let mut value = std::mem::take(&mut self.value);
         let mut found = None;
-        self.scan(&from.entry_key(), &to.entry_key(), true, &mut |local, stored| {
+        // Scan backwards, and stop at the first entry.
+        let reverse = true;
+        self.scan(&from.entry_key(), &to.entry_key(), reverse, &mut |local, stored| {
             found = TimedKey::from_entry_key(local).map(|key| key.time);
             stored.clone_into(&mut value);
             false
@@ -245,7 +274,8 @@ impl ByteStore {
         let from = TimedKey::first(key, from.max(self.first_visible()));
         let to = TimedKey::first(key, to.saturating_add(1));
         let mut entries = Vec::new();
-        self.scan(&from.entry_key(), &to.entry_key(), false, &mut |local, stored| {
+        let reverse = false;
+        self.scan(&from.entry_key(), &to.entry_key(), reverse, &mut |local, stored| {
             entries.push(TimedKey::from_entry_key(local).zip(split_value(stored)).map(timed_entry));
             true
         })?;
@@ -254,11 +284,14 @@ impl ByteStore {
 
     /// Starts a scan of the keys in `from..to` of a key-value store. `None` scans to the end.
     pub fn keys(from: &[u8], to: Option<&[u8]>) -> Cursor {
+        // The keys of the time index sort directly after all entries, so their prefix is the end.
         Cursor { from: plain_key(from), to: to.map_or(vec![INDEX], plain_key) }
     }
 
     /// Starts a scan of the keys of a key-value store that start with `prefix`.
     pub fn with_prefix(prefix: &[u8]) -> Cursor {
+        // The scan ends at the prefix with its last byte below 0xff incremented. Without such a byte, it runs to the
+        // end.
         let last = prefix.iter().rposition(|byte| *byte < u8::MAX);
         ByteStore::keys(prefix, last.map(|last| [&prefix[..last], &[prefix[last] + 1]].concat()).as_deref())
     }
@@ -275,6 +308,7 @@ impl ByteStore {
     pub fn next_entries(&self, cursor: &mut Cursor) -> Result<Option<Vec<Entry>>, StoreError> {
         let entry = |(local, stored): (Vec<u8>, Vec<u8>)| {
             let (timestamp, value) = split_value(&stored).ok_or_else(|| self.info.corrupt())?;
+            // The first byte of a local key is its kind, and not part of the key.
             Ok(Entry { key: local[1..].to_vec(), timestamp, value: value.to_vec() })
         };
         let page = self.next_page(cursor)?;
@@ -296,6 +330,7 @@ impl ByteStore {
     }
 
     /// Returns the next entries of a scan of all [`ByteStore::keys`] as changelog records, for a store of any layout.
+    /// Returns `None` at the end of the scan.
     pub fn next_changelog_records(&self, cursor: &mut Cursor) -> Result<Option<Vec<ChangelogRecord>>, StoreError> {
         let record = |(local, stored): &LocalEntry| {
             let row = split_value(stored);
@@ -303,6 +338,7 @@ impl ByteStore {
                 return row.map(|(timestamp, value)| (local[1..].to_vec(), Some(value.to_vec()), timestamp));
             }
             let key = TimedKey::from_entry_key(local)?;
+            // A deleted version has no stored timestamp or value. It becomes a tombstone with the version's time.
             let (timestamp, value) = row.unzip();
             Some((self.info.layout.join(key), value.map(Vec::from), timestamp.unwrap_or(key.time)))
         };
@@ -310,49 +346,61 @@ impl ByteStore {
         Ok(Some(page.ok_or_else(|| self.info.corrupt())?).filter(|page| !page.is_empty()))
     }
 
+    /// Returns up to `PAGE_ENTRIES` local entries, and moves the cursor past them. An empty page ends the scan.
     fn next_page(&self, cursor: &mut Cursor) -> Result<Vec<LocalEntry>, StoreError> {
         let mut page = Vec::new();
-        self.scan(&cursor.from, &cursor.to, false, &mut |key, value| {
+        let reverse = false;
+        self.scan(&cursor.from, &cursor.to, reverse, &mut |key, value| {
             page.push((key.to_vec(), value.to_vec()));
             page.len() < PAGE_ENTRIES
         })?;
         match page.get(PAGE_ENTRIES - 1) {
+            // The page is full. Appending a zero byte gives the next possible key.
             Some((last, _)) => cursor.from = [last, &[0][..]].concat(),
+            // The scan is complete. An empty upper bound makes every further page empty.
             None => cursor.to.clear(),
         }
         Ok(page)
     }
 
     /// Scans local keys, and merges the uncommitted writes into the backend's entries.
+    /// `visit` returns whether the scan continues.
     fn scan(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut Visitor<'_>) -> Result<(), StoreError> {
         if from >= to {
             return Ok(());
         }
+
         let mut range = self.uncommitted.range::<[u8], _>((Included(from), Excluded(to)));
         let mut writes = std::iter::from_fn(|| if reverse { range.next_back() } else { range.next() }).peekable();
-        let mut is_wanted = true;
+        let mut continues = true;
         self.backend.scan(from, to, reverse, &mut |key, value| {
+            // Visit the writes up to this key first. A deletion is skipped, and a write of the same key hides the
+            // backend's entry.
             let is_due = |written: &[u8]| if reverse { written >= key } else { written <= key };
             while let Some((written, new_value)) = writes.next_if(|(written, _)| is_due(written)) {
-                is_wanted = new_value.as_ref().is_none_or(|value| visit(written, value));
-                if !is_wanted || written == key {
-                    return is_wanted;
+                continues = new_value.as_ref().is_none_or(|value| visit(written, value));
+                if !continues || written == key {
+                    return continues;
                 }
             }
-            is_wanted = visit(key, value);
-            is_wanted
+            continues = visit(key, value);
+            continues
         })?;
-        while is_wanted && let Some((key, value)) = writes.next() {
-            is_wanted = value.as_ref().is_none_or(|value| visit(key, value));
+
+        // The writes after the backend's last key.
+        while continues && let Some((key, value)) = writes.next() {
+            continues = value.as_ref().is_none_or(|value| visit(key, value));
         }
         Ok(())
     }
 
     /// Writes the uncommitted changes and `offset` to the backend, and then deletes expired entries.
+    /// `offset` is the changelog's partition and the next offset to read from it.
     pub fn commit(&mut self, offset: Option<(i32, i64)>) -> Result<(), StoreError> {
         if self.uncommitted.is_empty() && offset.is_none() {
             return Ok(());
         }
+
         self.last_position = Some(self.position()).filter(|position| position.records > 0);
         self.saved_offset = offset.map_or(self.saved_offset, |(_, offset)| offset);
         let is_timed = self.info.layout.is_timed();
@@ -361,16 +409,18 @@ impl ByteStore {
             self.committed_time = self.time;
             self.put_local(STORE_TIME_KEY.to_vec(), Some(self.time.to_be_bytes().to_vec()));
         }
+
         let writes = std::mem::take(&mut self.uncommitted);
         let bytes = std::mem::take(&mut self.uncommitted_bytes);
         match offset {
+            // A large commit is split only if it has an offset, from which the changelog can repair a partial write.
             Some(offset) if bytes > self.backend.preferred_write_bytes() => self.write_in_parts(writes, offset)?,
             _ => self.backend.write(writes, offset)?,
         }
         if is_timed { self.delete_expired() } else { Ok(()) }
     }
 
-    /// The offset goes last, so a restore repeats the parts before a crash.
+    /// Writes a large commit in several batches. The offset goes last, so a restore repeats the parts before a crash.
     fn write_in_parts(&self, mut writes: WriteBatch, offset: (i32, i64)) -> Result<(), StoreError> {
         // A store without an offset counts as empty. With 0, it is rebuilt if its topic no longer starts there.
         if self.backend.offset(offset.0)?.is_none() {
@@ -393,6 +443,7 @@ impl ByteStore {
         self.backend.write(part.into_iter().collect(), Some(offset))
     }
 
+    /// Deletes the entries before `first_kept` from the backend, one page of the time index at a time.
     fn delete_expired(&mut self) -> Result<(), StoreError> {
         let limit = self.first_kept();
         let mut cursor = ByteStore::times(self.expired_before, limit - 1);
@@ -411,6 +462,7 @@ impl ByteStore {
         }
     }
 
+    /// Adds the deletions for one expired key of the time index to `batch`.
     fn expire(&self, key: TimedKey<'_>, batch: &mut WriteBatch) -> Result<(), StoreError> {
         let local = key.entry_key();
         if self.info.layout != Layout::Versioned {
@@ -420,7 +472,8 @@ impl ByteStore {
         // A version that leaves the history is still valid, unless it is a deletion. The versions before it are not.
         let from = TimedKey::first(key.key, 0);
         let to = TimedKey::first(key.key, key.time + 1);
-        self.scan(&from.entry_key(), &to.entry_key(), false, &mut |version, stored| {
+        let reverse = false;
+        self.scan(&from.entry_key(), &to.entry_key(), reverse, &mut |version, stored| {
             if version != local || stored.is_empty() {
                 batch.insert(version.to_vec(), None);
             }
@@ -437,6 +490,8 @@ type LocalEntry = (Vec<u8>, Vec<u8>);
 /// An encoded key and one of its entries.
 type KeyedEntry = (Vec<u8>, TimedEntry);
 
+/// Splits stored bytes into the timestamp and the value. Returns `None` if they are too short, as for a deleted
+/// version.
 fn split_value(stored: &[u8]) -> Option<(i64, &[u8])> {
     stored.split_first_chunk().map(|(timestamp, value)| (i64::from_be_bytes(*timestamp), value))
 }

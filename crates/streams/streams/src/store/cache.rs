@@ -87,6 +87,7 @@ impl<V> Default for Cache<V> {
 }
 
 impl<V> Cache<V> {
+    /// The position of a key's entry in `entries`.
     #[inline]
     pub fn find(&self, key: &[u8]) -> Option<usize> {
         self.positions.get(key).copied()
@@ -122,6 +123,7 @@ impl<V> Cache<V> {
 
 impl<V> CacheEntry<V> {
     /// Records the value's encoded size. Returns by how much it grew.
+    /// The recorded size never shrinks, because the task's estimate only rises until the cache is evicted.
     pub fn resize(&mut self, encoded_bytes: usize) -> usize {
         let growth = encoded_bytes.saturating_sub(self.encoded_bytes);
         self.encoded_bytes += growth;

@@ -8,6 +8,9 @@
 //! ```
 //!
 //! `name` is the store's name, a zero byte and the task's partition.
+//!
+//! The first kind of entry is the store's *origin*. fjall is an LSM tree: it buffers writes in a memtable, and *seals*
+//! a full one so that a background thread flushes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -105,6 +108,7 @@ impl Disk {
         let mut opened = self.opened.lock();
         let found = self.check(self.keyspace.get(local_key(ORIGIN, &name, &[])?))?;
         if must_reset || found.as_deref() != Some(&origin[..]) {
+            // An empty origin is left by an interrupted deletion, and not by another topic.
             if !must_reset && found.is_some_and(|found| !found.is_empty()) {
                 tracing::info!(store, partition, "rebuilding the store from a new topic");
             }
@@ -128,6 +132,8 @@ impl Disk {
             .map(i64::from_be_bytes))
     }
 
+    /// Reads a value of exactly `N` bytes. Any other length counts as absent, such as the origin of a store that is
+    /// being deleted.
     fn read<const N: usize>(&self, key: Vec<u8>) -> Result<Option<[u8; N]>, StoreError> {
         Ok(self.check(self.keyspace.get(key))?.and_then(|bytes| bytes[..].try_into().ok()))
     }
@@ -147,6 +153,7 @@ impl Disk {
         let keys: Result<Vec<_>, _> = self.keyspace.prefix([ORIGIN]).map(|entry| entry.key()).collect();
         let mut closed = BTreeSet::new();
         for key in self.check(keys)? {
+            // The lock is held until the store is deleted, so that no thread opens it meanwhile.
             let name = &key[1..];
             let mut opened = self.opened.lock();
             if opened.get(name).is_some_and(|backend| backend.strong_count() > 0) {
@@ -154,6 +161,7 @@ impl Disk {
             }
             let Some(([store @ .., 0], partition)) = split_last_i32(name) else { continue };
             let store = (String::from_utf8_lossy(store).into_owned(), partition);
+            // An entry in `opened` whose backend is gone shows that the store has been open since the last call.
             if opened.remove(name).is_none() && unused.contains(&store) {
                 self.delete(name)?;
             } else {
@@ -163,6 +171,8 @@ impl Disk {
         Ok(closed)
     }
 
+    /// Deletes a store. Its origin is emptied first and removed last, so that a store whose deletion a crash has
+    /// interrupted matches no topic.
     fn delete(&self, name: &[u8]) -> Result<(), StoreError> {
         let origin = local_key(ORIGIN, name, &[])?;
         self.check(self.keyspace.insert(&origin[..], ""))?;
@@ -192,7 +202,7 @@ impl Disk {
         let sealing = self.sealing.lock();
         if self.keyspace.tree.active_memtable().size() >= self.memtable_bytes {
             while self.keyspace.sealed_memtable_count() > 0 {
-                // This fails if the flush has failed.
+                // This fails if the flush has failed, which ends a wait that would otherwise last forever.
                 self.check(self.database.persist(PersistMode::Buffer))?;
                 #[allow(clippy::disallowed_methods, reason = "fjall has no event for the end of a flush")]
                 std::thread::sleep(FLUSH_POLL);
@@ -203,6 +213,7 @@ impl Disk {
         self.check(batch.commit())
     }
 
+    /// Converts an error of fjall, and records it if it shows corruption.
     fn check<T>(&self, result: fjall::Result<T>) -> Result<T, StoreError> {
         result.map_err(|error| {
             self.failure(error, || runtime::Disk::os().free_space(&self.path).ok().map(|space| space.available))
@@ -210,6 +221,7 @@ impl Disk {
     }
 
     /// fjall reports every failure of its background threads as `Poisoned`, without the cause.
+    /// This takes a nearly full disk as the cause if there is one, and otherwise assumes corruption.
     fn failure(&self, error: fjall::Error, free_bytes: impl FnOnce() -> Option<u64>) -> StoreError {
         if matches!(error, fjall::Error::Poisoned) && free_bytes().is_some_and(|free| free < MIN_FREE_BYTES) {
             let problem = format!("the disk of {} is full; free some space or change `state.dir`", self.path.display());
@@ -234,6 +246,8 @@ fn keyspace_options(memory_bytes: u64) -> KeyspaceCreateOptions {
 }
 
 /// A rebuild does not help against errors of the operating system, such as a full disk or a missing permission.
+/// Nor does it help if another process has locked the database. All other errors count as corruption, also a missing
+/// file.
 fn is_corruption(error: &fjall::Error) -> bool {
     let mut causes = std::iter::successors(Some(error as &(dyn Error + 'static)), |error| (*error).source());
     let is_of_system = |error: &io::Error| error.raw_os_error().is_some() && error.kind() != io::ErrorKind::NotFound;
@@ -244,6 +258,7 @@ fn local_name(store: &str, partition: i32) -> Vec<u8> {
     [store.as_bytes(), &[0], &partition.to_be_bytes()].concat()
 }
 
+/// The key in the database for an entry of one of the three kinds. Fails if it is longer than fjall allows.
 fn local_key(kind: u8, name: &[u8], key: &[u8]) -> Result<Vec<u8>, StoreError> {
     if 1 + name.len() + key.len() > MAX_KEY_BYTES {
         let problem = format!("a key of {} bytes is too long for a store on disk; keep the store in memory", key.len());
@@ -267,6 +282,7 @@ impl Backend for DiskBackend {
         let mut range = self.disk.keyspace.range(local_key(DATA, &self.name, from)?..local_key(DATA, &self.name, to)?);
         while let Some(entry) = if reverse { range.next_back() } else { range.next() } {
             let (key, value) = self.disk.check(entry.into_inner())?;
+            // Strip the kind and the store's name.
             if !visit(&key[1 + self.name.len()..], &value) {
                 break;
             }
@@ -291,6 +307,7 @@ impl Backend for DiskBackend {
     }
 
     fn preferred_write_bytes(&self) -> usize {
+        // The memtable is sealed only between batches, so small parts keep it close to its limit.
         self.disk.memtable_bytes as usize / 8
     }
 

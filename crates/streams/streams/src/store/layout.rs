@@ -81,17 +81,20 @@ impl Layout {
     }
 
     /// The inverse of [`Layout::split`].
+    /// It builds the changelog key. The discriminator distinguishes the entries of one key and time.
     pub(super) fn join(self, parts: TimedKey<'_>) -> Vec<u8> {
         let mut key = parts.key.to_vec();
         match self {
             Layout::Window { .. } | Layout::Join => put_window_suffix(&mut key, parts.time, parts.discriminator as i32),
             Layout::Session => put_session_suffix(&mut key, parts.discriminator, parts.time),
+            // A versioned store has its time in the record's timestamp, and the other layouts have none.
             _ => {}
         }
         key
     }
 
     /// Splits the changelog key of a timed store. Returns `None` if it is too short.
+    /// `timestamp` is the record's, and is used only by a layout that has no time in its key.
     pub(super) fn split(self, key: &[u8], timestamp: i64) -> Option<TimedKey<'_>> {
         let (rest, discriminator) = match self {
             Layout::Window { .. } | Layout::Join => split_last_i32(key).map(|(rest, number)| (rest, number.into()))?,
@@ -104,11 +107,13 @@ impl Layout {
 
 impl<'a> TimedKey<'a> {
     /// The lowest position of `key` at `time`.
+    /// Times are compared as big-endian bytes, where a negative one would sort last, so it counts as 0.
     pub fn first(key: &'a [u8], time: i64) -> TimedKey<'a> {
         TimedKey { key, time: time.max(0), discriminator: 0 }
     }
 
     pub fn entry_key(self) -> Vec<u8> {
+        // The kind, the key's length, the time and the discriminator take 1 + 4 + 8 + 8 bytes.
         let mut out = Vec::with_capacity(self.key.len() + 21);
         out.push(ENTRY);
         put_sized(&mut out, Some(self.key));
@@ -123,6 +128,7 @@ impl<'a> TimedKey<'a> {
 
     pub fn from_entry_key(local: &'a [u8]) -> Option<TimedKey<'a>> {
         let mut reader = Reader(local.get(1..)?);
+        // `sized` reads a length and that many bytes. Its outer `None` is a short input, and its inner one is null.
         Some(TimedKey { key: reader.sized()??, time: reader.i64()?, discriminator: reader.i64()? })
     }
 

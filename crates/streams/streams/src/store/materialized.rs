@@ -103,7 +103,9 @@ impl Materialized {
     }
 
     /// Returns the topic configuration of the changelog, as Kafka Streams sets it.
+    /// `retention` is the store's, in milliseconds. The user's `changelog_config` takes precedence.
     pub(crate) fn topic_configs(&self, layout: Layout, retention: i64) -> BTreeMap<String, String> {
+        // `time_key` is the configuration that must cover the store's retention.
         let (policy, time_key) = match layout {
             Layout::KeyValue | Layout::Suppress => ("compact", None),
             Layout::Window { .. } | Layout::Session => ("compact,delete", Some("retention.ms")),
@@ -117,10 +119,14 @@ impl Materialized {
     }
 
     /// Returns the keys of the changelog's configuration that are the store's own, and not defaults.
+    /// The application's `topic.*` keys do not override them.
     pub(crate) fn fixed_topic_keys(&self, layout: Layout) -> BTreeSet<String> {
+        // Only `cleanup.policy` can be a default, unless the user has set it for this store. A join's changelog always
+        // keeps its policy.
         let is_default = |key: &String| {
             key == "cleanup.policy" && layout != Layout::Join && !self.changelog_configs.contains_key(key)
         };
+        // Only the keys matter, so the retention is arbitrary.
         self.topic_configs(layout, 0).into_keys().filter(|key| !is_default(key)).collect()
     }
 

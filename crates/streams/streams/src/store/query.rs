@@ -73,6 +73,8 @@ impl Stores {
         self.open(name, "session", |layout| layout == Layout::Session).map(SessionQuery)
     }
 
+    /// Finds a queryable store, and checks its key and value types and its layout. `kind` names the expected layout in
+    /// the error.
     fn open<K: Data, V: Data>(
         &self,
         name: &str,
@@ -89,6 +91,7 @@ impl Stores {
         Ok(Query { stores: self.clone(), info: info.clone(), codecs: codecs.clone() })
     }
 
+    /// Opens a view of the committed state of each local partition of a store. Fails if the instance has none.
     fn partitions(&self, info: &Arc<StoreInfo>) -> Result<Vec<ByteStore>, QueryError> {
         let backends: Vec<_> =
             self.backends.read().range((info.id, 0)..=(info.id, i32::MAX)).map(|(_, b)| b.clone()).collect();
@@ -131,12 +134,14 @@ impl<K: Data, V: Data> KeyValueQuery<K, V> {
 
     /// Returns the value that `key` had at `timestamp`. A store that is not versioned returns the current value.
     pub fn get_as_of(&self, key: &K, timestamp: i64) -> Result<Option<V>, QueryError> {
+        // The key's partition is not computed. Every local partition is read, and only one has the key.
         Ok(self.0.collect(&|store| self.0.codecs.get(store, key, timestamp).map(Vec::from_iter))?.pop())
     }
 
     /// Returns the first `limit` rows in `range`, in the order of their encoded keys.
     pub fn range(&self, range: impl RangeBounds<K>, limit: usize) -> Result<Vec<(K, V)>, QueryError> {
         let bounds = [range.start_bound(), range.end_bound()];
+        // Each partition returns its first rows with their encoded keys, by which they are merged.
         let mut rows = self.0.collect(&|store| self.0.codecs.range(store, bounds, limit))?;
         rows.sort_by(|a, b| a.0.cmp(&b.0));
         Ok(rows.into_iter().take(limit).map(|(_, key, value)| (key, value)).collect())
@@ -162,6 +167,7 @@ impl<K: Data, V: Data> WindowQuery<K, V> {
     pub fn fetch_all(&self, from: i64, to: i64) -> Result<Vec<(Windowed<K>, V)>, QueryError> {
         let Codecs { key, value } = &self.0.codecs;
         let mut windows = self.0.collect(&|store| {
+            // A scan of the time index ignores retention, so it starts at the first time that retention does not hide.
             let mut cursor = ByteStore::times(from.max(store.first_visible()), to);
             let mut windows = Vec::new();
             while let Some(page) = store.next_timed(&mut cursor)? {

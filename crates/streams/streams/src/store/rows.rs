@@ -2,6 +2,9 @@
 //!
 //! All keys here are changelog keys. Aggregates are written back: they stay decoded in the cache, and are encoded when
 //! the task flushes. Other tables are written through, and use the cache for look-ups.
+//!
+//! A table's operator can send the *old* value of a row with each change, if an operator downstream needs it. A store
+//! has a *history* if it is versioned: the time for which it keeps earlier versions.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -46,7 +49,9 @@ impl<K: Data, V: Data> Rows<K, V> {
             key,
             value,
             history,
+            // The cache has one value for each key, so it cannot serve a versioned store.
             is_cacheable: is_cacheable && history.is_none(),
+            // A slot is a value of which each task has its own.
             cache: topology.slot(),
             sends_old_values: AtomicBool::new(false),
             emits_every_update: AtomicBool::new(false),
@@ -80,8 +85,10 @@ impl<K: Data, V: Data> Rows<K, V> {
             return Ok(position);
         }
         let stored = cx.store(self.store)?.get(key)?;
+        // An absent row is cached too, with the timestamp -1.
         let (timestamp, encoded_bytes) = stored.map_or((-1, 0), |(timestamp, bytes)| (timestamp, bytes.len()));
         let value = self.value.decode_option(key, stored.map(|(_, bytes)| bytes))?;
+
         let cache = cx.state(self.cache);
         let (position, bytes) = cache.insert(key);
         let entry = &mut cache.entries[position];
@@ -100,6 +107,8 @@ impl<K: Data, V: Data> View<K, V> for Rows<K, V> {
         })
     }
 
+    /// Notes what an operator downstream needs of this table. Returns true, because a table with a store meets every
+    /// need.
     fn require(&self, need: Need) -> bool {
         match need {
             Need::Lookups => {}
@@ -136,6 +145,7 @@ impl<K: Data, V: Data> RowWriter<K, V> {
     ) -> Arc<Self> {
         rows.emits_every_update.store(options.emits_every_update, Relaxed);
         let cache = rows.cache;
+        // Measuring needs only the size, so this codec skips the check that stored bytes can be read back.
         let measure = rows.value.unstored();
         let time_to_live = options.time_to_live;
         let writer = Arc::new(RowWriter { rows, port, measure, time_to_live, expiring: topology.slot() });
@@ -152,6 +162,7 @@ impl<K: Data, V: Data> RowWriter<K, V> {
     /// `decoded_key` saves decoding `key`, if the caller has it.
     pub fn update(&self, cx: &mut Context, key: &[u8], decoded_key: Option<&K>, fold: Fold<'_, V>) -> Flow {
         let rows = &*self.rows;
+        // Without a cache, the row is read, folded and written at once. `i64::MAX` selects the latest version.
         if !rows.is_cached(cx) {
             let row = rows.read(cx, key, i64::MAX)?;
             let timestamp = cx.timestamp().max(row.as_ref().map_or(-1, |row| row.timestamp));
@@ -160,6 +171,7 @@ impl<K: Data, V: Data> RowWriter<K, V> {
             if !fold(&mut new) {
                 return Ok(());
             }
+            // `at` makes this the current timestamp for the write and for the operators downstream.
             return cx.at(timestamp, |cx| self.write(cx, key, decoded_key, new.as_deref(), old.as_deref()));
         }
 
@@ -167,6 +179,8 @@ impl<K: Data, V: Data> RowWriter<K, V> {
         let emits_now = self.port.is_some() && rows.emits_every_update.load(Relaxed);
         let (cache, record) = cx.state_and_record(rows.cache);
         let entry = &mut cache.entries[position];
+        // The old value is the one that was last emitted: that before the first pending update, or before each one if
+        // all are emitted.
         if (entry.pending_updates == 0 || emits_now) && rows.sends_old_values() {
             entry.old.clone_from(&entry.value);
         }
@@ -186,6 +200,7 @@ impl<K: Data, V: Data> RowWriter<K, V> {
         entry.sequence = cache.sequence;
         entry.pending_updates += 1;
         // An aggregate that owns memory can grow in place. Measuring it at doubling intervals costs little.
+        // That keeps the estimate of the cache's memory up to date.
         if std::mem::needs_drop::<V>() && entry.pending_updates.is_power_of_two() {
             // The flush reports a value that cannot be encoded.
             let encoded = self.measure.to_vec(entry.value.as_deref()).unwrap_or_default();
@@ -198,17 +213,20 @@ impl<K: Data, V: Data> RowWriter<K, V> {
             return Ok(());
         }
 
+        // The change is emitted now, but the store still receives the row only at the flush.
         let entry = &mut cx.state(rows.cache).entries[position];
         let new = entry.value.clone();
         let old = entry.old.take();
         cx.at(timestamp, |cx| self.emit(cx, key, decoded_key, Change::latest(new.as_deref(), old.as_deref())))
     }
 
-    /// A late record can write a row that has already expired. That row must not wait for the next sweep.
+    /// Queues a row for deletion if it is older than the table's time to live. A late record can write such a row, and
+    /// it must not wait for the next sweep.
     #[inline]
     fn note_age(&self, cx: &mut Context, key: &[u8], timestamp: i64) {
         if self.time_to_live.is_some_and(|time_to_live| timestamp <= cx.stream_time - time_to_live) {
             cx.state(self.expiring).push(key.to_vec());
+            // The flag makes the task run its flush hooks, which also delete the queued rows.
             cx.has_dirty_cache = true;
         }
     }
@@ -225,11 +243,14 @@ impl<K: Data, V: Data> RowWriter<K, V> {
             let new = entry.value.clone();
             let old = entry.old.take();
             let mut record = entry.record.clone();
+            // The entry stays cached, but its headers are needed only for this write.
             entry.record.headers = Vec::new();
 
+            // The write and the change take the timestamp, the headers and the input position of the row's last update.
             cx.with_record(&mut record, |cx| {
                 let encoded = rows.value.encode_row(&key, new.as_deref(), &mut buffer)?;
                 cx.put(rows.store, &key, encoded)?;
+                // A value that is encoded as null counts as a deletion.
                 let change = Change::latest(encoded.and(new.as_deref()), old.as_deref());
                 if was_emitted { Ok(()) } else { self.emit(cx, &key, None, change) }
             })?;
@@ -247,9 +268,11 @@ impl<K: Data, V: Data> RowWriter<K, V> {
         encoded: Option<&[u8]>,
     ) -> Flow {
         let rows = &*self.rows;
+        // `i64::MAX` selects the latest version.
         let old = if rows.sends_old_values() { rows.read(cx, key, i64::MAX)? } else { None };
         let timestamp = cx.timestamp();
         let cache = cx.state(rows.cache);
+        // The write goes through to the store, so a cached row is only kept up to date, and none is added.
         if let Some(position) = cache.find(key) {
             let entry = &mut cache.entries[position];
             entry.value = new.cloned().map(Arc::new);
@@ -270,7 +293,9 @@ impl<K: Data, V: Data> RowWriter<K, V> {
         cx.with_buffers(|cx, key_buffer, value_buffer| {
             match (self.rows.key.encode(key, key_buffer), self.rows.value.encode_option(new, value_buffer)) {
                 (Ok(None), _) => cx.drop_record(),
+                // A value that is encoded as null counts as a deletion.
                 (Ok(Some(key_bytes)), Ok(encoded)) => self.replace(cx, key_bytes, key, encoded.and(new), encoded),
+                // The error handler decides whether a record that cannot be encoded is skipped.
                 (Ok(Some(key_bytes)), Err(error)) => cx.fail_encoding(error.of_key(key_bytes)),
                 (Err(error), _) => cx.fail_encoding(error),
             }
@@ -292,6 +317,8 @@ impl<K: Data, V: Data> RowWriter<K, V> {
         })
     }
 
+    /// Writes an encoded row to the store and its changelog, and emits `change`. A versioned store drops a write that
+    /// is older than its history.
     fn write_encoded(
         &self,
         cx: &mut Context,
@@ -306,6 +333,7 @@ impl<K: Data, V: Data> RowWriter<K, V> {
             if timestamp < store.time() - history {
                 return cx.drop_late_record();
             }
+            // Operators downstream must know if this version is older than the key's latest one.
             change.is_latest = store.last_version(key, i64::MAX)?.is_none_or(|latest| latest <= timestamp);
         }
         cx.put(self.rows.store, key, encoded)?;
@@ -315,6 +343,8 @@ impl<K: Data, V: Data> RowWriter<K, V> {
         self.emit(cx, key, decoded_key, change)
     }
 
+    /// Sends a change to the operators downstream. The key is decoded only if there are any, and if the caller lacks
+    /// it.
     fn emit(&self, cx: &mut Context, key: &[u8], decoded_key: Option<&K>, change: Change<'_, V>) -> Flow {
         match (self.port.as_ref().filter(|port| port.is_connected()), decoded_key) {
             (None, _) => Ok(()),

@@ -24,6 +24,7 @@ impl<K: Data, V: Data> Codecs<K, V> {
     }
 
     /// Reads a row. `time` selects the version in a versioned store.
+    /// A key that is encoded as null has no row.
     pub(crate) fn get(&self, store: &mut ByteStore, key: &K, time: i64) -> Flow<Option<V>> {
         let Some(key) = self.key.to_vec(Some(key))? else { return Ok(None) };
         let stored =
@@ -37,7 +38,8 @@ impl<K: Data, V: Data> Codecs<K, V> {
             let problem = format!("versioned store {} has no range scans; use `get`", store.info.name);
             return Err(crate::TopologyError(vec![problem]).into());
         }
-        // The successor of a key is the key with a zero byte appended.
+        // The scan includes its start and excludes its end. So an excluded start and an included end become the key's
+        // successor, which is the key with a zero byte appended.
         let encode = |bound: Bound<&K>, is_end: bool| match bound {
             Bound::Unbounded => Ok(None),
             Bound::Included(key) | Bound::Excluded(key) => self.key.to_vec(Some(key)).map(|key| {
@@ -45,6 +47,7 @@ impl<K: Data, V: Data> Codecs<K, V> {
                 key.map(|key| [&key, &[0][..usize::from(is_successor)]].concat())
             }),
         };
+        // The second argument of `encode` says whether the bound is the end.
         let mut cursor =
             ByteStore::keys(&encode(range[0], false)?.unwrap_or_default(), encode(range[1], true)?.as_deref());
         let mut rows = Vec::new();
@@ -64,6 +67,8 @@ impl<K: Data, V: Data> Codecs<K, V> {
     pub(super) fn fetch(&self, store: &ByteStore, key: &K, from: i64, to: i64) -> Flow<Vec<(Windowed<K>, V)>> {
         let Some(encoded) = self.key.to_vec(Some(key))? else { return Ok(Vec::new()) };
         let layout = store.info.layout;
+        // A session is stored under its end, so one that ends after `to` can still overlap. The filter below checks the
+        // start.
         let entries = store.fetch(&encoded, from, if layout == Layout::Session { i64::MAX } else { to })?;
         let windows = entries.iter().map(|entry| (entry.window(layout, key.clone()), entry));
         windows
@@ -73,18 +78,21 @@ impl<K: Data, V: Data> Codecs<K, V> {
     }
 
     /// Writes or deletes the entry whose changelog key is `key` followed by what `suffix` appends.
+    /// A record with a null key, or one that is older than the store's retention, is dropped and counted.
     fn put(&self, cx: &mut Context, store: StoreId, key: &K, suffix: &dyn Fn(&mut Vec<u8>), value: Option<&V>) -> Flow {
         cx.with_buffers(|cx, key_buffer, value_buffer| {
             if self.key.encode(key, key_buffer)?.is_none() {
                 return cx.drop_record();
             }
             let timestamp = cx.timestamp();
-            let bytes = cx.store(store)?;
-            if bytes.info.layout == Layout::Versioned && timestamp < bytes.time() - bytes.info.retention {
+            let byte_store = cx.store(store)?;
+            if byte_store.info.layout == Layout::Versioned && timestamp < byte_store.time() - byte_store.info.retention
+            {
                 return cx.drop_late_record();
             }
             suffix(key_buffer);
-            if value.is_some() && bytes.is_expired_window(key_buffer) {
+            // An expired window can still be deleted.
+            if value.is_some() && byte_store.is_expired_window(key_buffer) {
                 return cx.drop_late_record();
             }
             cx.put(store, key_buffer, self.value.encode_row(key_buffer, value, value_buffer)?)
@@ -97,6 +105,7 @@ impl TimedEntry {
     pub(crate) fn window<K>(&self, layout: Layout, key: K) -> Windowed<K> {
         match layout {
             Layout::Window { size } => Windowed { key, start: self.time, end: self.time.saturating_add(size) },
+            // A session is stored under its end, and the discriminator is its start.
             _ => Windowed { key, start: self.discriminator, end: self.time },
         }
     }
@@ -189,6 +198,7 @@ impl Topology {
         SessionStore { id, codecs }
     }
 
+    /// Adds a store that belongs to no operator yet. `Stream::process` connects it later.
     fn processor_store<K: Data, V: Data>(
         &self,
         options: &Materialized,
@@ -198,14 +208,17 @@ impl Topology {
         value: SharedCodec<V>,
     ) -> (StoreId, Arc<Codecs<K, V>>) {
         if options.time_to_live.is_some() {
+            // `reject` records a mistake, which the validation of the topology reports.
             self.reject(format!(
                 "store {} belongs to a processor, so its rows cannot expire; use a timer",
                 options.name
             ));
         }
+        // Commits save what each store is built for, so that a later start notices a changed operator.
         self.define(&options.name, "operator", "process");
         let codecs = self.store_codecs(&options.name, key, value);
-        (self.add_store(None, options, layout, retention, Some(codecs.erased())).id, Arc::new(codecs))
+        let no_node = None;
+        (self.add_store(no_node, options, layout, retention, Some(codecs.erased())).id, Arc::new(codecs))
     }
 }
 
@@ -222,11 +235,13 @@ impl<K: Data, V: Data> KeyValueStore<K, V> {
         key: &K,
         timestamp: i64,
     ) -> Result<Option<V>, TaskError> {
+        // `connected` fails unless the store was given to this processor.
         self.codecs.get(cx.connected(self.id)?.store(self.id)?, key, timestamp)
     }
 
     /// Sets the value of `key`, with the current timestamp.
     pub fn put<A, B>(&self, cx: &mut ProcessorContext<'_, A, B>, key: &K, value: &V) -> Result<(), TaskError> {
+        // The changelog key of a key-value store has no suffix.
         self.codecs.put(cx.connected(self.id)?, self.id, key, &|_| (), Some(value))
     }
 
@@ -278,6 +293,7 @@ impl<K: Data, V: Data> WindowStore<K, V> {
         start: i64,
         value: &V,
     ) -> Result<(), TaskError> {
+        // The suffix is the window's start and a sequence number, which only the stores of joins use.
         self.codecs.put(
             cx.connected(self.id)?,
             self.id,

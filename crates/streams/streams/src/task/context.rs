@@ -61,6 +61,7 @@ pub(crate) struct RecordContext {
 }
 
 impl RecordContext {
+    /// The context of a timer's call (a punctuation in Kafka Streams), which no input record has caused.
     pub fn punctuation(timestamp: i64) -> RecordContext {
         RecordContext { topic: None, offset: -1, timestamp, headers: Vec::new() }
     }
@@ -133,8 +134,10 @@ pub(crate) struct Context {
 }
 
 impl Context {
+    /// `stores` is indexed by `StoreId`, and has `None` for a store that this task does not use.
     pub(super) fn new(plan: &Plan, partition: i32, config: TaskConfig, stores: Vec<Option<ByteStore>>) -> Context {
         let topics: Vec<_> = plan.topics.iter().map(|topic| topic.name.clone()).collect();
+        // With exactly-once, repartition records get a stamp: a header that names the commit which writes them.
         let is_stamped = |kind| config.saves_positions && matches!(kind, &TopicKind::Repartition { .. });
         let is_stamped = plan.topics.iter().map(|topic| &topic.kind).map(is_stamped).collect();
         Context {
@@ -212,6 +215,7 @@ impl Context {
         self.state_and_record(slot).0
     }
 
+    /// Returns the value of a slot, which is created at its first use, together with the current record.
     #[inline]
     pub fn state_and_record<T: Default + Send + 'static>(&mut self, slot: Slot<T>) -> (&mut T, &RecordContext) {
         (downcast(self.slots[slot.0].get_or_insert_with(|| Box::new(T::default()))), &self.record)
@@ -244,12 +248,15 @@ impl Context {
     }
 
     /// Returns the next number of a sequence that starts at 1 and wraps around.
+    /// The sequence is kept in a `Clock`, so it continues after a restart.
     pub fn next_sequence(&mut self, sequence: Clock) -> i32 {
         let number = &mut self.clocks[sequence.0];
+        // A clock starts at -1. The mask wraps the number to 0 after `i32::MAX`.
         *number = ((*number).max(0) + 1) & i64::from(i32::MAX);
         *number as i32
     }
 
+    /// Fails if this task does not use the store.
     #[inline]
     pub fn store(&mut self, store: StoreId) -> Result<&mut ByteStore, StoreError> {
         self.stores.get_mut(store.0).and_then(Option::as_mut).ok_or(StoreError::NotConnected)
@@ -261,15 +268,19 @@ impl Context {
         if key.len() > MAX_DISK_KEY_BYTES && !self.store(store)?.info.in_memory {
             return Err(self.key_too_long(store, key));
         }
+
         let timestamp = self.timestamp();
         self.needs_commit = true;
         let store = self.store(store)?;
         store.put(key, value, timestamp)?;
         if let Some(topic) = store.info.changelog {
+            // The count gives the commit the changelog's position before the broker has acknowledged the record.
             store.count_changelog_record();
+            // A tombstone has no headers. A value has those that Java expects for the store's layout.
             let headers = value.map_or(Headers::default(), |_| store.info.layout.changelog_headers());
             let destination = Destination { topic, route: Route::Partition(self.partition) };
             let record = RecordRef { key: Some(key), value, timestamp, headers };
+            // Fail now if the producer or the broker would reject the record, while its input is still known.
             self.check_output(topic, record).map_err(|error| error.of_key(key))?;
             self.output.push(destination, record);
             self.limit_output();
@@ -286,6 +297,7 @@ impl Context {
     }
 
     /// Appends an output record with the current timestamp and headers.
+    /// Fails if the topic is known to reject the record, for its size or for a null key.
     #[inline]
     pub fn send(
         &mut self,
@@ -302,7 +314,8 @@ impl Context {
         Ok(())
     }
 
-    /// One record can have any number of results, for example when it closes a window of every key.
+    /// Produces the output at once if it has grown large. One record can have any number of results, for example when
+    /// it closes a window of every key.
     #[inline]
     fn limit_output(&mut self) {
         if self.output.bytes() >= OVERFLOW_BYTES {
@@ -310,6 +323,7 @@ impl Context {
         }
     }
 
+    /// Passes the buffered output to the overflow and clears it. Without an overflow, the output keeps growing.
     #[cold]
     fn produce_output(&mut self) {
         let (Some(overflow), host) = (self.overflow.clone(), self.config.host.clone()) else { return };
@@ -317,6 +331,7 @@ impl Context {
             overflow(self);
             self.output.clear();
         };
+        // A host is an interpreter that holds its lock while operators run. It is told that this call only waits.
         match host {
             Some(host) => host.wait(&mut produce),
             None => produce(),
@@ -361,6 +376,7 @@ impl Context {
     /// Passes an error of the current record to the error handler. `Ok` means that the operator skips the record.
     #[cold]
     pub fn fail(&mut self, kind: FailureKind, error: BoxError) -> Flow {
+        // A codec whose service is unavailable says nothing about the record, so the handler must not skip it.
         if matches!(error.downcast_ref::<CodecError>(), Some(CodecError::Unavailable(_))) {
             return Err(self.fatal(kind, error));
         }
@@ -378,13 +394,14 @@ impl Context {
     }
 
     /// Notes which part of an input record a codec has rejected.
+    /// The next failure names that part. The error is returned unchanged.
     #[cold]
     pub fn in_part(&mut self, part: RecordPart, error: CodecError) -> CodecError {
         self.failed_part = matches!(error, CodecError::Invalid(_)).then_some(part);
         error
     }
 
-    /// The same for a key or a value that cannot be encoded. Call it only before the operator changes its state.
+    /// Like `fail`, for a key or a value that cannot be encoded. Call it only before the operator changes its state.
     #[cold]
     pub fn fail_encoding(&mut self, error: CodecError) -> Flow {
         self.fail(FailureKind::Encode, error.into())

@@ -48,12 +48,15 @@ impl Context {
     }
 
     /// Fails, or warns once, if a timestamp does not seem to be in milliseconds.
+    /// Only a topology with `check_timestamps` fails.
     #[inline]
     pub fn check_timestamp(&mut self, timestamp: i64) -> Result<(), BoxError> {
         let is_suspect = timestamp >= MIN_MICROSECONDS || SECONDS.contains(&timestamp);
         if is_suspect && !self.drop_logs.has_warned_of_unit { self.report_unit(timestamp) } else { Ok(()) }
     }
 
+    /// Returns the error for a timestamp in the wrong unit if the topology checks timestamps, and otherwise logs the
+    /// warning.
     #[cold]
     fn report_unit(&mut self, timestamp: i64) -> Result<(), BoxError> {
         let effect = match SECONDS.contains(&timestamp) {
@@ -76,7 +79,9 @@ impl Context {
     }
 
     /// Fails, or warns once, if the record is not in the partition to which a repartition topic sends its key.
+    /// Only a topology with `check_partitions` fails.
     pub fn check_partition(&mut self, key: &[u8]) -> Flow {
+        // `hashed_inputs` has the joined topics that must be partitioned by murmur2, with their partition counts.
         let is_misplaced = |(topic, partitions): &(_, i32)| {
             self.record.topic == Some(*topic) && Route::of_key(Some(key)).partition(*partitions) != Some(self.partition)
         };
@@ -87,6 +92,7 @@ impl Context {
                 call `repartition`; if all joined topics share another partitioner, turn off `check_partitions`";
             return Err(self.fatal(FailureKind::Process, problem.into()));
         }
+        // Removing the topic ends its checks, so the task warns only once.
         let (topic, _) = self.config.hashed_inputs.swap_remove(index);
         tracing::warn!(
             topic = &**self.topic_name(topic),
@@ -99,6 +105,8 @@ impl Context {
     }
 
     fn log_drop(&self, log: &RateLimitedLog, event: &dyn Display) {
+        // A task has no clock of its own, so the rate limit uses the wall-clock time that it was given. `left_out`
+        // counts the suppressed lines.
         log.log_up_to(MAX_LINES_PER_MINUTE, Duration::from_millis(self.wall_clock.unsigned_abs()), |left_out| {
             tracing::warn!(
                 topic = self.record.topic.map(|topic| &**self.topic_name(topic)),

@@ -42,6 +42,7 @@ struct NextRow {
 impl Input {
     pub fn new(topic: TopicId, source: Arc<dyn Source>) -> Input {
         let queue = RecordQueue::default();
+        // A table that takes its timestamps from its rows has none for a tombstone.
         let next_row = source.has_row_times().then(NextRow::default);
         Input { topic, source, queue, head_time: None, next_row, position: None, lag: None, idle_since: None, time: -1 }
     }
@@ -60,6 +61,7 @@ impl Input {
         self.queue.len() > 0 || self.lag > Some(0)
     }
 
+    /// Makes a record the current one of the context.
     fn enter(&self, cx: &mut Context, offset: i64, record: &RecordRef<'_>, timestamp: i64) {
         cx.record.topic = Some(self.topic);
         cx.record.offset = offset;
@@ -68,6 +70,8 @@ impl Input {
     }
 
     /// Decodes the first record. Records that fail go to the error handler.
+    /// Its timestamp is left in `head_time`. Returns a pause if a codec must first wait for work, such as fetching a
+    /// schema.
     #[inline]
     fn decode_head(&mut self, cx: &mut Context) -> Flow<Option<Pause>> {
         while self.head_time.is_none()
@@ -77,6 +81,7 @@ impl Input {
             cx.record.topic = Some(self.topic);
             cx.record.offset = offset;
             let error = match self.source.decode(cx, &record) {
+                // `check_timestamp` looks for a time that is not in milliseconds.
                 Ok(timestamp @ 0..=MAX_TIMESTAMP) => match cx.check_timestamp(timestamp) {
                     Ok(()) => {
                         self.head_time = Some(timestamp);
@@ -91,10 +96,14 @@ impl Input {
                 Err(CodecError::Invalid(error)) => error,
                 Err(CodecError::Unavailable(error)) => return Err(cx.fatal(FailureKind::Decode, error)),
             };
+
+            // The record has failed, so it keeps Kafka's timestamp. If the handler does not stop the task, the record
+            // is skipped.
             self.enter(cx, offset, &record, record.timestamp);
             cx.fail(FailureKind::Decode, error)?;
             cx.failed_part = None;
             cx.write_dead_letters(Some(&record));
+            // The offset has moved past the skipped record.
             cx.needs_commit = true;
             self.queue.pop();
         }
@@ -103,14 +112,18 @@ impl Input {
 
     /// Returns the time by which the first record is ordered among the inputs, if it is a tombstone without a time.
     /// Its record timestamp may be on a later clock than the rows, and must not delay the next one.
+    /// So it is ordered no later than the next row in the buffer.
     #[inline(never)]
     fn order_tombstone(&mut self, stream_time: i64) -> Option<i64> {
         let next = self.next_row.as_mut()?;
         let (offset, tombstone) = self.queue.front().filter(|(_, record)| record.value.is_none())?;
+        // Search again if the row that was found is already processed, or if none was found and records have arrived
+        // since.
         if next.found.map_or(next.position != self.position, |(at, _)| at < offset) {
             next.found = self.queue.iter().find_map(|(at, record)| Some((at, self.source.row_time(&record)?)));
             next.position = self.position;
         }
+        // The tombstone is processed at the current stream time, so it does not advance that.
         self.head_time = Some(stream_time.max(0));
         Some(next.found.map_or(tombstone.timestamp, |(_, time)| time.min(tombstone.timestamp)))
     }
@@ -132,6 +145,7 @@ impl Input {
     }
 
     /// Returns whether other inputs must wait for this empty one (`max.task.idle.ms`).
+    /// They always wait while it has lag or its lag is unknown, and otherwise for `max_idle_ms`.
     fn holds_back(&mut self, now: i64, max_idle_ms: i64) -> bool {
         if self.lag != Some(0) {
             self.idle_since = None;
@@ -145,6 +159,7 @@ impl Input {
 /// returns the reason why the task must wait.
 #[inline]
 pub(super) fn choose(inputs: &mut [Input], cx: &mut Context) -> Flow<Result<usize, Pause>> {
+    // The smallest time and the index of its input. At equal times, the first input wins.
     let mut earliest = None::<(i64, usize)>;
     let mut must_wait = false;
     for (index, input) in inputs.iter_mut().enumerate() {
@@ -155,6 +170,7 @@ pub(super) fn choose(inputs: &mut [Input], cx: &mut Context) -> Flow<Result<usiz
         match order.or(input.head_time) {
             Some(time) if earliest.is_none_or(|(earliest, _)| time < earliest) => earliest = Some((time, index)),
             Some(_) => {}
+            // The input is empty. With a negative `max_idle_ms`, the task never waits for it.
             None => must_wait |= cx.config.max_idle_ms >= 0 && input.holds_back(cx.wall_clock, cx.config.max_idle_ms),
         }
     }
@@ -162,6 +178,7 @@ pub(super) fn choose(inputs: &mut [Input], cx: &mut Context) -> Flow<Result<usiz
         None => Err(Pause::Empty),
         Some(_) if must_wait => Err(Pause::OtherInput),
         Some((time, index)) => {
+            // For a tombstone without a time, `head_time` differs from the time by which it was ordered.
             cx.stream_time = cx.stream_time.max(inputs[index].head_time.unwrap_or(time));
             Ok(index)
         }

@@ -23,6 +23,7 @@ pub(crate) struct OutputLimits {
 }
 
 impl OutputLimits {
+    /// The `topics` topics start without a limit and as not compacted, until their configurations are read.
     pub fn new(producer: (usize, &'static str), topics: usize) -> OutputLimits {
         OutputLimits { producer, topics: (0..topics).map(|_| (usize::MAX.into(), false.into())).collect() }
     }
@@ -35,10 +36,13 @@ impl OutputLimits {
 
 impl Context {
     /// Fails if `topic` is known to reject the record.
+    /// That is a null key for a compacted topic, or a size above the limit. `limit` is the number of bytes with the
+    /// name of the key that sets it.
     #[inline]
     pub(super) fn check_output(&self, topic: TopicId, record: RecordRef<'_>) -> Result<(), CodecError> {
         let Some(limits) = &self.config.limits else { return Ok(()) };
         let mut limit = limits.producer;
+        // A topic that is chosen at run time has no entry, so only the producer's limit applies.
         if let Some((max_bytes, is_compacted)) = limits.topics.get(topic.0) {
             if record.key.is_none() && is_compacted.load(Relaxed) {
                 return Err(self.missing_key(topic));
@@ -48,6 +52,8 @@ impl Context {
                 limit = (max_bytes, "max.message.bytes");
             }
         }
+
+        // A cheap upper bound for a batch with only this record. The exact size is computed only near the limit.
         let bytes = record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len) + record.headers.0.len();
         if bytes + HEADER_LENGTH + MAX_RECORD_OVERHEAD <= limit.0 {
             Ok(())
@@ -62,11 +68,15 @@ impl Context {
         CodecError::invalid(format!("compacted topic {topic} rejects a null key (INVALID_RECORD); set a key"))
     }
 
+    /// Fails if a batch with only this record exceeds `limit`. `key` is the configuration key to name in the error.
     #[cold]
     fn check_size(&self, topic: TopicId, record: RecordRef<'_>, (limit, key): (usize, &str)) -> Result<(), CodecError> {
         let headers: Vec<_> = record.headers.collect();
+        // The zeros are timestamps. As the first record of its batch, the record has a timestamp delta of 0.
         let size =
             HEADER_LENGTH + BatchBuilder::new(0).size_of_record(0, record.key, record.value, headers.iter().copied());
+        // The record may get a stamp, the header that names its commit. That can also lengthen the record's length
+        // field by a byte.
         let size = size + self.stamp(topic).map_or(0, |_| Stamp::BYTES + 1);
         if size <= limit {
             return Ok(());

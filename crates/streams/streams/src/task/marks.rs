@@ -44,6 +44,8 @@ pub(crate) struct Position {
 impl Position {
     pub const INPUT_OFFSET: &str = "@";
 
+    /// The start of the name of a store's position: `+` and the hash of the store's name. The offset follows in
+    /// hexadecimal.
     fn prefix(store: &str) -> String {
         format!("+{:08x}", murmur2(store.as_bytes()))
     }
@@ -55,6 +57,7 @@ impl Position {
         })
     }
 
+    /// Whether the positions in the metadata were saved with this input offset, which is assumed if it names none.
     /// Kafka Streams copies the named numbers that it finds into its own commits, where the positions are outdated.
     pub fn belongs_to(metadata: &str, input_offset: i64) -> bool {
         CommitMetadata::entries(metadata).all(|(name, saved)| name != Position::INPUT_OFFSET || saved == input_offset)
@@ -85,7 +88,9 @@ impl Stamp {
     /// The size of the header in a record.
     pub const BYTES: usize = 2 + Stamp::HEADER.len() + 16;
 
+    /// A task's stamp before its first commit.
     pub(super) fn first(topic: &str, partition: i32) -> Stamp {
+        // The upper half has 31 bits of the hash, so that the number is positive, and the lower half has the partition.
         Stamp { task: (i64::from(murmur2(topic.as_bytes()) >> 1) << 32) + i64::from(partition), commit: 0 }
     }
 
@@ -154,6 +159,7 @@ impl TopicMark {
     pub fn read(metadata: &str) -> impl Iterator<Item = TopicMark> + use<> {
         CommitMetadata::entries(metadata).filter_map(|(name, end)| {
             let digits = name.strip_prefix('#')?;
+            // The two hashes have 8 digits each, and the start offset takes the rest.
             let hash = |at: usize| u32::from_str_radix(digits.get(at..at + 8)?, 16).ok();
             Some(TopicMark {
                 topic: hash(0)?,

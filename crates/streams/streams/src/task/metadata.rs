@@ -21,6 +21,7 @@ impl CommitMetadata {
     pub fn encode(&self) -> String {
         let mut bytes = vec![VERSION];
         put_i64(&mut bytes, self.partition_time);
+        // Without named numbers, their count is omitted too.
         if !self.clocks.is_empty() {
             bytes.extend_from_slice(&(self.clocks.len() as i32).to_be_bytes());
         }
@@ -33,8 +34,11 @@ impl CommitMetadata {
 
     /// Also encodes as many of the `optional` numbers as a broker accepts.
     pub fn encode_with(mut self, optional: impl Iterator<Item = (String, i64)>) -> String {
+        // An entry has the name's length, the name and the number. The version, the time and the count precede the
+        // entries.
         let size = |(name, _): &(String, i64)| 4 + name.len() + 8;
         let mut bytes = 1 + 8 + 4 + self.clocks.iter().map(size).sum::<usize>();
+        // The broker's limit applies to the Base64 text, which takes 4 characters for 3 bytes.
         self.clocks.extend(optional.take_while(|entry| {
             bytes += size(entry);
             bytes <= MAX_BYTES / 4 * 3
@@ -53,6 +57,8 @@ impl CommitMetadata {
     }
 
     /// Returns the metadata with `entry` in place of the number whose name starts with `prefix`.
+    /// Metadata that cannot be decoded is returned unchanged. If the result is too long for a broker, its last numbers
+    /// are dropped.
     pub fn replace(text: &str, prefix: &str, entry: &(String, i64)) -> String {
         let Some(mut metadata) = CommitMetadata::decode(text) else { return text.to_owned() };
         let entries = std::mem::take(&mut metadata.clocks).into_iter();
@@ -66,6 +72,7 @@ impl CommitMetadata {
         reader.u8().filter(|version| (1..=VERSION).contains(version))?;
         let partition_time = reader.i64()?;
         let mut clocks = Vec::new();
+        // The metadata may end before the count, and then has no named numbers.
         for _ in 0..reader.i32().unwrap_or(0) {
             clocks.push((String::from_utf8(reader.sized()??.to_vec()).ok()?, reader.i64()?));
         }

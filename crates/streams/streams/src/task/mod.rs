@@ -138,6 +138,7 @@ pub(crate) struct Task {
 }
 
 impl Task {
+    /// Creates a task for one partition. `backends` opens each store that it uses, including all global ones.
     pub fn new(
         plan: &Plan,
         subtopology: &Arc<Subtopology>,
@@ -145,17 +146,21 @@ impl Task {
         mut config: TaskConfig,
         backends: &mut BackendProvider<'_>,
     ) -> Flow<Task> {
-        // A flush would start one asynchronous call for each cached key, and the commit would wait for all of them.
+        // A `Poll` hook means that an operator makes asynchronous calls. A flush would start one for each cached key,
+        // and the commit would wait for all of them. So such a task has no cache.
         if !subtopology.hooks[Hook::Poll as usize].is_empty() {
             config.cache_bytes = 0;
         }
+
         let mut stores = Vec::with_capacity(plan.stores.len());
         for info in &plan.stores {
             let is_used = info.is_global || subtopology.stores.contains(&info.id);
             stores.push(if is_used { Some(ByteStore::open(info.clone(), backends(info)?)?) } else { None });
         }
+
         let inputs = subtopology.sources.iter().map(|(topic, source)| Input::new(*topic, source.clone())).collect();
         let mut cx = Context::new(plan, partition, config, stores);
+        // A stamp names a commit of this task. It identifies the task by the first of its input topics in name order.
         let first_input = subtopology.sources.iter().map(|(topic, _)| &*plan.topics[topic.0].name).min();
         cx.stamp = Stamp::first(first_input.unwrap_or_default(), partition);
         Ok(Task { subtopology: subtopology.clone(), inputs, cx, marks: Vec::new(), has_failed: false })
@@ -172,6 +177,7 @@ impl Task {
         let Some(key) = record.key else { return Ok(()) };
         let store = self.cx.store(store)?;
         let timestamp = record.timestamp.clamp(0, MAX_TIMESTAMP);
+        // A record of a rollback has this header, which sets the store's time back.
         let rewind = record.headers.into_iter().find(|(name, _)| *name == REWIND_HEADER.as_bytes());
         Ok(match rewind.and_then(|(_, time)| Reader(time?).i64()) {
             Some(time) => store.put_and_rewind(key, record.value, timestamp, time.clamp(-1, MAX_TIMESTAMP)),
@@ -186,14 +192,18 @@ impl Task {
     }
 
     /// Sets the marks that each commit saves. Call it before [`Task::resume`].
+    /// A mark records a topic's id and offsets, so that a later start notices a topic that was recreated or truncated.
     pub fn set_marks(&mut self, marks: Vec<(TopicUse, TopicMark)>) -> Flow {
         self.marks = marks;
+        // The positions and the marks count the changelog records from the offset that each backend has saved.
         for store in self.cx.stores.iter_mut().flatten() {
             store.saved_offset = store.backend().offset(self.cx.partition)?.unwrap_or(0);
         }
         Ok(())
     }
 
+    /// The marks for the commit of one input: its own, and those of the changelogs and the repartition outputs. A
+    /// changelog's mark is extended to the records that the task has written.
     fn marks(&self, input: usize) -> impl Iterator<Item = TopicMark> {
         self.marks.iter().copied().filter_map(move |(used_as, mut mark)| {
             match used_as {
@@ -206,6 +216,7 @@ impl Task {
     }
 
     /// What the commits of an input save for the checks at the next start, the most important first.
+    /// That is the cluster, the marks, where the commit ends in each changelog, and what each store is built for.
     fn evidence(&self, input: usize) -> impl Iterator<Item = (String, i64)> {
         let config = &self.cx.config;
         let logged =
@@ -223,9 +234,14 @@ impl Task {
 
     /// Sets the committed offset of an input, and restores the stream times from its metadata.
     pub fn resume(&mut self, committed: &InputOffset) {
+        // The four characters start the names of the entries that `evidence` returns. If these have changed, the task
+        // commits even without input, so that the next start has current ones.
         let saved =
             CommitMetadata::entries(&committed.metadata).filter(|(name, _)| name.starts_with(['!', '#', '+', '=']));
         self.cx.needs_commit |= self.evidence(committed.input).ne(saved);
+
+        // With exactly-once, the commit must also have a stamp and the current compaction lag, and commit numbers must
+        // keep rising.
         if self.cx.config.saves_positions {
             let stamp = Stamp::read(&committed.metadata);
             let lag = CommitMetadata::number(&committed.metadata, COMPACTION_LAG).unwrap_or(0);
@@ -241,6 +257,7 @@ impl Task {
         let Some(metadata) = CommitMetadata::decode(&committed.metadata) else { return };
         input.time = metadata.partition_time.clamp(-1, MAX_TIMESTAMP);
         self.cx.stream_time = self.cx.stream_time.max(input.time);
+        // Restore the operators' clocks by name. Each input has saved them, so the latest value wins.
         for (name, saved) in metadata.clocks {
             if let Some((clock, _)) = self.subtopology.clocks.iter().find(|(_, known)| *known == name) {
                 let time = self.cx.clock(*clock);
@@ -253,6 +270,7 @@ impl Task {
     /// calls in `process` and `prepare_commit`, so those must run in the context of the runtime that the calls use.
     pub fn start(&mut self, now: i64, waker: Waker) -> Flow {
         self.cx.waker = waker;
+        // Commit numbers start at the wall-clock time, so they also rise across a reset of the offsets.
         self.cx.stamp.commit = self.cx.stamp.commit.max(now);
         self.in_host(now, |task| task.run(Hook::Start))
     }
@@ -283,6 +301,8 @@ impl Task {
     /// Processes up to `max_records` records in timestamp order, and runs the timers that are due at `now`.
     pub fn process(&mut self, now: i64, max_records: usize) -> Flow<Pause> {
         self.in_host(now, |task| {
+            // Emit the results of the asynchronous calls that have finished, here and again after the new records and
+            // timers.
             task.poll_calls()?;
             let pause = task.process_records(max_records)?;
             task.cx.has_lag = task.inputs.iter().any(Input::has_lag);
@@ -292,18 +312,23 @@ impl Task {
             task.poll_calls()?;
             task.limit_caches()?;
             task.cx.stores.iter_mut().flatten().for_each(ByteStore::discard_expired);
+            // If calls have finished since the operator reached its limit, the task can continue at once.
             Ok(if matches!(pause, Pause::Calls) && task.cx.saturated_operators == 0 { Pause::Limit } else { pause })
         })
     }
 
+    /// Processes buffered records until a limit is reached or the task must wait, and returns which it was.
     fn process_records(&mut self, max_records: usize) -> Flow<Pause> {
         for _ in 0..max_records {
+            // An operator has reached its limit of concurrent asynchronous calls.
             if self.cx.saturated_operators > 0 {
                 return Ok(Pause::Calls);
             }
+            // The instance is stopping, so the task acts as if it had no input.
             if self.cx.config.is_stopping.load(Ordering::Relaxed) {
                 return Ok(Pause::Empty);
             }
+            // `choose` selects the input with the earliest record, and advances the stream time to it.
             match input::choose(&mut self.inputs, &mut self.cx)? {
                 Ok(input) => {
                     self.run(Hook::BeforeRecord)?;
@@ -311,6 +336,7 @@ impl Task {
                 }
                 Err(pause) => return Ok(pause),
             }
+            // Operators close windows and run the timers that the new stream time has made due.
             self.run(Hook::StreamTime)?;
             self.limit_caches()?;
             if self.cx.output.bytes() >= MAX_OUTPUT_BYTES {
@@ -324,6 +350,7 @@ impl Task {
         if self.cx.pending_calls > 0 { self.run(Hook::Poll) } else { Ok(()) }
     }
 
+    /// Flushes and empties all caches if together they exceed their limit.
     fn limit_caches(&mut self) -> Flow {
         if self.cx.cache_bytes > self.cx.config.cache_bytes {
             self.flush()?;
@@ -333,6 +360,7 @@ impl Task {
         Ok(())
     }
 
+    /// Writes and emits the dirty rows of all caches. It repeats, because emitted rows can make a cache dirty again.
     fn flush(&mut self) -> Flow {
         while std::mem::take(&mut self.cx.has_dirty_cache) {
             self.run(Hook::Flush)?;
@@ -340,18 +368,22 @@ impl Task {
         Ok(())
     }
 
+    /// Calls the operators that have registered for an event, upstream ones first.
     #[inline]
     fn run(&mut self, event: Hook) -> Flow {
         for hook in &self.subtopology.hooks[event as usize] {
             hook(&mut self.cx)?;
+            // A hook has no current input record whose bytes a dead letter could copy.
             self.cx.write_dead_letters(None);
         }
         Ok(())
     }
 
     /// Like [`Task::guarded`], inside the [`Host`] if there is one.
+    /// A host is an interpreter that takes its lock once for the whole call.
     fn in_host<T>(&mut self, now: i64, run: impl Fn(&mut Task) -> Flow<T>) -> Flow<T> {
         let Some(host) = self.cx.config.host.clone() else { return self.guarded(now, &run) };
+        // The host calls the closure exactly once, which replaces this value.
         let mut result = Err(TaskError::Stopped);
         host.process(&mut || result = self.guarded(now, &run));
         result
@@ -364,6 +396,7 @@ impl Task {
         }
         self.cx.wall_clock = now;
         let result = match catch_unwind(AssertUnwindSafe(|| run(self))) {
+            // A codec's error that reaches this point gets the position of the current record.
             Ok(Err(TaskError::Codec(error))) => Err(self.cx.fatal(FailureKind::Process, error.into())),
             Ok(result) => result,
             Err(panic) => {
@@ -406,6 +439,8 @@ impl Task {
     /// the stores already contain the effects of the later records.
     pub fn prepare_commit(&mut self, now: i64) -> Flow<Option<Vec<InputOffset>>> {
         self.in_host(now, |task| {
+            // A flush can start calls, and their results and the commit hooks can make caches dirty. So this repeats
+            // until nothing is left.
             loop {
                 task.flush()?;
                 task.poll_calls()?;
@@ -423,21 +458,26 @@ impl Task {
         })
     }
 
+    /// The offset of each input that has a position, with metadata for the next start: the stream times, and the
+    /// evidence for its checks.
     fn offsets(&self) -> Vec<InputOffset> {
         let clocks = self.subtopology.clocks.iter().map(|(clock, name)| (name.clone(), self.cx.clocks[clock.0]));
+        // A clock that is still at -1 is not saved.
         let clocks: Vec<_> = clocks.filter(|(_, time)| *time >= 0).collect();
         let offset = |(index, input): (usize, &Input)| {
             let metadata = CommitMetadata { partition_time: input.time, clocks: clocks.clone() };
             let offset = input.next_offset()?;
-            let mut exact = Vec::new();
+            // What a rollback needs after a failover: the offset itself, the commit's stamp and the changelogs'
+            // compaction lag.
+            let mut rollback_entries = Vec::new();
             if self.cx.config.saves_positions {
                 let lag = self.cx.config.compaction_lag_ms;
-                exact.extend([(Position::INPUT_OFFSET.to_owned(), offset), self.cx.stamp.entry()]);
+                rollback_entries.extend([(Position::INPUT_OFFSET.to_owned(), offset), self.cx.stamp.entry()]);
                 if lag > 0 {
-                    exact.push((COMPACTION_LAG.to_owned(), lag));
+                    rollback_entries.push((COMPACTION_LAG.to_owned(), lag));
                 }
             }
-            let metadata = metadata.encode_with(exact.into_iter().chain(self.evidence(index)));
+            let metadata = metadata.encode_with(rollback_entries.into_iter().chain(self.evidence(index)));
             Some(InputOffset { input: index, offset, metadata })
         };
         self.inputs.iter().enumerate().filter_map(offset).collect()
@@ -451,6 +491,7 @@ impl Task {
             for store in &task.subtopology.stores {
                 let store = task.cx.store(*store)?;
                 let offset = match store.info.is_global {
+                    // A global store is built from the task's input, so it saves that offset.
                     true => task.inputs.first().and_then(Input::next_offset),
                     // If the changelog was recreated meanwhile, the store must still count as up to date.
                     false => store.info.changelog.and_then(changelog_end).map(|end| end.max(store.written_end)),
@@ -487,6 +528,7 @@ impl Task {
     /// Changes the limit of the caches, for example when the number of tasks changes. It cannot enable or disable them.
     pub fn set_cache_limit(&mut self, bytes: usize) {
         if self.cx.config.cache_bytes > 0 {
+            // The limit stays above 0, which would disable the caches.
             self.cx.config.cache_bytes = bytes.max(1);
         }
     }
@@ -508,6 +550,7 @@ impl Task {
 
 impl Drop for Task {
     fn drop(&mut self) {
+        // During a panic, a second one in user code would abort the process.
         if self.subtopology.hooks[Hook::Close as usize].is_empty() || std::thread::panicking() {
             return;
         }

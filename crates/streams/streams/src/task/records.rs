@@ -21,6 +21,8 @@ impl<'a> Iterator for Headers<'a> {
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         let mut reader = Reader(self.0);
+        // `sized` reads a length and that many bytes, or null. A key cannot be null, and the end of the bytes ends the
+        // iteration.
         let header = (reader.sized()??, reader.sized()?);
         self.0 = reader.0;
         Some(header)
@@ -50,6 +52,7 @@ impl Route {
     /// The route that Kafka's default partitioner gives a key.
     #[inline]
     pub fn of_key(key: Option<&[u8]>) -> Route {
+        // Kafka clears the sign bit of the hash before it takes the remainder.
         key.map_or(Route::Any, |key| Route::Hash(vltava_client::murmur2(key) & 0x7fff_ffff))
     }
 
@@ -98,8 +101,10 @@ impl<T> Default for RecordQueue<T> {
 }
 
 impl<T: Copy> RecordQueue<T> {
+    /// Copies a record to the end of the queue.
     #[inline]
     pub fn push(&mut self, tag: T, record: RecordRef<'_>) {
+        // Reclaim the popped records once they are at least half of all, so that the cost per record stays constant.
         if self.head > 0 && self.head >= self.len() {
             self.compact();
         }
@@ -133,6 +138,7 @@ impl<T: Copy> RecordQueue<T> {
         self.head = 0;
     }
 
+    /// The bytes at the start of the buffer that belong to popped records.
     fn popped_bytes(&self) -> usize {
         self.entries.get(self.head).map_or(self.bytes.len(), |entry| entry.start)
     }
@@ -152,6 +158,7 @@ impl<T: Copy> RecordQueue<T> {
 
     #[inline(always)]
     fn read(&self, entry: &Entry<T>) -> (T, RecordRef<'_>) {
+        // The key, the value and the headers lie one after another in the buffer.
         let mut end = entry.start;
         let mut take = |length: u32| {
             end += length as usize;

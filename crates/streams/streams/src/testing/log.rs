@@ -55,6 +55,7 @@ impl<K: Data, V: Data> TestTopic<K, V> {
         let key = SharedCodec::new(key);
         let value = SharedCodec::new(value);
         TestTopic(Codecs {
+            // `bound` tells each codec the topic and the part that it encodes, which a schema registry's codec needs.
             key: key.bound(Field::key(name).written()),
             value: value.bound(Field::value(name).written()),
         })
@@ -64,6 +65,7 @@ impl<K: Data, V: Data> TestTopic<K, V> {
         &self.0.key.field.topic
     }
 
+    /// Encodes a record, and returns it with the route by which Kafka's default partitioner would choose its partition.
     pub(super) fn encode(&self, key: &K, value: &V, timestamp: i64) -> Result<(RawRecord, Route), CodecError> {
         let key = self.0.key.to_vec(Some(key))?;
         let value = self.0.value.to_vec(Some(value))?;
@@ -90,6 +92,8 @@ pub(super) struct Log {
 
 impl Log {
     /// Appends a record and returns its position. A record without a partition goes to partition 0.
+    /// The position counts the records of all topics. `is_output` marks a record of the topology, which the test can
+    /// then read.
     pub fn append(&mut self, mut record: RawRecord, partition: Option<i32>, is_output: bool) -> usize {
         let position = self.records.len();
         let mut headers = Vec::new();
@@ -107,6 +111,7 @@ impl Log {
         position
     }
 
+    /// The record at a position, as an owned one and in the form that a task takes.
     pub fn get(&self, position: usize) -> (&RawRecord, RecordRef<'_>) {
         let (record, headers) = &self.records[position];
         let key = record.key.as_deref();
@@ -131,6 +136,8 @@ impl Log {
         self.positions(topic, partition).len() as i64
     }
 
+    /// Removes and returns the unread output of the topics that `is_wanted` selects, in the order in which it was
+    /// written.
     pub fn take_unread(&mut self, is_wanted: &dyn Fn(&str) -> bool) -> Vec<RawRecord> {
         let mut positions: Vec<_> =
             self.unread.extract_if(.., |topic, _| is_wanted(topic)).flat_map(|(_, list)| list).collect();

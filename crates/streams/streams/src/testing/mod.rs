@@ -32,6 +32,7 @@ pub struct TestOptions {
 
 impl Default for TestOptions {
     fn default() -> TestOptions {
+        // With -1, a task never waits for an empty input, so each record is processed at once.
         TestOptions { partitions: 1, wall_clock: 0, task: TaskConfig { max_idle_ms: -1, ..TaskConfig::default() } }
     }
 }
@@ -122,6 +123,7 @@ impl TestDriver {
         let (runners, log, undelivered, waker) = Default::default();
         let mut driver = TestDriver { plan, options, runners, log, undelivered, stores, preparations, waker };
         driver.start_tasks()?;
+        // The first run starts the codecs' preparations, without forcing a commit.
         driver.run(false)?;
         Ok(driver)
     }
@@ -144,14 +146,17 @@ impl TestDriver {
         self.append_input(record, route)
     }
 
+    /// Appends a record to a topic that the topology reads, and processes it.
     fn append_input(&mut self, record: RawRecord, route: Route) -> Flow {
         let plan = &self.plan;
         let mut sources = plan.subtopologies.iter().chain(&plan.globals).flat_map(|subtopology| &subtopology.sources);
         if !sources.any(|(topic, _)| *plan.topics[topic.0].name == record.topic) {
             return Err(TopologyError(vec![format!("it does not read topic {}", record.topic)]).into());
         }
-        self.undelivered.push_back(self.log.append(record, route.partition(self.options.partitions), false));
-        self.run(false).map(drop)
+        let is_output = false;
+        self.undelivered.push_back(self.log.append(record, route.partition(self.options.partitions), is_output));
+        let must_commit = false;
+        self.run(must_commit).map(drop)
     }
 
     /// Removes and returns the records that the topology has written to `topic` since the last read.
@@ -174,19 +179,23 @@ impl TestDriver {
     /// Advances the wall clock, and runs the timers that become due.
     pub fn advance_wall_clock(&mut self, duration: Duration) -> Result<(), TaskError> {
         self.options.wall_clock = self.options.wall_clock.saturating_add(millis(duration));
-        self.run(false).map(drop)
+        let must_commit = false;
+        self.run(must_commit).map(drop)
     }
 
     /// Flushes the caches and commits. A task with pending asynchronous calls does not commit.
     pub fn commit(&mut self) -> Result<(), TaskError> {
-        self.run(true).map(drop)
+        let must_commit = true;
+        self.run(must_commit).map(drop)
     }
 
     /// Waits until all asynchronous calls and all work that codecs wait for have finished, and commits.
     pub async fn settle(&mut self) -> Result<(), TaskError> {
         std::future::poll_fn(|cx| {
             *self.waker.0.lock() = Some(cx.waker().clone());
-            match self.run(true) {
+            let must_commit = true;
+            match self.run(must_commit) {
+                // Work is pending. Its progress wakes this future through the relay.
                 Ok(false) => Poll::Pending,
                 result => Poll::Ready(result.map(drop)),
             }
@@ -198,7 +207,8 @@ impl TestDriver {
     pub fn restart(&mut self) -> Result<(), TaskError> {
         self.commit()?;
         self.start_tasks()?;
-        self.run(false).map(drop)
+        let must_commit = false;
+        self.run(must_commit).map(drop)
     }
 
     /// Returns the committed state of the stores.
@@ -217,18 +227,23 @@ impl TestDriver {
         })
     }
 
+    /// Creates a task with empty stores for each partition of each sub-topology, and restores it. The global tables
+    /// come first, so that they process a record before the tasks that look them up.
     fn start_tasks(&mut self) -> Flow {
         let plan = self.plan.clone();
+        // The tasks are always created in the same order, so each takes over the offsets of its predecessor.
         let mut previous = std::mem::take(&mut self.runners).into_iter();
         let mut backends = BTreeMap::<(StoreId, i32), Arc<dyn Backend>>::new();
         for (index, subtopology) in plan.globals.iter().chain(&plan.subtopologies).enumerate() {
             for partition in 0..self.options.partitions {
                 let mut open = |store: &StoreInfo| {
+                    // All tasks share one backend of a global store, under partition 0.
                     let key = (store.id, if store.is_global { 0 } else { partition });
                     Ok(backends.entry(key).or_insert_with(|| Arc::new(MemoryBackend::default())).clone())
                 };
                 let task = Task::new(&plan, subtopology, partition, self.options.task.clone(), &mut open)?;
                 let is_global = index < plan.globals.len();
+                // A global table has no changelog, so it reads its topic from the start again.
                 let committed =
                     previous.next().filter(|_| !is_global).map(|runner| runner.committed).unwrap_or_default();
                 let mut runner = Runner { subtopology: subtopology.clone(), partition, task, committed, fetch: None };
@@ -236,6 +251,7 @@ impl TestDriver {
                 self.runners.push(runner);
             }
         }
+
         for ((store, partition), backend) in backends {
             self.stores.set(store, partition, Some(backend));
         }
@@ -250,47 +266,58 @@ impl TestDriver {
             self.log.partition(name, *partition).try_for_each(|(_, record)| task.restore(store, record))?;
             task.restored(store, self.log.end(name, *partition))?;
         }
+
         for offset in &committed {
             task.resume(offset);
         }
         task.start(self.options.wall_clock, self.waker.clone().into())?;
+
         for (input, (topic, _)) in subtopology.sources.iter().enumerate() {
             let from = committed.iter().find(|offset| offset.input == input).map_or(0, |offset| offset.offset);
             let records = self.log.partition(&self.plan.topics[topic.0].name, *partition);
             records
                 .filter(|(offset, _)| *offset >= from)
                 .for_each(|(offset, record)| task.add_record(input, offset, record));
+            // The task now has all records of the input.
             task.set_lag(input, Some(0));
         }
         Ok(())
     }
 
     /// Delivers the records one at a time until none is left. Returns whether no asynchronous work is pending.
+    /// With `must_commit`, tasks that have a cache commit at the end. Without a cache, they commit after every record.
     fn run(&mut self, must_commit: bool) -> Flow<bool> {
         let waker = Waker::from(self.waker.clone());
+        // No record is processed before the codecs are prepared, for example by registering their schemas.
         while let Some(fetch) = self.preparations.last_mut() {
             if !poll_fetch(fetch, &waker)? {
                 return Ok(false);
             }
             self.preparations.pop();
         }
+
         loop {
-            let is_last = self.deliver_next().is_none();
-            let commits = self.options.task.cache_bytes == 0 || (must_commit && is_last);
+            let had_no_record = self.deliver_next().is_none();
+            let commits = self.options.task.cache_bytes == 0 || (must_commit && had_no_record);
             let mut is_settled = true;
             for index in 0..self.runners.len() {
+                // A global table always commits, because other tasks see its writes only after that.
                 is_settled &= self.step(index, commits || index < self.global_runners(), &waker)?;
             }
-            if is_last && self.undelivered.is_empty() {
+            // The last round may itself have written records, which need another one.
+            if had_no_record && self.undelivered.is_empty() {
                 return Ok(is_settled);
             }
         }
     }
 
+    /// The number of tasks of global tables. They are the first in `runners`.
     fn global_runners(&self) -> usize {
         self.plan.globals.len() * self.options.partitions as usize
     }
 
+    /// Gives the oldest undelivered record to the task that reads its partition, if there is one. Returns `None` if no
+    /// record was waiting.
     fn deliver_next(&mut self) -> Option<()> {
         let (record, bytes) = self.log.get(self.undelivered.pop_front()?);
         for runner in self.runners.iter_mut().filter(|runner| runner.partition == record.partition) {
@@ -303,10 +330,13 @@ impl TestDriver {
     }
 
     /// Runs one task until it has to wait. Returns whether it has no asynchronous work pending.
+    /// It appends the task's output to the log, and commits if `commits` is set and the task has processed all that it
+    /// can.
     fn step(&mut self, index: usize, commits: bool, waker: &Waker) -> Flow<bool> {
         let now = self.options.wall_clock;
         let runner = &mut self.runners[index];
         let is_drained = loop {
+            // A codec's work must finish before the task is called again.
             if !runner.fetch.as_mut().map_or(Ok(true), |fetch| poll_fetch(fetch, waker))? {
                 break false;
             }
@@ -323,13 +353,16 @@ impl TestDriver {
         let offsets = if must_commit { runner.task.prepare_commit(now)? } else { None };
         for (destination, record) in runner.task.output() {
             let record = RawRecord::copy(runner.task.topic_name(destination.topic), record);
-            let position = self.log.append(record, destination.route.partition(self.options.partitions), true);
+            let is_output = true;
+            let position = self.log.append(record, destination.route.partition(self.options.partitions), is_output);
+            // A task may read any output but a changelog. A topic that is chosen at run time is not in the plan.
             if self.plan.topics.get(destination.topic.0).is_none_or(|topic| topic.kind != TopicKind::Changelog) {
                 self.undelivered.push_back(position);
             }
         }
         runner.task.clear_output();
 
+        // If a commit was due and there are no offsets, asynchronous calls are still pending.
         let Some(offsets) = offsets else { return Ok(is_drained && !must_commit) };
         runner.committed = offsets;
         let partition = runner.partition;

@@ -35,6 +35,7 @@ impl Definition {
         self.aspects.insert(shortened(aspect), shortened(value));
     }
 
+    /// The definition as a named number of the commit metadata. The name has all the content, so the number is 0.
     pub fn entry(&self) -> (String, i64) {
         let lines = self.aspects.iter().flat_map(|(aspect, value)| ["\n", aspect.as_str(), "\t", value.as_str()]);
         (["=", self.store.as_str()].into_iter().chain(lines).collect(), 0)
@@ -54,6 +55,8 @@ impl Definition {
     }
 }
 
+/// Keeps a text short, and free of the tabs and line breaks that separate the aspects. The hash of the whole text still
+/// shows any change.
 fn shortened(text: &str) -> String {
     if text.chars().count() <= MAX_TEXT_CHARS && !text.contains(char::is_control) {
         return text.to_owned();

@@ -7,6 +7,7 @@ use super::plan::copartition_groups;
 
 /// Returns the title and the nodes of each sub-topology and global table.
 fn sections(graph: &Graph) -> Vec<(String, Vec<NodeId>)> {
+    // A component is a group of connected nodes. Its first node shows whether it maintains a global table.
     let (globals, tasks): (Vec<_>, Vec<_>) =
         graph.components().into_iter().partition(|nodes| graph.nodes[nodes[0].0].is_global());
     let tasks = tasks.into_iter().enumerate().map(|(id, nodes)| (format!("Sub-topology {id}"), nodes));
@@ -17,6 +18,8 @@ fn node_name(graph: &Graph, node: NodeId) -> String {
     format!("{}-{}", graph.nodes[node.0].kind, node.0)
 }
 
+/// Prints each sub-topology with its nodes and its co-partitioned topics, and then the internal topics with their
+/// configurations.
 pub(super) fn text(graph: &Graph, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     writeln!(f, "Topology {}", graph.application_id)?;
     for (title, ids) in sections(graph) {
@@ -48,6 +51,7 @@ pub(super) fn text(graph: &Graph, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     Ok(())
 }
 
+/// Prints a label and the items with commas between them, or nothing if there are no items.
 fn list(f: &mut fmt::Formatter<'_>, label: &str, items: impl Iterator<Item = impl fmt::Display>) -> fmt::Result {
     items
         .enumerate()
@@ -60,6 +64,8 @@ impl fmt::Display for Mermaid<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let graph = self.0;
         writeln!(f, "flowchart TD")?;
+        // Mermaid ids are a letter and an index: `t` for a topic, `s` for a store, `g` for a group and `n` for a node.
+        // A changelog is left out, because its store stands for it.
         for (index, topic) in graph.topics.iter().enumerate().filter(|(_, topic)| topic.kind != TopicKind::Changelog) {
             writeln!(f, "  t{index}[/\"{}\"/]", topic.name)?;
         }

@@ -128,6 +128,8 @@ pub(super) struct Graph {
 }
 
 impl Graph {
+    /// Adds a topic, or returns the id of the one with that name. Only an external topic may be named twice. Any other
+    /// repetition is recorded for the validation.
     pub fn add_topic(&mut self, name: String, kind: TopicKind, mut configs: BTreeMap<String, String>) -> TopicId {
         if let Some(index) = self.topics.iter().position(|topic| *topic.name == name) {
             if (kind, self.topics[index].kind) != (TopicKind::External, TopicKind::External) {
@@ -136,6 +138,7 @@ impl Graph {
             }
             return TopicId(index);
         }
+        // Internal records must keep their own timestamps, whatever the broker's default is.
         if kind != TopicKind::External {
             configs.entry("message.timestamp.type".to_owned()).or_insert_with(|| "CreateTime".to_owned());
         }
@@ -160,11 +163,13 @@ impl Graph {
         self.ancestors(node).iter().flat_map(|node| &self.nodes[node.0].reads).map(|(topic, _)| *topic).collect()
     }
 
+    /// Makes all repartition topics upstream of `node` keep records with null keys, which a left or outer join needs.
     pub fn keep_null_keys(&self, node: NodeId) {
         for topic in
             self.source_topics(node).into_iter().filter(|topic| self.topics[topic.0].kind != TopicKind::External)
         {
             for (index, sink) in self.nodes.iter().enumerate().filter(|(_, sink)| sink.writes == Some(topic)) {
+                // Continue upstream from each writer. A flag that was already set ends the recursion.
                 if !sink.keeps_null_keys.swap(true, Ordering::Relaxed) {
                     self.keep_null_keys(NodeId(index));
                 }
@@ -174,7 +179,9 @@ impl Graph {
 
     /// Groups the nodes that are connected by an edge or a store. Groups are in the order of their first nodes.
     pub fn components(&self) -> Vec<Vec<NodeId>> {
+        // Each node's group, named by the lowest index among its nodes.
         let mut groups: Vec<usize> = (0..self.nodes.len()).collect();
+        // The first node that uses each store. Every later user is merged with it.
         let mut store_users = BTreeMap::new();
         for (index, node) in self.nodes.iter().enumerate() {
             let users = node.stores.iter().map(|store| *store_users.entry(*store).or_insert(index));
@@ -186,10 +193,12 @@ impl Graph {
                 }
             }
         }
+
         let mut components = BTreeMap::<usize, Vec<NodeId>>::new();
         for (index, group) in groups.into_iter().enumerate() {
             components.entry(group).or_default().push(NodeId(index));
         }
+        // A group that reads no topic never gets a record, so it needs no task.
         let has_source = |nodes: &Vec<NodeId>| nodes.iter().any(|node| !self.nodes[node.0].reads.is_empty());
         components.into_values().filter(has_source).collect()
     }

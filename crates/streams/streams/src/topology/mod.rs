@@ -80,6 +80,7 @@ impl Topology {
         Ok(Arc::new(Plan::new(&graph)))
     }
 
+    /// Locks the graph for a change. Panics if the topology is already running.
     fn edit(&self) -> MutexGuard<'_, Graph> {
         let graph = self.0.lock();
         assert!(!graph.is_frozen, "the topology is already running; add all operators before starting it");
@@ -100,8 +101,11 @@ impl Topology {
         is_same
     }
 
+    /// Adds an operator's node. `kind` is its name in the printed topology.
     pub(crate) fn add_node(&self, kind: &'static str, parents: &[NodeId]) -> NodeId {
         let nodes = &mut self.edit().nodes;
+        // A parent from another topology may be out of range. `owns` reports that mistake, so it must not cause a
+        // panic.
         let parents = parents.iter().copied().filter(|parent| parent.0 < nodes.len()).collect();
         nodes.push(Node { kind, parents, ..Node::default() });
         NodeId(nodes.len() - 1)
@@ -127,10 +131,12 @@ impl Topology {
     pub(crate) fn repartition_topic(&self, suffix: &str, partitions: Option<i32>) -> (TopicId, String) {
         let mut graph = self.edit();
         let name = format!("{}-{suffix}", graph.application_id);
+        // Kafka Streams' defaults. Retention is off because the application deletes the records that it has processed,
+        // and segments of 50 MiB let that free the disk early.
         let configs = [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("segment.bytes", "52428800")];
         let configs = configs.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
         let topic = graph.add_topic(name.clone(), TopicKind::Repartition { partitions }, configs);
-        // Compaction would remove records before they are processed.
+        // Compaction would remove records before they are processed, so `topic.cleanup.policy` must not apply.
         graph.topics[topic.0].fixed_keys.insert("cleanup.policy".to_owned());
         (topic, name)
     }
@@ -152,6 +158,8 @@ impl Topology {
     }
 
     /// Adds a store with its changelog, and connects it to `node`.
+    /// `node` is `None` for a processor's store, which is connected later. `codecs` is `None` for a store that cannot
+    /// be queried.
     pub(crate) fn add_store(
         &self,
         node: Option<NodeId>,
@@ -169,9 +177,11 @@ impl Topology {
         let mut graph = self.edit();
         let id = StoreId(graph.stores.len());
         let is_global = node.is_some_and(|node| graph.nodes[node.0].is_global());
+        // A global store is restored from its source topic, so it needs no changelog.
         let changelog = (options.has_changelog && !is_global)
             .then(|| graph.add_topic(changelog, TopicKind::Changelog, options.topic_configs(layout, retention)));
         if let Some(topic) = changelog {
+            // The application's `topic.*` keys do not override these.
             graph.topics[topic.0].fixed_keys = options.fixed_topic_keys(layout);
         }
 
@@ -186,6 +196,7 @@ impl Topology {
     }
 
     /// Records an aspect of what a store is built for.
+    /// Commits save the aspects, such as the operator or a codec, so that a later start notices a change.
     pub(crate) fn define(&self, store: &str, aspect: &str, value: &str) {
         let empty = || Definition { store: store.to_owned(), ..Definition::default() };
         self.edit().definitions.entry(store.to_owned()).or_insert_with(empty).set(aspect, value);
@@ -193,7 +204,8 @@ impl Topology {
 
     /// Adds a store that an operator uses for itself, and that cannot be queried.
     pub(crate) fn add_internal_store(&self, node: NodeId, name: &str, layout: Layout, retention: i64) -> StoreId {
-        self.add_store(Some(node), &Materialized::new(name), layout, retention, None).id
+        let no_codecs = None;
+        self.add_store(Some(node), &Materialized::new(name), layout, retention, no_codecs).id
     }
 
     pub(crate) fn connect_store(&self, node: NodeId, store: StoreId) {
@@ -205,6 +217,7 @@ impl Topology {
     }
 
     /// Returns the retention of a windowed store whose windows are needed for `minimum` milliseconds.
+    /// It records a mistake if the options do not suit such a store.
     pub(crate) fn window_retention(&self, options: &Materialized, minimum: i64) -> i64 {
         let name = &options.name;
         if options.retention.is_some_and(|retention| retention < minimum) {
@@ -225,6 +238,7 @@ impl Topology {
     }
 
     /// Binds a codec to a field, and registers it for [`Codec::prepare`].
+    /// A field is the key or the value of one topic.
     pub(crate) fn bind<T: Data>(&self, codec: SharedCodec<T>, field: Field) -> Serde<T> {
         let serde = codec.bound(field);
         let prepared = serde.clone();
@@ -246,6 +260,7 @@ impl Topology {
     }
 
     /// Binds codecs to the changelog of a store.
+    /// The codecs' formats become part of what the store is built for.
     pub(crate) fn store_codecs<K: Data, V: Data>(
         &self,
         store: &str,
@@ -254,6 +269,7 @@ impl Topology {
     ) -> Codecs<K, V> {
         self.define(store, "key codec", &key.format_name());
         self.define(store, "value codec", &value.format_name());
+        // A field with a store makes the codec check that its bytes can be read back.
         let field = Field { store: Some(store.into()), ..Field::value(&self.changelog_name(store)).written() };
         Codecs { key: self.bind(key, Field { is_key: true, ..field.clone() }), value: self.bind(value, field) }
     }

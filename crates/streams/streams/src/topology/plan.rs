@@ -48,6 +48,7 @@ pub(crate) struct Subtopology {
 }
 
 impl Plan {
+    /// Makes one sub-topology of each group of connected nodes, and keeps those of global tables apart.
     pub(super) fn new(graph: &Graph) -> Plan {
         let mut subtopologies = Vec::new();
         let mut globals = Vec::new();
@@ -78,14 +79,18 @@ impl Plan {
 }
 
 impl Subtopology {
+    /// Collects the topics, stores, hooks and clocks of the connected nodes `ids`.
     fn new(graph: &Graph, ids: &[NodeId]) -> Subtopology {
         let nodes = || ids.iter().map(|id| &graph.nodes[id.0]);
         let mut hooks: [Vec<HookFn>; Hook::COUNT] = Default::default();
         for (event, run) in nodes().flat_map(|node| &node.hooks) {
             hooks[*event as usize].push(run.clone());
         }
+
+        // A clock is a number that an operator saves with the committed offsets. It keeps its index in the whole graph.
         let clocks = graph.clocks.iter().enumerate().filter(|(_, (node, _))| ids.contains(node));
         let stores: BTreeSet<StoreId> = nodes().flat_map(|node| node.stores.iter().copied()).collect();
+        // A definition says what a store is built for. It matters only if the content outlives a restart.
         let lasting =
             stores.iter().map(|id| &graph.stores[id.0]).filter(|store| store.changelog.is_some() || !store.in_memory);
         let definitions = lasting.filter_map(|store| graph.definitions.get(&store.name)).cloned().collect();
@@ -101,17 +106,22 @@ impl Subtopology {
     }
 }
 
+/// The sets of topics that must have the same partition count, because they reach the same join.
 pub(super) fn copartition_groups(graph: &Graph, nodes: &[NodeId]) -> Vec<BTreeSet<TopicId>> {
     let mut groups: Vec<BTreeSet<TopicId>> = Vec::new();
     for join in nodes.iter().filter(|node| graph.nodes[node.0].is_join) {
         let topics = graph.source_topics(*join);
+        // Joins that share a topic form one group.
         let overlapping: Vec<_> = groups.extract_if(.., |group| !group.is_disjoint(&topics)).flatten().collect();
         groups.push(topics.into_iter().chain(overlapping).collect());
     }
+    // A single topic has nothing to agree with.
     groups.retain(|group| group.len() > 1);
     groups
 }
 
+/// Returns all mistakes at once: those that the operators have recorded, invalid names, topics that are read twice, and
+/// stores with the same name or without a node.
 pub(super) fn validate(graph: &Graph) -> Result<(), TopologyError> {
     let mut problems = graph.problems.clone();
     let topics = graph.topics.iter().map(|topic| ("topic", &*topic.name));

@@ -17,10 +17,12 @@ impl<F: ?Sized> Port<F> {
         Port(Arc::new(OnceLock::new()))
     }
 
+    /// Adds a handler at the end of the list.
     pub fn append(&self, handler: Box<F>) {
         let mut port = self;
         let mut handler = Some(handler);
         while let Some(taken) = handler.take() {
+            // `set` fails at a link that is occupied, and gives the handler back for the next link.
             handler = port.0.set(Link { handler: taken, next: Port::new() }).err().map(|link| link.handler);
             port = port.0.get().map_or(port, |link| &link.next);
         }

@@ -73,8 +73,11 @@ struct Classic<'a> {
     attempt: u64,
 }
 
+/// Takes part in the classic group until an error is fatal. Each round joins, passes the assignment to the stream
+/// thread, and sends heartbeats until the next rebalance.
 pub(super) async fn run(member: &mut Member) -> Result<(), Fault> {
     let admin = Admin::new(AdminConfig::new(member.instance.config.consumer.client.clone()))?;
+    // Members compare this hash to notice that they run different topologies.
     let names = member
         .instance
         .subtopologies
@@ -84,6 +87,7 @@ pub(super) async fn run(member: &mut Member) -> Result<(), Fault> {
 
     let config = &member.instance.config.consumer;
     let group = member.link.classic_member(PROTOCOL_TYPE, config.session_timeout, config.max_poll_interval);
+    // `member` keeps a handle, so that it can leave the group after this future is dropped.
     let group = member.classic.insert(group.with_instance_id(&member.id)).clone();
     let backoff = Backoff::new(RETRY_BACKOFF, MAX_RETRY_BACKOFF);
     let mut classic = Classic { member, admin, group, backoff, wait: LongWait::default(), topology, attempt: 0 };
@@ -91,7 +95,8 @@ pub(super) async fn run(member: &mut Member) -> Result<(), Fault> {
     let mut is_restart = true;
     loop {
         let Some((joined, assigned)) = classic.rebalance().await? else { continue };
-        // The first assignment of a static member may be the one from before its restart.
+        // The first assignment of a static member may be the one from before its restart. If that lacks the current
+        // endpoint or has another topology, the member joins again to get a new one.
         let may_be_old = std::mem::take(&mut is_restart);
         match assigned.filter(|assigned| assigned.topology == topology) {
             Some(assigned) if may_be_old && !classic.lists_endpoint(&assigned) => {}
@@ -109,6 +114,7 @@ pub(super) async fn run(member: &mut Member) -> Result<(), Fault> {
     }
 }
 
+/// Leaves the group, and retries for as long as the coordinator is unreachable. The caller limits the time.
 pub(super) async fn leave(group: &ClassicMember) -> Result<(), Fault> {
     let mut backoff = Backoff::constant(RETRY_BACKOFF);
     loop {
@@ -137,6 +143,7 @@ impl Classic<'_> {
         Ok(self.check(synced).await?.map(|assignment| (joined, serde_json::from_slice(&assignment).ok())))
     }
 
+    /// The metadata for JoinGroup. It lists the current tasks, so that the assignor can leave them with this member.
     fn subscription(&mut self) -> Bytes {
         self.attempt += 1;
         let instance = &self.member.instance;
@@ -149,6 +156,8 @@ impl Classic<'_> {
 
     /// Returns `None` after an error from which the member can recover.
     async fn check<T>(&mut self, result: Result<T, MemberError>) -> Result<Option<T>, Fault> {
+        // Any other result is a response of the coordinator. It ends the backoff and the series of failures that `wait`
+        // logs.
         if !matches!(result, Err(MemberError::Retriable(_))) {
             self.backoff.reset();
             self.wait.succeeded();
@@ -156,6 +165,7 @@ impl Classic<'_> {
         match result {
             Ok(value) => return Ok(Some(value)),
             Err(MemberError::Rebalance) => {}
+            // Other members may have the tasks by now, so the thread drops them without a commit.
             Err(MemberError::Lost(code)) => self.member.lose(code).await,
             Err(MemberError::Retriable(reason)) => {
                 tracing::debug!(reason, "cannot reach the group coordinator");
@@ -173,6 +183,7 @@ impl Classic<'_> {
 
     /// If the member is the leader, creates the internal topics and returns the assignments of all members.
     async fn lead(&self, joined: &JoinGroupResponse) -> Result<Vec<(String, Bytes)>, Fault> {
+        // The coordinator sets `skip_assignment` if a static leader rejoins and the current assignment stays (KIP-814).
         if joined.leader != joined.member_id || joined.skip_assignment {
             return Ok(Vec::new());
         }
@@ -180,6 +191,8 @@ impl Classic<'_> {
         let planned = topics::plan(&self.admin, &instance.subtopologies).await?;
         self.create_topics(&planned).await?;
 
+        // Only the members with the leader's topology get tasks. Sorting makes the result independent of the order of
+        // the joins.
         let read = |metadata: &[u8]| serde_json::from_slice::<Subscription>(metadata).ok();
         let mut subscriptions: Vec<_> =
             joined.members.iter().filter_map(|member| Some((&member.member_id, read(&member.metadata)?))).collect();
@@ -193,6 +206,7 @@ impl Classic<'_> {
         let replicas = instance.config.standby_replicas.unwrap_or(0);
         let assignments = streams_plan::assign(&planned.tasks, &members.collect::<Vec<_>>(), replicas);
 
+        // Every member gets the task counts and the tasks of all endpoints, so that it can route interactive queries.
         let task_counts = planned.tasks.iter().map(|tasks| tasks.count).collect();
         let mut shared =
             Assigned { topology: self.topology, task_counts, tasks: TaskLists::default(), hosts: BTreeMap::new() };
@@ -210,6 +224,7 @@ impl Classic<'_> {
         Ok(assignments.collect())
     }
 
+    /// Creates the missing internal topics. A topic that has been created meanwhile is no error.
     async fn create_topics(&self, planned: &streams_plan::Plan) -> Result<(), Fault> {
         let topics = planned.missing_topics.iter().map(topics::new_topic);
         for (name, outcome) in self.admin.create_topics(topics.collect::<Vec<_>>(), Execution::Apply).await {
@@ -220,6 +235,7 @@ impl Classic<'_> {
         Ok(())
     }
 
+    /// Whether an assignment has this instance's `application.server`. It is true for an instance without one.
     fn lists_endpoint(&self, assigned: &Assigned) -> bool {
         self.member
             .instance
@@ -229,22 +245,28 @@ impl Classic<'_> {
             .is_none_or(|endpoint| assigned.hosts.contains_key(endpoint))
     }
 
+    /// Publishes an assignment: the endpoints for queries, and the grant, which tells the stream thread its tasks and
+    /// the identity with which it commits.
     fn apply(&self, generation: i32, assigned: &Assigned) {
         let hosts = assigned.hosts.iter().map(|(host, tasks)| (host.clone(), tasks.to_assignment()));
         self.member.instance.routes.lock().hosts = hosts.collect();
         // The thread is suspended or has no tasks, so it needs no notification before the one of `assign`.
         self.member.grant.send_if_modified(|grant| {
-            // Another member may have had the tasks in a generation that this one has missed.
+            // Another member may have had the tasks in a generation that this one has missed. A new session makes the
+            // thread drop its uncommitted work.
             grant.session += u64::from(generation != grant.epoch.wrapping_add(1));
             grant.member_id = self.group.identity().member_id;
             grant.epoch = generation;
             grant.instance_id = Some(self.member.id.clone());
             false
         });
-        self.member.assign(assigned.tasks.to_assignment(), true);
+        // In a classic group, every assignment is final until the next rebalance.
+        let is_settled = true;
+        self.member.assign(assigned.tasks.to_assignment(), is_settled);
     }
 
     /// Sends heartbeats until the member must join again and its thread has committed.
+    /// It also returns when the group has removed the member.
     async fn follow(&mut self, joined: &JoinGroupResponse, assigned: &Assigned) -> Result<(), Fault> {
         let instance = self.member.instance.clone();
         let config = &instance.config.consumer;
@@ -253,10 +275,12 @@ impl Classic<'_> {
 
         loop {
             self.member.wait(config.heartbeat_interval).await;
+            // The thread acknowledges a suspension when it has committed.
             if self.member.is_acknowledged() && is_suspended {
                 return Ok(());
             }
 
+            // Repeat the heartbeat until the coordinator responds.
             let mut must_join = loop {
                 match self.group.heartbeat().await {
                     Err(MemberError::Rebalance) => break true,
@@ -269,10 +293,13 @@ impl Classic<'_> {
                 }
             };
 
+            // The coordinator of a classic group does not watch the topics, so the leader does.
             if joined.leader == joined.member_id && checked_at.elapsed() >= config.client.metadata_max_age {
                 checked_at = Instant::now();
                 must_join |= self.has_outdated_topics(assigned).await;
             }
+            // Suspend the thread once. The heartbeats continue, so that the member stays in the group while the thread
+            // commits.
             if must_join && !std::mem::replace(&mut is_suspended, true) {
                 self.member.grant.send_modify(|grant| {
                     grant.version += 1;
@@ -290,6 +317,7 @@ impl Classic<'_> {
                 !planned.missing_topics.is_empty()
                     || !planned.tasks.iter().map(|task| &task.count).eq(&assigned.task_counts)
             }
+            // A fatal error, such as a missing source topic, needs the rebalance. A retriable one shows no change.
             Err(fault) => !matches!(fault, Fault::Retry(_)),
         }
     }

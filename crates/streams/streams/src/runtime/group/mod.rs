@@ -65,6 +65,7 @@ pub(super) struct Membership {
 
 impl Membership {
     /// Starts the member. One member of an instance has `configures_group` set.
+    /// That member sets the group's number of standby replicas.
     pub fn join(instance: Arc<Instance>, id: String, configures_group: bool) -> Result<Membership, Fault> {
         let link = CoordinatorLink::new(instance.config.consumer.client.clone(), instance.id.clone())?;
         let (publisher, grants) = watch::channel(Grant::default());
@@ -83,6 +84,7 @@ impl Membership {
     }
 
     /// Returns the current grant, unless it has this version.
+    /// Fails if the member has ended with an error.
     pub fn grant_after(&mut self, version: u64) -> Result<Option<Grant>, Fault> {
         if self.task.is_finished() {
             return Err(StreamsError::System("the group member has panicked".to_owned()).into());
@@ -98,15 +100,18 @@ impl Membership {
         let _ = self.grants.changed().await;
     }
 
+    /// Tells the member that the thread has applied the grant with this version.
     pub fn acknowledge(&self, version: u64) {
         self.acknowledged.send_replace(version);
     }
 
+    /// Makes the member send its next heartbeat at once. The notification wakes it, and the version stays the same.
     pub fn heartbeat_now(&self) {
         self.acknowledged.send_modify(|_| {});
     }
 
     /// Returns the id and the epoch with which work of `session` is committed.
+    /// Fails if the grant has a later session, because other members may then have had the tasks.
     pub fn identity(&self, session: u64) -> Result<ConsumerGroupMetadata, Fault> {
         let grant = self.grants.borrow();
         if grant.session != session {
@@ -125,19 +130,24 @@ impl Membership {
         if offsets.is_empty() {
             return Ok(());
         }
+
         let config = &self.instance.config.consumer;
         let first_error = |response: &OffsetCommitResponse| {
             let mut codes =
                 response.topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.error_code);
             codes.find(|code| *code != 0).unwrap_or(0)
         };
+
         let mut retries = 0..STALE_EPOCH_RETRIES;
         loop {
             let request = commit_request(self.identity(session)?, offsets);
             let sent = send(&self.link, &request, OFFSET_COMMIT_VERSION, config.client.request_timeout, first_error);
             let sent = tokio::time::timeout(config.api_timeout, sent).await;
+            // The outer error is the timeout, and the inner one that of `send`. The first element is the response's
+            // error code.
             match sent.map_err(|_| Fault::Retry("the offset commit timed out".to_owned()))??.0 {
                 ErrorCode::None => return Ok(()),
+                // The member's epoch is out of date. A heartbeat fetches the new one for the next attempt.
                 ErrorCode::StaleMemberEpoch if retries.next().is_some() => self.heartbeat_now(),
                 code => return Err(Fault::of_cluster(Some(code), &format!("the offset commit failed with {code}"))),
             }
@@ -145,6 +155,7 @@ impl Membership {
         }
     }
 
+    /// Makes the member leave the group, and waits at most `LEAVE_TIMEOUT` for that.
     /// If the request fails, the session timeout removes the member.
     pub async fn leave(self) {
         let _ = self.leave.send(());
@@ -182,7 +193,8 @@ async fn send<R: Request>(
     timeout: Duration,
     code: fn(&R::Response) -> i16,
 ) -> Result<(ErrorCode, R::Response), Fault> {
-    send_counted(link, request, max_version, timeout, code, &mut 0).await
+    let mut unused_retries = 0;
+    send_counted(link, request, max_version, timeout, code, &mut unused_retries).await
 }
 
 /// Like [`send`], and counts the retries. The coordinator may have applied any of the earlier attempts.
@@ -195,11 +207,13 @@ async fn send_counted<R: Request>(
     retries: &mut u64,
 ) -> Result<(ErrorCode, R::Response), Fault> {
     let mut backoff = Backoff::new(RETRY_BACKOFF / 4, MAX_RETRY_BACKOFF);
+    // It counts the failures in a row, and logs them if they last.
     let mut wait = LongWait::default();
     loop {
         let cause = match link.send(request, max_version, timeout).await.map_err(Fault::from) {
             Ok(response) => match ErrorCode::from_code(code(&response)) {
                 code @ (ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable) => {
+                    // The next attempt looks for the coordinator again.
                     link.forget();
                     code.to_string()
                 }
@@ -233,11 +247,14 @@ struct Member {
 }
 
 impl Member {
+    /// Keeps the membership until the thread ends it. The member leaves the group only on a request through
+    /// `must_leave`. If that sender is dropped, as in an abort, the member stays until its session times out.
     async fn run(mut self, must_leave: oneshot::Receiver<()>) {
         let serve = async {
             if let Err(fault) = self.serve().await {
                 self.grant.send_modify(|grant| grant.error = Some(fault.into_error()));
             }
+            // A member that has failed must still leave on request, so this future never finishes.
             std::future::pending().await
         };
         let leaves: bool = tokio::select! {
@@ -254,8 +271,11 @@ impl Member {
         }
     }
 
+    /// Uses a streams group if the configuration and the brokers allow it, and otherwise a classic group. It returns
+    /// only with an error.
     async fn serve(&mut self) -> Result<(), Fault> {
         if self.instance.config.group_protocol != GroupProtocol::Classic {
+            // This returns `Ok` only if the member cannot use a streams group.
             let reason = streams::run(self).await?;
             if self.instance.config.group_protocol == GroupProtocol::Streams {
                 return Err(Fault::rejected(&format!(
@@ -267,7 +287,10 @@ impl Member {
         classic::run(self).await
     }
 
+    /// Publishes the member's tasks, and ends a suspension. The thread is notified only of a change. `is_settled` says
+    /// whether the group has computed its assignment.
     fn assign(&self, mut tasks: Assignment, is_settled: bool) {
+        // The tasks come from the network, and their numbers are used as indexes, so invalid ones are dropped.
         let count = self.instance.subtopologies.len();
         tasks.active.retain(|task| task.subtopology < count && task.partition >= 0);
         tasks.standby.retain(|task| task.subtopology < count && task.partition >= 0 && !tasks.active.contains(task));
@@ -293,6 +316,7 @@ impl Member {
         tokio::time::sleep(RETRY_BACKOFF).await;
     }
 
+    /// Whether the thread has applied the current grant.
     fn is_acknowledged(&mut self) -> bool {
         *self.acknowledged.borrow_and_update() == self.grant.borrow().version
     }

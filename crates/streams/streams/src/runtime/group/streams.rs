@@ -22,9 +22,11 @@ use crate::runtime::error::Fault;
 use crate::runtime::routing::Hosts;
 use crate::runtime::topics;
 
+// The member epochs with which a heartbeat joins and leaves the group.
 const JOIN: i32 = 0;
 const LEAVE: i32 = -1;
 
+// The status codes of a heartbeat response.
 const MISSING_SOURCE_TOPICS: i8 = 1;
 const INCORRECTLY_PARTITIONED_TOPICS: i8 = 2;
 const MISSING_INTERNAL_TOPICS: i8 = 3;
@@ -38,9 +40,11 @@ const MISSING_TOPICS_TIMEOUT: Duration = Duration::from_secs(30);
 const MIN_HEARTBEAT_INTERVAL_MS: i32 = 10;
 
 /// Runs the membership. Returns a reason if the member cannot use a streams group.
+/// Otherwise it sends heartbeats and publishes each assignment to the stream thread, until an error is fatal.
 pub(super) async fn run(member: &mut Member) -> Result<String, Fault> {
     let mut backoff = Backoff::constant(RETRY_BACKOFF);
     let mut wait = LongWait::default();
+    // Find out whether the coordinator supports version 0 of the heartbeat. `wait` logs failures that last.
     while let Err(error) = member.link.version::<StreamsGroupHeartbeatRequest>(0).await {
         if matches!(&error, CoordinatorError::Request(cause) if cause.code() == Some(ErrorCode::UnsupportedVersion)) {
             return Ok("the brokers do not support streams groups".to_owned());
@@ -56,9 +60,11 @@ pub(super) async fn run(member: &mut Member) -> Result<String, Fault> {
     wait.succeeded();
 
     let mut epoch = JOIN;
+    // The version of the endpoint list that the member has. The coordinator sends the list when it has changed.
     let mut endpoint_epoch = 0;
     let mut missing_since = None;
-    // The thread may have any task of a grant that it has not acknowledged.
+    // The tasks that the heartbeats report. A grant is an assignment that the member has published to its thread. The
+    // thread may have any task of a grant that it has not acknowledged, so a task leaves this set only after that.
     let mut owned = Assignment::default();
 
     loop {
@@ -77,9 +83,12 @@ pub(super) async fn run(member: &mut Member) -> Result<String, Fault> {
         let message = response.error_message.as_deref().unwrap_or_default();
         match code {
             ErrorCode::None => {}
+            // Streams groups are disabled, or the group id belongs to a group of another type.
             ErrorCode::UnsupportedVersion | ErrorCode::GroupIdNotFound if epoch == JOIN => {
                 return Ok(format!("{code} {message}").trim_end_matches([' ', '.']).to_owned());
             }
+            // The group has removed the member. The thread drops its tasks without a commit before the member joins
+            // again.
             ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId | ErrorCode::GroupIdNotFound => {
                 member.lose(code).await;
                 epoch = JOIN;
@@ -92,6 +101,7 @@ pub(super) async fn run(member: &mut Member) -> Result<String, Fault> {
         endpoint_epoch = response.endpoint_information_epoch;
         let is_settled = check_statuses(&response, &mut missing_since)?;
         // Apache Kafka sends changed tasks only once, and that response may have been lost.
+        // So after a retry, a response without tasks does not mean that they are unchanged.
         let assigned = match assigned_tasks(&response) {
             None if retries > 0 => described_tasks(member).await?,
             assigned => Some(assigned.unwrap_or(tasks)),
@@ -102,6 +112,7 @@ pub(super) async fn run(member: &mut Member) -> Result<String, Fault> {
             continue;
         };
 
+        // The thread reads its identity when it commits, so this change needs no notification.
         member.grant.send_if_modified(|grant| {
             grant.member_id = member.id.clone();
             grant.epoch = epoch;
@@ -117,24 +128,28 @@ pub(super) async fn run(member: &mut Member) -> Result<String, Fault> {
     }
 }
 
+/// Sends the heartbeat that leaves the group. The response's error code is ignored.
 pub(super) async fn leave(member: &Member) -> Result<(), Fault> {
     heartbeat(member, &heartbeat_request(member, LEAVE, 0, &Assignment::default()), &mut 0).await.map(drop)
 }
 
+/// Sends a heartbeat until a coordinator responds, and adds the number of repeated attempts to `retries`.
 async fn heartbeat(
     member: &Member,
     request: &StreamsGroupHeartbeatRequest,
     retries: &mut u64,
 ) -> Result<(ErrorCode, StreamsGroupHeartbeatResponse), Fault> {
     let timeout = HEARTBEAT_TIMEOUT.min(member.instance.config.consumer.client.request_timeout);
-    send_counted(&member.link, request, 0, timeout, |response| response.error_code, retries).await
+    let max_version = 0;
+    send_counted(&member.link, request, max_version, timeout, |response| response.error_code, retries).await
 }
 
 /// Returns the member's tasks from the description of the group, or `None` if the member is not in it.
 async fn described_tasks(member: &Member) -> Result<Option<Assignment>, Fault> {
     let request = StreamsGroupDescribeRequest { group_ids: vec![(&member.instance.id).into()], ..Default::default() };
     let code = |response: &StreamsGroupDescribeResponse| response.groups.first().map_or(0, |group| group.error_code);
-    let (_, response) = send(&member.link, &request, 0, HEARTBEAT_TIMEOUT, code).await?;
+    let max_version = 0;
+    let (_, response) = send(&member.link, &request, max_version, HEARTBEAT_TIMEOUT, code).await?;
     let ids = |subtopology: &str, partitions: &[i32]| task_ids(subtopology.parse().ok(), partitions);
     let mut members = response.groups.iter().flat_map(|group| &group.members);
     Ok(members.find(|described| *described.member_id == *member.id).map(|found| Assignment {
@@ -154,6 +169,8 @@ async fn described_tasks(member: &Member) -> Result<Option<Assignment>, Fault> {
 }
 
 /// Returns whether the group is ready and has computed its assignment.
+/// Fails at a status that needs an operator. `missing_since` keeps the time since which every response has reported
+/// missing topics.
 fn check_statuses(
     response: &StreamsGroupHeartbeatResponse,
     missing_since: &mut Option<Instant>,
@@ -179,6 +196,7 @@ fn check_statuses(
     Ok(statuses.is_empty())
 }
 
+/// The tasks in a response, or `None` if the coordinator has left them out because they are unchanged.
 fn assigned_tasks(response: &StreamsGroupHeartbeatResponse) -> Option<Assignment> {
     let ids = |subtopology: &str, partitions: &[i32]| task_ids(subtopology.parse().ok(), partitions);
     let active = response.active_tasks.as_ref()?.iter();
@@ -189,6 +207,7 @@ fn assigned_tasks(response: &StreamsGroupHeartbeatResponse) -> Option<Assignment
     })
 }
 
+/// The tasks of a sub-topology for these partitions. There are none if the sub-topology is unknown.
 fn task_ids(subtopology: Option<usize>, partitions: &[i32]) -> Vec<TaskId> {
     partitions
         .iter()
@@ -196,14 +215,17 @@ fn task_ids(subtopology: Option<usize>, partitions: &[i32]) -> Vec<TaskId> {
         .collect()
 }
 
+/// Updates which endpoint has which tasks, for routing interactive queries. A response without the list changes
+/// nothing.
 fn update_hosts(member: &Member, response: &StreamsGroupHeartbeatResponse) {
     let Some(endpoints) = &response.partitions_by_user_endpoint else { return };
+    // The response names input partitions. Only one sub-topology reads a topic, so each partition identifies a task.
     let ids = |topic: &str, partitions: &[i32]| {
         let reads = |subtopology: &Subtopology| topics::inputs(subtopology).any(|input| input == topic);
         task_ids(member.instance.subtopologies.iter().position(reads), partitions)
     };
     let mut hosts = Hosts::new();
-    // Apache Kafka lists an endpoint once for each of its members.
+    // Apache Kafka lists an endpoint once for each of its members, so the entries are merged.
     for entry in endpoints {
         let tasks = hosts.entry(format!("{}:{}", entry.user_endpoint.host, entry.user_endpoint.port)).or_default();
         tasks
@@ -217,6 +239,7 @@ fn update_hosts(member: &Member, response: &StreamsGroupHeartbeatResponse) {
 }
 
 /// In a streams group, the number of standbys is a configuration of the group.
+/// This sets it in the background if the application has `num.standby.replicas`. A failure only causes a warning.
 fn configure_standbys(member: &Member) -> Result<(), Fault> {
     let Some(replicas) = member.instance.config.standby_replicas else { return Ok(()) };
     let admin = Admin::new(AdminConfig::new(member.instance.config.consumer.client.clone()))?;
@@ -239,6 +262,7 @@ macro_rules! task_list {
     };
 }
 
+/// Groups tasks as the protocol lists them: each sub-topology's id with its partitions.
 fn by_subtopology(tasks: &BTreeSet<TaskId>) -> impl Iterator<Item = (String, Vec<i32>)> {
     let mut partitions = BTreeMap::<String, Vec<i32>>::new();
     for task in tasks.iter() {
@@ -247,6 +271,8 @@ fn by_subtopology(tasks: &BTreeSet<TaskId>) -> impl Iterator<Item = (String, Vec
     partitions.into_iter()
 }
 
+/// Builds a heartbeat that reports the `owned` tasks. Only a join carries the topology and the description of the
+/// member.
 fn heartbeat_request(
     member: &Member,
     epoch: i32,
@@ -294,8 +320,10 @@ macro_rules! topic_list {
     };
 }
 
+/// Converts a sub-topology to its form in the heartbeat.
 fn describe(subtopology: &Subtopology) -> request::Subtopology {
     let Subtopology { source_topics: sources, repartition_source_topics: repartitioned, .. } = subtopology;
+    // The protocol names the topics of a co-partition group by their indexes in the sub-topology's two lists.
     let groups = subtopology.copartition_groups.iter().map(|group| request::CopartitionGroup {
         source_topics: (0..).zip(sources).filter(|(_, name)| group.contains(name)).map(|(index, _)| index).collect(),
         repartition_source_topics: (0..)

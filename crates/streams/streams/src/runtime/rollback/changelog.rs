@@ -33,6 +33,8 @@ struct Tail {
 }
 
 /// Returns the records to append. `metadata` is that of the task's commit.
+/// They give each key that was written after the commit its value at the commit, or a tombstone. `budget` limits their
+/// memory.
 pub(super) async fn undo(
     instance: &Instance,
     log: &Log<'_>,
@@ -40,6 +42,8 @@ pub(super) async fn undo(
     metadata: &str,
     budget: &mut Budget,
 ) -> Result<Vec<Record>, Obstacle> {
+    // The position says where the commit ends: after a number of records from an offset on. If it is absent or beyond
+    // the log's end, the rollback leaves the decision to the other checks.
     let position = match Position::read(metadata, &store.name) {
         Some(position) if position.offset.saturating_add(position.records) <= log.range.end => position,
         None if log.range.is_empty() => return Ok(Vec::new()),
@@ -50,6 +54,8 @@ pub(super) async fn undo(
         return Err(impossible(log, "has later records, and a versioned store cannot delete a version"));
     }
 
+    // Read the log before the tail for each key's last value. No offset is missing from `intact_from` on, `newest` is
+    // the largest timestamp up to the tail's first record, and `time` becomes the store's time at the commit.
     let mut intact_from = None;
     let mut newest = tail.timestamp;
     let mut time = -1;
@@ -59,6 +65,7 @@ pub(super) async fn undo(
             Entry::Marker(_) => {}
             Entry::Record(record, _) => {
                 newest = newest.max(record.timestamp_ms);
+                // A record of an earlier rollback has set the store's time back to the value in this header.
                 let rewound = header(record, REWIND_HEADER).and_then(|bytes| Reader(bytes).i64());
                 time = rewound.unwrap_or(time.max(time_of(store, record)));
                 if record.key.as_deref().is_some_and(|key| tail.rows.contains_key(key)) {
@@ -74,6 +81,7 @@ pub(super) async fn undo(
     let current_lag = instance.compaction_lags.lock().get(&*log.partition.topic).copied().flatten();
     let lag = current_lag.min(CommitMetadata::number(metadata, COMPACTION_LAG)).unwrap_or(0);
     let is_protected = lag > 0 && instance.clock.now_ms().saturating_sub(newest) < lag - lag / CLOCK_MARGIN;
+    // A value from before the last gap is uncertain, and so is a key without any value if there is a gap.
     if !is_protected && tail.rows.values().any(|(_, original)| *original < intact_from) {
         return Err(impossible(
             log,
@@ -81,6 +89,7 @@ pub(super) async fn undo(
         ));
     }
 
+    // The tail has advanced the store's time, from which its retention counts back.
     if tail.time > time {
         // A restoration that passes the tail expires these entries, so they are written again.
         let oldest = |time: i64| time.saturating_sub(store.retention);
@@ -88,6 +97,7 @@ pub(super) async fn undo(
         add_times(log, store, expired, &mut tail, budget).await?;
     }
 
+    // In a store with times, each record also tells a restoration to set the store's time back.
     let rewind = store.layout.is_timed().then(|| (REWIND_HEADER.to_owned(), Some(time.to_be_bytes().to_vec())));
     let mut records: Vec<_> = tail.rows.into_values().map(|(record, _)| record).collect();
     for record in &mut records {
@@ -97,6 +107,8 @@ pub(super) async fn undo(
 }
 
 impl Tail {
+    /// Makes `record` the one that restores its key. `original` is the offset that it was copied from, or `None` for
+    /// the initial tombstone.
     fn set(&mut self, record: Record, original: Option<i64>, budget: &mut Budget) -> Result<(), Obstacle> {
         let Some(key) = record.key.clone() else { return Ok(()) };
         budget.add(&record)?;
@@ -107,21 +119,27 @@ impl Tail {
     }
 }
 
+/// Skips the records of the commit, and collects the keys of all later ones. Returns `None` if there is no later
+/// record.
 async fn read_tail(
     log: &Log<'_>,
     store: &StoreInfo,
     position: Position,
     budget: &mut Budget,
 ) -> Result<Option<Tail>, Obstacle> {
+    // The commit ends here at the earliest, because transaction markers can take offsets in between.
     let end = position.offset.saturating_add(position.records);
     let mut tail = None;
+    // The number of the commit's records that were seen.
     let mut count = 0;
     let mut has_gap = position.offset < log.range.start;
+    // Whether a transaction marker at or after `end` was seen, which closes the commit.
     let mut has_ended = false;
 
     log.scan(position.offset.max(log.range.start)..log.range.end, |entry| {
         match entry {
-            // Beyond the commit's own marker. The log cleaner removes old tombstones completely.
+            // A gap beyond the commit's own marker. The log cleaner removes old tombstones completely, so it may hide
+            // later writes.
             Entry::Gap(before) if before > end.saturating_add(1) => {
                 return Err(impossible(log, "may have had later records, and was compacted after the commit"));
             }
@@ -176,6 +194,7 @@ async fn add_times(
     .await
 }
 
+/// The time in a record's key, such as the start of its window. It is -1 in a store without times.
 fn time_of(store: &StoreInfo, record: &ConsumerRecord) -> i64 {
     record.key.as_deref().and_then(|key| store.layout.time_of(key, record.timestamp_ms)).unwrap_or(-1)
 }

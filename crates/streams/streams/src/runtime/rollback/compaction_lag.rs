@@ -14,6 +14,8 @@ const KEY: &str = "min.compaction.lag.ms";
 /// Enough for a recovery. A longer lag makes the changelogs larger and their restoration slower.
 const DEFAULT_LAG_MS: i64 = 2 * 60 * 60 * 1000;
 
+/// Creates those of the `missing` internal topics that are compacted and have no lag of their own. The lag keeps the
+/// log cleaner from removing the earlier values that a rollback restores.
 pub(in crate::runtime) async fn create_changelogs(
     instance: &Instance,
     admin: &SupervisorAdmin,
@@ -27,7 +29,9 @@ pub(in crate::runtime) async fn create_changelogs(
     if changelogs.is_empty() || !instance.config.is_exactly_once() {
         return;
     }
+
     // The cluster's default stays if it is longer. It is hidden without DescribeConfigs, which a rollback needs too.
+    // A request that only validates returns the configuration that each topic would get.
     let validated = admin.create_topics(changelogs.clone(), Execution::ValidateOnly).await;
     let cluster_lag = |name: &str| -> Option<i64> {
         validated.get(name)?.as_ref().ok()?.configs.as_ref()?.get(KEY)?.as_ref()?.parse().ok()
@@ -36,10 +40,12 @@ pub(in crate::runtime) async fn create_changelogs(
     for topic in &mut changelogs {
         topic.configs.insert(KEY.to_owned(), DEFAULT_LAG_MS.to_string());
     }
+
     for (topic, outcome) in admin.create_topics(changelogs, Execution::Apply).await {
         if let Err(error) = outcome {
             tracing::info!(topic, %error, "cannot create the changelog with the default `{KEY}`");
         }
     }
+    // The commits save the changelogs' lag, so the instance must learn that of the new topics.
     monitor::read_configs(instance, admin).await;
 }

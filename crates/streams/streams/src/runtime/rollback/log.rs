@@ -30,6 +30,7 @@ pub(super) struct Record {
 
 impl Record {
     /// Leaves out the headers that describe the original's place in the log.
+    /// Those are the stamp, which names the commit that wrote it, and the store's time from an earlier rollback.
     pub fn copy(record: &ConsumerRecord) -> Record {
         let headers = record.headers.iter().filter(|header| header.key != Stamp::HEADER && header.key != REWIND_HEADER);
         let headers = headers
@@ -42,6 +43,7 @@ impl Record {
         }
     }
 
+    /// The estimated memory. The key counts twice, because the rows of a changelog are also indexed by a copy of it.
     fn bytes(&self) -> usize {
         let length = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
         let headers: usize =
@@ -50,6 +52,7 @@ impl Record {
     }
 }
 
+/// The value of the last header with this name.
 pub(super) fn header<'a>(record: &'a ConsumerRecord, name: &str) -> Option<&'a [u8]> {
     record.headers.iter().rfind(|header| header.key == name)?.value.as_deref()
 }
@@ -58,6 +61,7 @@ pub(super) fn header<'a>(record: &'a ConsumerRecord, name: &str) -> Option<&'a [
 pub(super) struct Budget(usize);
 
 impl Budget {
+    /// Counts a record that the rollback keeps in memory, and fails if all of them exceed `MAX_BYTES`.
     pub fn add(&mut self, record: &Record) -> Result<(), Obstacle> {
         self.0 += record.bytes();
         if self.0 > MAX_BYTES {
@@ -87,6 +91,7 @@ pub(super) struct Log<'a> {
 }
 
 impl<'a> Log<'a> {
+    /// Notes the partition's current log start offset and high watermark.
     pub async fn open(instance: &'a Instance, admin: &'a Admin, partition: &TopicPartition) -> Result<Log<'a>, Fault> {
         let range = topics::ranges(admin, vec![partition.clone()]).await?[partition].clone();
         Ok(Log { instance, admin, partition: partition.clone(), range })
@@ -94,6 +99,7 @@ impl<'a> Log<'a> {
 
     /// Waits for the transactions that were open when the log was opened.
     pub async fn await_markers(&self) -> Result<(), Fault> {
+        // A `read_committed` fetch returns the last offset only when every transaction before it has ended.
         match self.scan(self.range.start.max(self.range.end - 1)..self.range.end, |_| Ok(())).await {
             Err(Obstacle::Fault(fault)) => Err(fault),
             _ => Ok(()),
@@ -101,6 +107,7 @@ impl<'a> Log<'a> {
     }
 
     /// Visits the entries in `range`. It waits for the transactions that are open there.
+    /// The scan ends at the first error of `visit`, and fails after `task.timeout.ms` without progress.
     pub async fn scan(
         &self,
         range: Range<i64>,
@@ -111,13 +118,14 @@ impl<'a> Log<'a> {
         while next < range.end {
             let request = [(self.partition.clone(), next)];
             let mut response = self.admin.fetch_records(&request, FETCH_BYTES, IsolationLevel::ReadCommitted).await;
-            let late = || Fault::Retry(format!("cannot read {} within `task.timeout.ms`", self.partition));
-            let fetched = response.remove(&self.partition).ok_or_else(late)?.map_err(Fault::from)?;
+            let timed_out = || Fault::Retry(format!("cannot read {} within `task.timeout.ms`", self.partition));
+            let fetched = response.remove(&self.partition).ok_or_else(timed_out)?.map_err(Fault::from)?;
 
+            // The batches show gaps, markers and producers. The records are only those of committed transactions.
             let batches = fetched.batches();
             let mut records = fetched.peekable();
-            let first = next;
-            for batch in batches.iter().filter(|batch| batch.offsets.end > first) {
+            let fetch_offset = next;
+            for batch in batches.iter().filter(|batch| batch.offsets.end > fetch_offset) {
                 if batch.offsets.start > next {
                     visit(Entry::Gap(batch.offsets.start.min(range.end)))?;
                 }
@@ -125,12 +133,14 @@ impl<'a> Log<'a> {
                 if batch.offsets.start >= range.end {
                     break;
                 }
+                // Compaction has removed records from within this batch.
                 if i64::from(batch.record_count) < next - batch.offsets.start {
                     visit(Entry::Gap(next))?;
                 }
                 if batch.is_control {
                     visit(Entry::Marker(batch.offsets.start))?;
                 }
+                // Take the records of this batch. An error is taken too, so that it ends the scan.
                 while let Some(record) =
                     records.next_if(|next_record| !next_record.as_ref().is_ok_and(|record| record.offset >= next))
                 {
@@ -141,19 +151,21 @@ impl<'a> Log<'a> {
                 }
             }
 
-            if next > first {
+            // A fetch without progress has met an open transaction.
+            if next > fetch_offset {
                 progressed = Instant::now();
             } else if progressed.elapsed() < self.instance.config.task_timeout {
                 sleep(POSITION_TICK).await;
             } else {
-                return Err(late().into());
+                return Err(timed_out().into());
             }
         }
         Ok(())
     }
 }
 
-/// Returns the offset of the first record. No other producer writes to the partition meanwhile.
+/// Appends records, waits for their acknowledgement, and returns the offset of the first one. No other producer writes
+/// to the partition meanwhile, so that offset follows from the last one.
 pub(super) async fn append(producer: &Producer, partition: &TopicPartition, records: &[Record]) -> Result<i64, Fault> {
     let mut headers = Vec::new();
     for record in records {

@@ -12,6 +12,10 @@
 //!
 //! Instances that start together use one transactional id. Each plans first, then fences the others, and writes only
 //! if the offsets are still those of its plan.
+//!
+//! The metadata of an exactly-once commit has what the plan needs. Its `Origin` names the cluster. A `Position` for
+//! each store says where the commit ends in the changelog. Its `Stamp` numbers the commit within its task, and is also
+//! a header in the repartition records that the commit has written.
 
 mod changelog;
 mod compaction_lag;
@@ -81,17 +85,21 @@ struct Undo<'a> {
     records: Vec<Record>,
 }
 
+/// Rolls back if that is needed and possible. It repeats an attempt after a retriable error, for up to
+/// `task.timeout.ms`.
 pub(super) async fn run(instance: &Instance) -> Result<Outcome, Fault> {
     let subtopologies = &instance.plan.subtopologies;
     let is_read =
         |topic| subtopologies.iter().flat_map(|subtopology| &subtopology.sources).any(|(source, _)| *source == topic);
     let mut sinks = subtopologies.iter().flat_map(|subtopology| &subtopology.sinks);
-    // The repeated results in such a topic would be repeated input.
+    // An application may read its own output topic. The repeated results in such a topic would be repeated input, so
+    // a rollback could not make the state exact.
     let reads_own_output =
         sinks.any(|topic| instance.plan.topics[topic.0].kind == TopicKind::External && is_read(*topic));
     if !instance.config.is_exactly_once() || reads_own_output {
         return Ok(Outcome::Unknown);
     }
+
     let mut failing_since = None;
     loop {
         match attempt(instance).await {
@@ -99,6 +107,7 @@ pub(super) async fn run(instance: &Instance) -> Result<Outcome, Fault> {
                 if failing_since.get_or_insert_with(Instant::now).elapsed() < instance.config.task_timeout =>
             {
                 tracing::info!(reason, "trying the rollback again");
+                // The delay is random, so that instances that start together do not keep fencing each other.
                 sleep(Duration::from_millis(jitter() % MAX_BACKOFF_MS)).await;
             }
             Err(Fault::Fatal(error)) => return Ok(Outcome::Impossible(error.to_string())),
@@ -107,6 +116,7 @@ pub(super) async fn run(instance: &Instance) -> Result<Outcome, Fault> {
     }
 }
 
+/// Plans and writes one rollback. It fails with `Fault::Retry` if another instance commits meanwhile.
 async fn attempt(instance: &Instance) -> Result<Outcome, Fault> {
     let config = reader_config(instance).isolation_level(IsolationLevel::ReadCommitted);
     let consumer = Consumer::new(config.in_group(instance.id.clone()))?;
@@ -127,7 +137,7 @@ async fn attempt(instance: &Instance) -> Result<Outcome, Fault> {
         return Ok(Outcome::Done);
     }
 
-    let changed = || Fault::Retry("another instance has committed".to_owned());
+    let offsets_changed = || Fault::Retry("another instance has committed".to_owned());
     let outcome = match plan(instance, &consumer, &tasks, &commits).await {
         Ok(plan) if plan.changelogs.is_empty() && plan.repartitions.is_empty() => return Ok(Outcome::Done),
         Ok(plan) => {
@@ -136,6 +146,7 @@ async fn attempt(instance: &Instance) -> Result<Outcome, Fault> {
             let id = format!("{}-rollback", instance.id);
             config.transactional_id = Some(id.clone());
             let producer = Producer::new(config)?;
+            // This fences the other instances, and ends any rollback of theirs.
             if let Err(error) = producer.init_transactions().await {
                 if error.code() != Some(ErrorCode::TransactionalIdAuthorizationFailed) {
                     return Err(error.into());
@@ -146,7 +157,7 @@ async fn attempt(instance: &Instance) -> Result<Outcome, Fault> {
             }
 
             if consumer.committed(&inputs).await? != commits {
-                return Err(changed());
+                return Err(offsets_changed());
             }
             let written = write(instance, &producer, &plan, commits).await;
             if written.is_err() {
@@ -154,7 +165,8 @@ async fn attempt(instance: &Instance) -> Result<Outcome, Fault> {
                 let _ = producer.abort_transaction().await;
             }
             written?;
-            // The markers follow the commit, and a task must not check its changelog before that has its marker.
+            // The transaction markers follow the commit, and a task must not check its changelog before that has its
+            // marker.
             for undo in &plan.changelogs {
                 log::Log::open(instance, consumer.admin(), &undo.changelog).await?.await_markers().await?;
             }
@@ -164,9 +176,12 @@ async fn attempt(instance: &Instance) -> Result<Outcome, Fault> {
         Err(Obstacle::Impossible(cause)) => Outcome::Impossible(cause),
         Err(Obstacle::Fault(fault)) => return Err(fault),
     };
-    if consumer.committed(&inputs).await? == commits { Ok(outcome) } else { Err(changed()) }
+    // The obstacle may be due to the records of an instance that has just started, so it counts only if the offsets are
+    // unchanged.
+    if consumer.committed(&inputs).await? == commits { Ok(outcome) } else { Err(offsets_changed()) }
 }
 
+/// Lists all tasks. A sub-topology has one for each partition of its widest input.
 fn tasks(instance: &Instance, topics: &Topics) -> Vec<TaskInputs> {
     let mut tasks = Vec::new();
     for (subtopology, described) in instance.subtopologies.iter().enumerate() {
@@ -179,19 +194,22 @@ fn tasks(instance: &Instance, topics: &Topics) -> Vec<TaskInputs> {
     tasks
 }
 
+/// Reads the internal topics, and returns the records that bring them back to `commits`. It writes nothing.
 async fn plan<'a>(
     instance: &'a Instance,
     consumer: &Consumer,
     tasks: &'a [TaskInputs],
     commits: &Commits,
 ) -> Result<Plan<'a>, Obstacle> {
+    // The number of each task's last commit. Every input must have a commit with a stamp.
     let mut stamps = BTreeMap::new();
     for input in tasks.iter().flat_map(|(.., inputs)| inputs) {
         let commit = commits.get(input).ok_or(Obstacle::Unknown)?;
         let stamp = Stamp::read(&commit.metadata).ok_or(Obstacle::Unknown)?;
         let saved = saved_offset(&commit.metadata).ok_or(Obstacle::Unknown)?;
-        // The switch of an earlier version moved an idle group past its markers. An offset that has passed records comes
-        // from another program, such as Kafka Streams, which copies the metadata into its own commits.
+        // The group's offset may be ahead of the one that the task saved. That is harmless if only transaction markers
+        // lie between: an earlier version moved an idle group past them when it switched clusters. An offset that has
+        // passed records comes from another program, such as Kafka Streams, which copies the metadata into its commits.
         if commit.offset > saved {
             let log = log::Log::open(instance, consumer.admin(), input).await?;
             if saved < log.range.start || commit.offset > log.range.end {
@@ -206,8 +224,10 @@ async fn plan<'a>(
 
     let mut plan = Plan::default();
     let mut budget = Budget::default();
+    // The highest commit number so far. The stamps in the repartition topics raise it.
     let mut latest = stamps.values().copied().max().unwrap_or(0);
     for (subtopology, partition, inputs) in tasks {
+        // Each input's commit has the positions of all the task's stores.
         let metadata = &commits[&inputs[0]].metadata;
         for store in instance.plan.subtopologies[*subtopology].stores.iter().map(|id| &instance.plan.stores[id.0]) {
             let Some(topic) = store.changelog else { continue };
@@ -227,17 +247,21 @@ async fn plan<'a>(
         }
     }
 
+    // The rollback stamps its own record in the name of the first task.
     plan.stamp = Stamp { task: stamps.into_keys().next().unwrap_or(0), commit: latest.saturating_add(1) };
     Ok(plan)
 }
 
 /// The offset that the task has committed.
+/// It is in the metadata, so it stays if another program moves the group's offset.
 fn saved_offset(metadata: &str) -> Option<i64> {
     CommitMetadata::number(metadata, Position::INPUT_OFFSET)
 }
 
+/// Writes a plan in one transaction: its records, and offsets whose metadata describes the topics after them.
 async fn write(instance: &Instance, producer: &Producer, plan: &Plan<'_>, mut commits: Commits) -> Result<(), Fault> {
     producer.begin_transaction()?;
+    // Each store's position moves to the appended records, so that its changelog again ends with the commit.
     for Undo { store, changelog, inputs, records } in &plan.changelogs {
         let position =
             Position { offset: log::append(producer, changelog, records).await?, records: records.len() as i64 };
@@ -246,12 +270,13 @@ async fn write(instance: &Instance, producer: &Producer, plan: &Plan<'_>, mut co
         }
     }
 
+    // Each reader skips all that its repartition partition has, and continues with the copies.
     for (input, records) in &plan.repartitions {
-        // No task reads this record. Its stamp lets a second rollback distinguish the copies from their originals, and
-        // a standby that is not switched yet rejects it.
+        // No task reads this record. Its stamp lets a second rollback distinguish the copies from their originals. A
+        // standby cluster that is not switched over yet rejects it.
         let headers = vec![(Stamp::HEADER.to_owned(), Some(plan.stamp.to_bytes()))];
-        let first = Record { key: None, value: None, timestamp: instance.clock.now_ms(), headers };
-        let offset = log::append(producer, input, &[first]).await? + 1;
+        let separator = Record { key: None, value: None, timestamp: instance.clock.now_ms(), headers };
+        let offset = log::append(producer, input, &[separator]).await? + 1;
         if !records.is_empty() {
             log::append(producer, input, records).await?;
         }
@@ -268,6 +293,7 @@ async fn write(instance: &Instance, producer: &Producer, plan: &Plan<'_>, mut co
         commit.leader_epoch = None;
     }
 
+    // The instance has not joined the group yet, so it commits without a member id.
     let group = ConsumerGroupMetadata::new(instance.id.clone());
     producer.send_offsets_to_transaction(Vec::from_iter(commits), &group).await?;
     producer.commit_transaction().await?;

@@ -1,5 +1,8 @@
 //! Sorts the unread records of a repartition topic by their [`Stamp`]s. The tasks will send those of their later
 //! commits again, but not the others. The two kinds are interleaved if several threads write to the partition.
+//!
+//! A stamp is a header that names a task and the number of its commit. Only the first record of a run has one, and it
+//! applies to that producer's following records too.
 
 use std::collections::BTreeMap;
 
@@ -11,6 +14,7 @@ use crate::task::Stamp;
 
 /// Returns the unread records of the earlier commits, or `None` if there are no later ones to skip. `committed` has
 /// each task's last commit. `latest` rises to the last commit that has written to the log.
+/// `commit` is the reader's committed offset in this partition.
 pub(super) async fn unread(
     log: &Log<'_>,
     commit: &CommittedOffset,
@@ -20,6 +24,7 @@ pub(super) async fn unread(
 ) -> Result<Option<Vec<Record>>, Obstacle> {
     let impossible = |event: &str| Obstacle::Impossible(format!("repartition topic {} {event}", log.partition));
     let offset = commit.offset;
+    // The metadata has the offset that the task itself committed. A restore or a mirror may have lowered the group's.
     if saved_offset(&commit.metadata) > Some(offset.min(log.range.end)) {
         return Err(impossible("ends before the committed offset"));
     }
@@ -28,7 +33,7 @@ pub(super) async fn unread(
     }
 
     // The epoch and the last stamp of each producer id.
-    let mut runs = BTreeMap::new();
+    let mut last_stamps = BTreeMap::new();
     let mut earlier = Vec::new();
     let mut has_later = false;
     log.scan(log.range.clone(), |entry| {
@@ -38,12 +43,16 @@ pub(super) async fn unread(
             _ => return Ok(()),
         };
         if let Some(stamp) = header(record, Stamp::HEADER).and_then(Stamp::parse) {
-            runs.insert(id, (epoch, stamp));
+            last_stamps.insert(id, (epoch, stamp));
             *latest = stamp.commit.max(*latest);
         }
 
-        let stamp = runs.get(&id).filter(|(known, _)| *known == epoch).map(|(_, stamp)| stamp);
+        // A stamp from another epoch belongs to an earlier producer with the same id.
+        let stamp = last_stamps.get(&id).filter(|(known, _)| *known == epoch).map(|(_, stamp)| stamp);
+        // Whether the record is from a commit after its writer's restored one. It is `None` without a stamp of a known
+        // task.
         let is_later = stamp.and_then(|stamp| Some(stamp.commit > *committed.get(&stamp.task)?));
+        // The first element says whether the reader has processed the record.
         match (record.offset < offset, is_later) {
             // The markers of a transaction arrive one by one, so its reader can commit before its offsets are visible.
             (true, Some(true)) => return Err(impossible("was read beyond the offsets of its writer")),
@@ -60,6 +69,7 @@ pub(super) async fn unread(
     })
     .await?;
 
+    // Nothing has to be skipped, so the copies are not needed.
     if !has_later {
         for record in earlier.iter() {
             budget.remove(record);
