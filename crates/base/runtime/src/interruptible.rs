@@ -55,6 +55,7 @@ impl Interrupter {
 
 impl Drop for Interruptible {
     fn drop(&mut self) {
+        // The stream is dropped after this. Its descriptor number can then be reused, so no interrupter may keep it.
         *self.interrupter.0.lock() = None;
     }
 }

@@ -24,7 +24,9 @@ pub async fn look_up(host: &str, timeout: Duration) -> HostName {
     if host.trim_end_matches('.').ends_with(".invalid") {
         return HostName::Unknown;
     }
-    match tokio::time::timeout(timeout, tokio::net::lookup_host((host, 0))).await {
+    // Only the host is looked up, but the call needs a port.
+    let any_port = 0;
+    match tokio::time::timeout(timeout, tokio::net::lookup_host((host, any_port))).await {
         Ok(Ok(_)) => HostName::Known,
         Ok(Err(error)) => classify_error(&error),
         Err(_) => HostName::LookupFailed,

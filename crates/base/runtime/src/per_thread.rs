@@ -13,6 +13,7 @@ const MAX_SHARDS: usize = 256;
 /// The number of live threads on each shard.
 static THREADS: Mutex<[u32; MAX_SHARDS]> = Mutex::new([0; MAX_SHARDS]);
 
+/// The index of a thread's shard. Dropping it at the end of the thread releases the shard.
 struct ShardGuard(usize);
 
 impl Drop for ShardGuard {
@@ -25,6 +26,7 @@ thread_local! {
     static SHARD: ShardGuard = ShardGuard(take_least_used(&mut THREADS.lock()[..shard_count()]));
 }
 
+/// Counts one more thread on the shard that has the fewest, and returns that shard's index.
 fn take_least_used(threads: &mut [u32]) -> usize {
     let shard = (0..threads.len()).min_by_key(|&shard| threads[shard]).unwrap_or(0);
     threads[shard] += 1;
@@ -42,6 +44,7 @@ pub fn shard_count() -> usize {
 /// The shard of the calling thread, below [`shard_count`].
 #[inline]
 pub fn current_shard() -> usize {
+    // The thread-local value can already be destroyed while the thread ends. Any shard is correct then.
     SHARD.try_with(|guard| guard.0).unwrap_or(0)
 }
 

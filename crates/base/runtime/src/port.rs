@@ -28,6 +28,7 @@ impl Port {
     pub async fn open(host: &str, port: u16, backlog: u32) -> io::Result<Port> {
         let addresses: Vec<SocketAddr> = match host {
             Port::IPV4_ONLY => vec![(Ipv4Addr::UNSPECIFIED, port).into()],
+            // The IPv6 wildcard accepts both families. The IPv4 one is the fallback for a machine without IPv6.
             "" | "0.0.0.0" => vec![(Ipv6Addr::UNSPECIFIED, port).into(), (Ipv4Addr::UNSPECIFIED, port).into()],
             host => {
                 let mut found: Vec<_> = tokio::net::lookup_host((host, port)).await?.collect();
@@ -36,6 +37,7 @@ impl Port {
                 found
             }
         };
+
         let first = listen_on_first_available(&addresses, backlog)?;
         let other = match host.eq_ignore_ascii_case("localhost") {
             true => listen_on_ipv6_loopback(first.local_addr()?, port == 0, backlog)?,
@@ -71,6 +73,7 @@ fn listen_on_first_available(addresses: &[SocketAddr], backlog: u32) -> io::Resu
     let mut result = Err(io::Error::new(ErrorKind::NotFound, "the host name does not resolve"));
     for address in addresses {
         result = listen(*address, backlog);
+        // Any other error means that this address is not available here, so the next one is tried.
         if result.as_ref().err().is_none_or(|error| error.kind() == ErrorKind::AddrInUse) {
             break;
         }
@@ -79,6 +82,7 @@ fn listen_on_first_available(addresses: &[SocketAddr], backlog: u32) -> io::Resu
 }
 
 /// Binds ::1 in addition to 127.0.0.1, if this machine has that address.
+/// `is_ephemeral` means that the system has chosen the port. `None` means that `first` remains the only socket.
 fn listen_on_ipv6_loopback(first: SocketAddr, is_ephemeral: bool, backlog: u32) -> io::Result<Option<TcpListener>> {
     if first.ip() != IpAddr::V4(Ipv4Addr::LOCALHOST) {
         return Ok(None);

@@ -38,6 +38,7 @@ impl FileSlice {
     /// Like [`FileSlice::read`], but returns `None` if it would have to wait for the disk.
     pub fn read_if_cached(&self) -> io::Result<Option<Bytes>> {
         #[cfg(target_os = "linux")]
+        // Only a file of the real disk can make the read wait. With `NOWAIT`, the kernel returns only cached bytes.
         if let (None, Some(file)) = (&self.bytes, self.file.os_file()) {
             let flags = rustix::io::ReadWriteFlags::NOWAIT;
             return self.read_without_waiting(|buffer| {
@@ -47,6 +48,7 @@ impl FileSlice {
         self.read().map(Some)
     }
 
+    /// Reads the slice with `read`, a call that does not wait for the disk. `None` if some of the bytes are not cached.
     #[cfg(any(target_os = "linux", test))]
     fn read_without_waiting(&self, read: impl FnOnce(&mut [u8]) -> io::Result<usize>) -> io::Result<Option<Bytes>> {
         let mut buffer = vec![0u8; self.length as usize];
@@ -65,16 +67,19 @@ impl FileSlice {
         if let Some(bytes) = &self.bytes {
             return Ok(bytes.slice(offset as usize..(offset + length) as usize));
         }
+
         let position = self.position + u64::from(offset);
         let end = HALF_A_PAGE + length as usize;
         let mut buffer = Vec::with_capacity(end);
         buffer.resize(HALF_A_PAGE, 0);
         #[cfg(target_os = "linux")]
         if let Some(file) = self.file.os_file() {
+            // The guard counts the system call as in flight, so that another thread can detect a hung disk.
             let _call = self.file.enter(crate::Call::Brief);
             // Read into uninitialized memory. The read below completes a short read, or reports the error.
             let _ = rustix::io::pread(file, rustix::buffer::spare_capacity(&mut buffer), position);
         }
+
         let filled = buffer.len().min(end);
         buffer.resize(end, 0);
         self.file.read_exact_at(&mut buffer[filled..], position + (filled - HALF_A_PAGE) as u64)?;

@@ -47,12 +47,14 @@ pub fn fail_when_half_open(stream: &TcpStream, limit: Duration) -> io::Result<()
     #[cfg(target_os = "linux")]
     {
         let socket = socket2::SockRef::from(stream);
+        // Keepalive probes give an idle connection something to acknowledge. They start after half of the limit.
         let second = Duration::from_secs(1);
         socket.set_tcp_keepalive(
             &socket2::TcpKeepalive::new().with_time((limit / 2).max(second)).with_interval(second),
         )?;
         socket.set_tcp_user_timeout(Some(limit))?;
     }
+    // The parameters are otherwise unused outside Linux.
     let _ = (stream, limit);
     Ok(())
 }
@@ -60,17 +62,21 @@ pub fn fail_when_half_open(stream: &TcpStream, limit: Duration) -> io::Result<()
 /// The number of written bytes that the peer's kernel has not acknowledged (`SIOCOUTQ`). A FIN counts as one byte.
 /// `None` where the system does not report it.
 pub fn unacknowledged_bytes(stream: &std::net::TcpStream) -> Option<usize> {
-    queued_bytes(stream, false)
+    let only_unsent = false;
+    queued_bytes(stream, only_unsent)
 }
 
 /// Returns true if the peer's kernel may have received all written bytes and is only delaying its ACK. A delayed ACK
 /// covers at most two segments (RFC 5681 §4.2).
 pub fn may_await_delayed_ack(stream: &std::net::TcpStream) -> bool {
     let segment_bytes = socket2::SockRef::from(stream).tcp_mss().unwrap_or(0) as usize;
-    queued_bytes(stream, true) == Some(0)
+    let only_unsent = true;
+    queued_bytes(stream, only_unsent) == Some(0)
         && unacknowledged_bytes(stream).is_some_and(|bytes| bytes <= 2 * segment_bytes)
 }
 
+/// The bytes in the socket's send queue: all unacknowledged ones, or only those that the kernel has not sent yet.
+/// `None` outside Linux, and if the call fails.
 #[allow(unsafe_code, reason = "neither the standard library nor rustix has SIOCOUTQ")]
 fn queued_bytes(stream: &std::net::TcpStream, only_unsent: bool) -> Option<usize> {
     #[cfg(target_os = "linux")]
@@ -97,6 +103,7 @@ pub fn is_cached(slice: &FileSlice) -> bool {
         let read = rustix::io::preadv2(file, &mut [io::IoSliceMut::new(&mut byte)], last, flags);
         return !matches!(read, Err(rustix::io::Errno::AGAIN));
     }
+    // An in-memory or simulated file, or a system other than Linux: probe the first byte.
     slice.file.read_exact_if_cached_at(&mut [0], slice.position).unwrap_or(true)
 }
 
@@ -107,6 +114,7 @@ pub fn read_ahead(slice: &FileSlice) -> io::Result<()> {
         return Ok(());
     }
 
+    // The bytes are discarded. The reads serve only to fill the page cache.
     let mut scratch = vec![0u8; LOAD_BYTES];
     let end = slice.position + u64::from(slice.length);
     let mut position = slice.position;
@@ -137,8 +145,10 @@ fn send_to_null(slice: &FileSlice) -> Option<()> {
     let end = slice.position + u64::from(slice.length);
     let mut position = slice.position;
     while position < end {
+        // The guard counts the system call as in flight, so that another thread can detect a hung disk.
         let _call = slice.file.enter(crate::Call::Brief);
         let length = LOAD_BYTES.min((end - position) as usize);
+        // `sendfile` advances `position`. It returns 0 at the end of the file.
         if rustix::fs::sendfile(&null, file, Some(&mut position), length).ok()? == 0 {
             break;
         }
@@ -174,6 +184,7 @@ pub fn try_send_slice(stream: &TcpStream, slice: &FileSlice, done: u32) -> io::R
     #[cfg(target_os = "linux")]
     if let Some(file) = slice.file.os_file() {
         use rustix::io::Errno;
+        // The guard counts the system call as in flight, so that another thread can detect a hung disk.
         let _call = slice.file.enter(crate::Call::Brief);
         let sent = stream.try_io(tokio::io::Interest::WRITABLE, || {
             let mut offset = position;
@@ -190,6 +201,8 @@ pub fn try_send_slice(stream: &TcpStream, slice: &FileSlice, done: u32) -> io::R
             return sent;
         }
     }
+
+    // Copy only a part, because the bytes that the socket does not accept must be read again.
     let mut buffer = vec![0u8; count.min(256 * 1024)];
     slice.file.read_exact_at(&mut buffer, position)?;
     stream.try_write(&buffer)

@@ -23,6 +23,7 @@ impl ExactTimer {
         tokio::time::sleep(duration).await;
     }
 
+    /// Arms the `timerfd` for one expiry, and waits for it. The first call creates the descriptor.
     #[cfg(target_os = "linux")]
     async fn sleep_on_timerfd(&mut self, duration: Duration) -> std::io::Result<()> {
         use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
@@ -50,6 +51,8 @@ impl ExactTimer {
             let mut ready = file.readable().await?;
             // A later expiry makes the file ready again.
             ready.clear_ready();
+            // The read consumes the count of expiries. `EAGAIN` means that the readiness was stale, so the wait
+            // continues.
             match rustix::io::read(file.get_ref(), &mut [0u8; 8]) {
                 Err(rustix::io::Errno::AGAIN) => {}
                 read => return read.map(drop).map_err(Into::into),

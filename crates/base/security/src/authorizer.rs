@@ -76,6 +76,7 @@ impl Authorizer {
         match standard.acls.find(principal, host, operation, resource) {
             Some(acl) => Decision { allowed: acl.permission == Permission::Allow, reason: Reason::Acl(acl) },
             None => {
+                // `covers` is true if any principal has an ACL for the resource.
                 let allowed = standard.allow_without_acl && !standard.acls.covers(resource);
                 Decision { allowed, reason: Reason::Default }
             }
@@ -98,6 +99,7 @@ impl Authorizer {
         let Authorizer::Standard(standard) = self else { return true };
         let is_named =
             standard.is_super(principal) || standard.acls.allows_by_name(principal, host, operation, resource);
+        // `is_named` ignores denials, so the ordinary decision must allow the operation too.
         is_named && self.allows(principal, host, operation, resource)
     }
 
@@ -130,6 +132,7 @@ impl Authorizer {
 }
 
 impl StandardAuthorizer {
+    /// Whether `super.users` lists the principal. The test for an empty set saves hashing the principal.
     fn is_super(&self, principal: &Principal) -> bool {
         !self.super_users.is_empty() && self.super_users.contains(principal)
     }

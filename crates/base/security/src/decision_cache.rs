@@ -47,6 +47,7 @@ impl DecisionCache {
         allowed
     }
 
+    /// Caches an allowed operation. It first clears the cache if that is full, or belongs to another epoch of the ACLs.
     fn remember(&mut self, epoch: u64, operation: Operation, resource: Resource<'_>) {
         let bytes = NAME_OVERHEAD_BYTES + resource.name.len();
         // A group id can be larger than the whole cache.

@@ -68,6 +68,7 @@ impl fmt::Debug for LoginModule {
 enum Token {
     Word(String),
     Equals,
+    /// The semicolon that ends an entry or a section.
     End,
     /// Only in files.
     Open,
@@ -81,7 +82,8 @@ impl LoginModule {
         if text.len() > MAX_LENGTH {
             return Err(JaasError::TooLong);
         }
-        let mut tokens = tokens(text, false)?.into_iter();
+        let has_sections = false;
+        let mut tokens = tokens(text, has_sections)?.into_iter();
         let mut modules = Vec::new();
         while let Some(token) = tokens.next() {
             let Token::Word(class) = token else { return Err(JaasError::Empty) };
@@ -103,7 +105,8 @@ pub fn sections(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, JaasEr
     if text.len() > MAX_LENGTH {
         return Err(JaasError::TooLong);
     }
-    let mut tokens = tokens(text, true)?.into_iter();
+    let has_sections = true;
+    let mut tokens = tokens(text, has_sections)?.into_iter();
     let mut sections = BTreeMap::new();
     while let Some(token) = tokens.next() {
         let (Token::Word(name), Some(Token::Open)) = (token, tokens.next()) else { return Err(JaasError::Section) };
@@ -116,6 +119,7 @@ pub fn sections(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, JaasEr
                 _ => return Err(JaasError::Section),
             }
         }
+        // A section ends with a semicolon after its brace, and its name must be unique.
         if tokens.next() != Some(Token::End) || sections.insert(name, modules).is_some() {
             return Err(JaasError::Section);
         }
@@ -133,10 +137,12 @@ fn module(class: String, tokens: &mut impl Iterator<Item = Token>, is_first: boo
     }
 }
 
+/// Whether this is a JAAS control flag. Its value is not kept.
 fn is_flag(word: &str) -> bool {
     ["required", "requisite", "sufficient", "optional"].iter().any(|flag| flag.eq_ignore_ascii_case(word))
 }
 
+/// Parses `name=value` pairs up to the semicolon that ends the entry. `is_first` is true for the first entry.
 fn options(tokens: &mut impl Iterator<Item = Token>, is_first: bool) -> Result<BTreeMap<String, String>, JaasError> {
     let mut options = BTreeMap::new();
     loop {
@@ -146,6 +152,8 @@ fn options(tokens: &mut impl Iterator<Item = Token>, is_first: bool) -> Result<B
                 (Some(Token::Equals), Some(Token::Word(value))) => {
                     options.insert(name, value);
                 }
+                // The error may show only the very first option name. A later word may be the rest of an unquoted
+                // password.
                 _ if is_first && options.is_empty() => return Err(JaasError::Value(name)),
                 _ => return Err(JaasError::Quotes),
             },
@@ -155,12 +163,13 @@ fn options(tokens: &mut impl Iterator<Item = Token>, is_first: bool) -> Result<B
     }
 }
 
-/// Braces are tokens in files only.
+/// Splits the text into tokens, without white space and comments. Braces are tokens only in files (`has_sections`).
 fn tokens(text: &str, has_sections: bool) -> Result<Vec<Token>, JaasError> {
     let mut tokens = Vec::new();
     let mut rest = text;
     while let Some(first) = rest.chars().next() {
         let after = &rest[first.len_utf8()..];
+        // Each arm consumes one token, blank or comment, and yields the text after it.
         rest = match first {
             _ if first.is_whitespace() => after,
             '/' if after.starts_with('/') => after.split_once('\n').map_or("", |(_, later)| later),
@@ -173,6 +182,7 @@ fn tokens(text: &str, has_sections: bool) -> Result<Vec<Token>, JaasError> {
                 let (word, later) = quoted(first, after)?;
                 push(&mut tokens, Token::Word(word), later)
             }
+            // A bare word.
             _ => {
                 let is_brace = |c: char| has_sections && matches!(c, '{' | '}');
                 let ends = |c: char| c.is_whitespace() || matches!(c, '=' | ';' | '"' | '\'') || is_brace(c);
@@ -184,6 +194,7 @@ fn tokens(text: &str, has_sections: bool) -> Result<Vec<Token>, JaasError> {
     Ok(tokens)
 }
 
+/// Appends a token and returns `rest` unchanged, so that a match arm can do both in one expression.
 fn push<'a>(tokens: &mut Vec<Token>, token: Token, rest: &'a str) -> &'a str {
     tokens.push(token);
     rest

@@ -26,6 +26,8 @@ pub struct ClientTls {
 pub fn client_config(tls: ClientTls) -> Result<Arc<ClientConfig>, TlsError> {
     let provider = tls.choice.provider.clone();
     let verifier = server_verifier(&tls.roots, tls.checks_name, provider.clone())?;
+    // rustls calls any custom verifier dangerous. This one also trusts certificates that are in the trust store
+    // themselves, and checks for revocation.
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&tls.choice.versions)
         .map_err(TlsError::Versions)?
@@ -34,6 +36,7 @@ pub fn client_config(tls: ClientTls) -> Result<Arc<ClientConfig>, TlsError> {
     let config = match tls.identity {
         None => builder.with_no_client_auth(),
         Some(identity) => {
+            // `certified` checks that the key belongs to the leaf certificate.
             let own = certified(identity, &provider).map_err(TlsError::Identity)?;
             builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)))
         }

@@ -53,6 +53,7 @@ where
         client_config(self.client_tls(choice, default_roots)?).map_err(unusable)
     }
 
+    /// Reads the stores and the host name setting. `choice` has the enabled protocols and cipher suites.
     pub(crate) fn client_tls(
         &self,
         choice: Choice,
@@ -71,6 +72,7 @@ where
         Ok(ClientTls { identity: self.identity()?, roots, checks_name, choice })
     }
 
+    /// The trusted certificates. PEM text in the configuration takes precedence over a file. `None` if neither is set.
     fn roots(&self) -> Result<Option<Roots>, String> {
         if let Some(text) = (self.value)("ssl.truststore.certificates") {
             let roots = store::roots_of_pem(text.as_bytes());
@@ -83,12 +85,14 @@ where
         roots.map(Some).map_err(|error| format!("`{TRUSTSTORE_LOCATION}` {location}: {error}"))
     }
 
+    /// The client's key and certificate chain. PEM text in the configuration takes precedence over a file. `None` if
+    /// neither is set.
     fn identity(&self) -> Result<Option<Identity>, String> {
         let key_password = (self.value)("ssl.key.password");
-        if let (Some(own), Some(chain)) =
+        if let (Some(key_pem), Some(chain)) =
             ((self.value)("ssl.keystore.key"), (self.value)("ssl.keystore.certificate.chain"))
         {
-            let identity = store::identity_of_pem(own.as_bytes(), chain.as_bytes(), key_password);
+            let identity = store::identity_of_pem(key_pem.as_bytes(), chain.as_bytes(), key_password);
             return identity.map(Some).map_err(|error| format!("`ssl.keystore.key`: {error}"));
         }
         let Some(location) = (self.value)(KEYSTORE_LOCATION) else { return Ok(None) };
@@ -98,12 +102,14 @@ where
         identity.map(Some).map_err(|error| format!("`{KEYSTORE_LOCATION}` {location}: {error}"))
     }
 
+    /// The store format that `key` names. The default is JKS, as in Kafka.
     fn kind(&self, key: &str) -> Result<StoreKind, String> {
         let name = (self.value)(key).unwrap_or("JKS");
         StoreKind::parse(name).ok_or_else(|| format!("`{key}` is {name}: PEM, PKCS12 and JKS are supported"))
     }
 
     fn file(&self, key: &str, location: &str) -> Result<Vec<u8>, String> {
+        // `shown_location` hides a value that looks like a pasted secret.
         (self.read)(location).map_err(|error| format!("`{key}` {}: {error}", store::shown_location(location)))
     }
 }

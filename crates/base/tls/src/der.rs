@@ -15,6 +15,8 @@ pub(crate) const EXPLICIT: u8 = 0xa0;
 /// Encodes an element whose content is the concatenation of `parts`.
 pub(crate) fn tlv(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let content = parts.concat();
+    // A length up to 127 takes one byte. A longer one is `0x80` plus the number of its bytes, followed by those bytes
+    // without leading zeros.
     let digits = content.len().to_be_bytes();
     let digits = &digits[content.len().leading_zeros() as usize / 8..];
     match u8::try_from(content.len()) {
@@ -29,6 +31,7 @@ pub(crate) fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (&first, rest) = rest.split_first()?;
     let (length, rest) = match first {
         0..=0x7f => (usize::from(first), rest),
+        // The long form: the low bits count the bytes of the length. At most four are supported.
         0x81..=0x84 => {
             let (bytes, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
             (bytes.iter().fold(0, |length, byte| (length << 8) | usize::from(*byte)), rest)

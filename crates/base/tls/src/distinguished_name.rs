@@ -31,6 +31,7 @@ const BMP_STRING: u32 = 0x1e;
 /// The subject of a DER certificate. `None` if it cannot be parsed.
 pub fn subject(certificate: &[u8]) -> Option<String> {
     let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    // A certificate lists the most general part first. A part can have several attributes, which `+` joins.
     let parts: Vec<_> = certificate.subject().iter_rdn().collect();
     let mut text = String::new();
     for part in parts.into_iter().rev() {
@@ -47,12 +48,14 @@ pub fn subject(certificate: &[u8]) -> Option<String> {
     Some(text)
 }
 
+/// Appends `TYPE=value`. `None` if the value is too long to be encoded.
 fn write_attribute(text: &mut String, attribute: &AttributeTypeAndValue<'_>) -> Option<()> {
     let oid = attribute.attr_type().to_id_string();
     let short = SHORT_NAMES.iter().find(|(known, _)| *known == oid).map(|(_, short)| *short);
     let tag = attribute.attr_value().header.tag().0;
     let bytes = attribute.attr_value().data;
     write!(text, "{}=", short.unwrap_or(&oid)).ok()?;
+    // Only an attribute with both a short name and a string value is written as text.
     match short.and_then(|_| text_of(tag, bytes)) {
         Some(value) => write_escaped(text, &value),
         None => {
@@ -79,7 +82,7 @@ fn text_of(tag: u32, bytes: &[u8]) -> Option<String> {
     }
 }
 
-/// Encodes the length field of a DER element.
+/// Encodes the length field of a DER element. `None` if the length needs more than two bytes.
 fn length_of(content: &[u8]) -> Option<Vec<u8>> {
     Some(match u16::try_from(content.len()).ok()?.to_be_bytes() {
         [0, length @ ..=0x7f] => vec![length],
@@ -91,9 +94,10 @@ fn length_of(content: &[u8]) -> Option<Vec<u8>> {
 /// Escapes as in RFC 2253, section 2.4. Like Java, it also escapes every `=` and `#`, all leading and trailing blanks,
 /// and NUL.
 fn write_escaped(text: &mut String, value: &str) {
-    let is_solid = |character: char| !matches!(character, ' ' | '\r');
-    let first = value.find(is_solid).unwrap_or(value.len());
-    let last = value.rfind(is_solid).unwrap_or(0);
+    // The blanks before `first` and after `last` are the leading and the trailing ones.
+    let is_not_blank = |character: char| !matches!(character, ' ' | '\r');
+    let first = value.find(is_not_blank).unwrap_or(value.len());
+    let last = value.rfind(is_not_blank).unwrap_or(0);
     for (index, character) in value.char_indices() {
         let is_special = matches!(character, ',' | '=' | '+' | '<' | '>' | '#' | ';' | '"' | '\\');
         if is_special || index < first || index > last {

@@ -49,6 +49,7 @@ impl MappingRules {
                 None => return Err(MappingRulesError(rest.to_owned())),
             };
         }
+        // An empty list keeps every name.
         if rules.is_empty() {
             rules.push(Rule::Default);
         }
@@ -85,8 +86,10 @@ fn rule(text: &str) -> Option<(Rule, &str)> {
         Some(b'U') => (Case::Upper, &rest[1..]),
         _ => (Case::Kept, rest),
     };
+    // `matcher` compiles a pattern that must match the whole name.
     let pattern = JavaPattern::with_unicode_classes(pattern).matcher()?;
     // A misspelt group name is an error, because it would map every client to the same principal.
+    // `UnknownGroup::Literal` keeps a `$` that is not followed by the number of a group, as Kafka does.
     let replacement = Replacement::parse(replacement, &Vec::from_iter(pattern.capture_names()), UnknownGroup::Literal)?;
     Some((Rule::Pattern { pattern, replacement, case }, rest))
 }

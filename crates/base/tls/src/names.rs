@@ -45,6 +45,7 @@ impl Choice {
 
         let mut provider = aws_lc_rs::default_provider();
         if !ciphers.is_empty() {
+            // The provider's suites are replaced by the named ones, in the configured order.
             let known = provider.cipher_suites.clone();
             let named = |name: &String| known.iter().copied().find(|suite| suite_name(suite) == *name);
             provider.cipher_suites = ciphers.iter().filter_map(named).collect();

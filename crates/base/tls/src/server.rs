@@ -57,6 +57,7 @@ pub fn server_config(tls: ServerTls) -> Result<Arc<ServerConfig>, TlsError> {
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&tls.choice.versions)
         .map_err(TlsError::Versions)?;
+    // `certified` checks that the key belongs to the leaf certificate.
     let own = certified(tls.identity, &provider).map_err(TlsError::Identity)?;
     let verifier = match tls.client_auth {
         ClientAuth::None => WebPkiClientVerifier::no_client_auth(),

@@ -26,10 +26,10 @@ use crate::{Roots, TlsError};
 /// Builds the trust anchors for webpki. A certificate that is not a usable CA can only match in `is_trusted_itself`.
 fn root_store(roots: &Roots) -> Result<Arc<RootCertStore>, TlsError> {
     let mut store = RootCertStore::empty();
-    let mut last = None;
+    let mut last_error = None;
     for root in roots {
         if let Err(error) = store.add(root.clone()) {
-            last = Some(error);
+            last_error = Some(error);
         } else if !parse_x509_certificate(root).is_ok_and(|(_, root)| is_authority(&root))
             && let Some(anchor) = store.roots.last_mut()
         {
@@ -38,7 +38,8 @@ fn root_store(roots: &Roots) -> Result<Arc<RootCertStore>, TlsError> {
             anchor.subject_public_key_info = Vec::new().into();
         }
     }
-    match (store.is_empty(), last) {
+    // Unusable certificates are ignored, as long as one is usable.
+    match (store.is_empty(), last_error) {
         (true, Some(error)) => Err(TlsError::Root(error)),
         (true, None) => Err(TlsError::NoRoots),
         (false, _) => Ok(Arc::new(store)),
@@ -55,6 +56,7 @@ pub(crate) fn client_verifier(
     let builder = WebPkiClientVerifier::builder_with_provider(root_store(roots)?, provider);
     let builder = if required { builder } else { builder.allow_unauthenticated() };
     let webpki = builder.build().map_err(|error| TlsError::Identity(Error::General(error.to_string())))?;
+    // `remember_trust_store` makes these CAs known to the process, which verifies revocation lists with them.
     Ok(Arc::new(ClientVerifier { webpki, trusted: remember_trust_store(roots.clone()), supported }))
 }
 
@@ -67,6 +69,7 @@ pub(crate) fn server_verifier(
     let supported = provider.signature_verification_algorithms;
     let builder = WebPkiServerVerifier::builder_with_provider(root_store(roots)?, provider);
     let webpki = builder.build().map_err(|error| TlsError::Identity(Error::General(error.to_string())))?;
+    // `remember_trust_store` makes these CAs known to the process, which verifies revocation lists with them.
     Ok(Arc::new(ServerVerifier { webpki, trusted: remember_trust_store(roots.clone()), supported, checks_name }))
 }
 
@@ -101,6 +104,7 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
+        // webpki cannot parse X.509 version 1, so `Version1` verifies such a certificate, and its handshake signatures.
         let verdict = match Version1::of(leaf) {
             Some(leaf) => leaf.verify(&self.trusted, &self.supported, now).map(|()| ClientCertVerified::assertion()),
             None => self.webpki.verify_client_cert(leaf, intermediates, now),
@@ -159,6 +163,8 @@ impl ServerCertVerifier for ServerVerifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        // webpki cannot parse X.509 version 1. Such a certificate has the host in its common name, which `names`
+        // compares.
         let verdict = match Version1::of(leaf) {
             Some(leaf) => leaf.verify(&self.trusted, &self.supported, now).and_then(|()| match leaf.names(name) {
                 true => Ok(ServerCertVerified::assertion()),
@@ -227,6 +233,7 @@ fn is_trusted_itself(leaf: &CertificateDer<'_>, trusted: &Roots, now: UnixTime) 
         && parse_x509_certificate(leaf).is_ok_and(|(_, leaf)| check_dates(&leaf, now).is_ok())
 }
 
+/// Whether the certificate is valid for this host name. It checks neither the signature nor the dates.
 fn is_named(leaf: &CertificateDer<'_>, name: &ServerName<'_>) -> bool {
     let parsed = rustls::server::ParsedCertificate::try_from(leaf);
     parsed.is_ok_and(|parsed| rustls::client::verify_server_name(&parsed, name).is_ok())

@@ -70,6 +70,7 @@ pub fn first_expiring_issuer(certificate: &[u8], known: &[&[u8]]) -> Option<(Str
     let mut issuers = Vec::new();
     let mut current = &own;
     // The limit ends a cycle of CAs that have signed each other.
+    // Follow the issuers up to a self-signed root, or to a certificate whose issuer is unknown.
     while issuers.len() < known.len() && !is_issuer_of(current, current) {
         // While a CA is renewed, both of its certificates are known, and clients accept the later one.
         let Some(issuer) =

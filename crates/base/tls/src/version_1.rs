@@ -28,13 +28,15 @@ impl<'a> Version1<'a> {
     /// Parses a version 1 certificate. `None` for another version or for malformed input.
     pub(crate) fn of(der: &'a [u8]) -> Option<Version1<'a>> {
         let (rest, parsed) = x509_parser::parse_x509_certificate(der).ok()?;
+        // The signature algorithm is the second element of a certificate, after the signed part.
         let (parts, _) = content(der, SEQUENCE)?;
         let (_, after_tbs_certificate) = content(parts, SEQUENCE)?;
         let (signed_with, _) = content(after_tbs_certificate, SEQUENCE)?;
-        let is_one = parsed.version() == X509Version::V1 && parsed.extensions().is_empty();
+        let is_version_1 = parsed.version() == X509Version::V1 && parsed.extensions().is_empty();
+        // No bytes may follow, and the algorithm inside the signed part must equal the one outside it.
         let is_whole = rest.is_empty() && parsed.signature == parsed.signature_algorithm;
         let has_name = parsed.subject().iter().next().is_some();
-        (is_one && is_whole && has_name).then_some(Version1 { parsed, signed_with })
+        (is_version_1 && is_whole && has_name).then_some(Version1 { parsed, signed_with })
     }
 
     /// Checks that a trusted CA signed the certificate and that it is valid at `now`.
@@ -50,6 +52,7 @@ impl<'a> Version1<'a> {
                 && is_authority(root)
                 && matches!(root.name_constraints(), Ok(None))
         });
+
         let signed = self.parsed.tbs_certificate.as_ref();
         let signature = self.parsed.signature_value.data.as_ref();
         let algorithms =
@@ -79,6 +82,7 @@ impl<'a> Version1<'a> {
         signed: &DigitallySignedStruct,
         supported: &WebPkiSupportedAlgorithms,
     ) -> Result<HandshakeSignatureValid, Error> {
+        // In TLS 1.2, one signature scheme can stand for several algorithms, so each of them is tried.
         let of_scheme = supported.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
         let (_, algorithms) = of_scheme.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
         match has_signed(&self.parsed, algorithms.iter(), message, signed.signature()) {
@@ -112,6 +116,7 @@ pub(crate) fn has_signed<'a>(
 
 /// Pairs a private key with its chain, and checks that the key matches the leaf certificate of any X.509 version.
 pub(crate) fn certified(Identity { chain, key }: Identity, provider: &CryptoProvider) -> Result<CertifiedKey, Error> {
+    // rustls checks the later versions itself.
     let Some(own) = chain.first().and_then(|own| Version1::of(own)) else {
         return CertifiedKey::from_der(chain, key, provider);
     };

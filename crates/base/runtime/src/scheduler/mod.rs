@@ -50,6 +50,7 @@ fn builder_for(max_workers: usize) -> Builder {
     builder
 }
 
+/// Builds the runtime with I/O and timers. It busy-polls if `poll` is not zero and the system is Linux.
 fn build_single(mut builder: Builder, name: &str, poll: Duration) -> io::Result<Runtime> {
     builder.enable_all().thread_name(name);
     match poll {

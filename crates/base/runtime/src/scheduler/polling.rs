@@ -38,6 +38,7 @@ struct Polling {
     restart_tick: Notify,
 }
 
+/// Builds a runtime whose idle workers busy-poll for at most `max_poll_time` before they sleep.
 pub(super) fn build(mut builder: Builder, max_poll_time: Duration) -> io::Result<Runtime> {
     let polling = Arc::new(Polling {
         max_poll_time,
@@ -79,6 +80,7 @@ impl Polling {
     async fn tick(&self) {
         loop {
             self.restart_tick.notified().await;
+            // The timer stops after a period without busy polling, so that it does not wake an idle node.
             while self.has_polled.swap(false, Ordering::Relaxed) {
                 tokio::time::sleep(TICK).await;
             }
@@ -86,20 +88,24 @@ impl Polling {
         }
     }
 
-    /// Returns when there is work, or when it is time to sleep.
+    /// The park hook, which tokio calls before a worker sleeps. Returns when there is work, or when it is time to
+    /// sleep.
     fn wait(&self) {
         let since = Instant::now();
         IDLE_SINCE.set(Some(since));
+        // The worker sleeps at once if its last wait was long, or if another worker is already polling.
         let Some(epoll) = self.epoll.get().filter(|_| LAST_WAIT.get() < self.max_poll_time).and_then(Mutex::try_lock)
         else {
             return;
         };
 
         self.has_polled.store(true, Ordering::Relaxed);
+        // If `tick` has stopped, waking it gives the runtime a task to run, so this call does not poll.
         if !self.is_ticking.swap(true, Ordering::Relaxed) {
             return self.restart_tick.notify_one();
         }
 
+        // With a zero timeout, `poll` returns at once. `Ok(0)` means that no event is ready.
         let mut poll_fds = [PollFd::new(&*epoll, PollFlags::IN)];
         let tasks = Handle::current().metrics();
         // tokio counts this worker as searching for work, so it wakes no other worker for a task spawned from outside.

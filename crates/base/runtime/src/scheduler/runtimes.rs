@@ -23,8 +23,9 @@ use super::watchdog::{Watchdog, Writes};
 use super::{build_single, builder_for, default_workers};
 use crate::host::raise_open_file_limit;
 
-/// From this many workers on, writes never occupy all workers of a node's only runtime. On a smaller node, all workers
-/// often write at once, and a handoff for the last would cost too much.
+/// From this many workers on, disk writes never occupy all workers of a node's only runtime. On a smaller node, all
+/// workers often write at once, and a handoff for the last would cost too much. A handoff moves a worker's other tasks
+/// to another thread before the write.
 const MIN_WORKERS_TO_SPARE_ONE: usize = 8;
 /// A runtime holds four file descriptors. Together, the runtimes take at most 1/64 of the open file limit.
 const OPEN_FILES_PER_RUNTIME: u64 = 256;
@@ -58,7 +59,8 @@ pub struct Runtimes {
 impl Runtimes {
     /// Starts the workers that [`super::serving_threads`] would start, with one runtime for every `per_runtime` of them.
     ///
-    /// With busy polling there is only one runtime, because each runtime would need its own core to poll.
+    /// `poll` is the longest time for which an idle worker busy-polls, and zero disables that. With busy polling there
+    /// is only one runtime, because each runtime would need its own core to poll.
     pub fn start(name: &str, max_workers: usize, per_runtime: usize, poll: Duration) -> io::Result<Runtimes> {
         let workers = match std::env::var_os("TOKIO_WORKER_THREADS") {
             // With one runtime, tokio reads the variable too, and reports an invalid value.
@@ -76,6 +78,7 @@ impl Runtimes {
 
     /// Starts the runtime of a builder that has this many workers.
     fn start_single(mut builder: Builder, name: &str, workers: usize, poll: Duration) -> io::Result<Runtimes> {
+        // `Writes` counts the disk writes that occupy workers. The watchdog wakes another worker if one of them blocks.
         let writes = Writes::of(&mut builder, max_writers(workers));
         let first = build_single(builder, name, poll)?;
         let _watchdog = Watchdog::start(vec![(first.handle().clone(), writes)])?;
@@ -88,6 +91,7 @@ impl Runtimes {
 
         let mut watched = Vec::new();
         let mut build = |index: usize| {
+            // The first runtimes each get one worker of the remainder.
             let own_workers = workers / count + usize::from(index < workers % count);
             let mut builder = Builder::new_multi_thread();
             builder.enable_all().thread_name(name);
@@ -104,6 +108,7 @@ impl Runtimes {
         let others = (1..count).map(build).collect::<io::Result<Vec<_>>>()?;
         let _watchdog = Watchdog::start(watched)?;
 
+        // Register the node, so that `current_node` finds it from each of its runtimes.
         let all = std::iter::once(&first).chain(&others).map(|runtime| runtime.handle().clone()).collect();
         let handles = Arc::new(Handles { all, assigned: AtomicU32::new(0) });
         let mut nodes = NODES.lock();
@@ -148,6 +153,7 @@ pub fn worker_count() -> usize {
     all_runtimes().iter().map(|runtime| runtime.metrics().num_workers()).sum::<usize>().max(1)
 }
 
+/// The runtimes of the caller's node. `None` outside a runtime, and on a node that has only one.
 fn current_node() -> Option<Arc<Handles>> {
     let current = Handle::try_current().ok()?.id();
     let nodes = NODES.lock();
@@ -159,6 +165,7 @@ fn max_writers(workers: usize) -> usize {
     if workers >= MIN_WORKERS_TO_SPARE_ONE { workers - 1 } else { usize::MAX }
 }
 
+/// One runtime for every `per_runtime` workers, as far as the open file limit allows, and at least one.
 fn runtime_count(workers: usize, per_runtime: usize, open_file_limit: u64) -> usize {
     let max_by_file_limit = usize::try_from(open_file_limit / OPEN_FILES_PER_RUNTIME).unwrap_or(usize::MAX);
     (workers / per_runtime.max(1)).min(max_by_file_limit).max(1)
@@ -167,6 +174,7 @@ fn runtime_count(workers: usize, per_runtime: usize, open_file_limit: u64) -> us
 /// Fibonacci hashing, which also spreads every second or third connection evenly. Round robin would not: if each client
 /// opens a bootstrap connection and then a busy one, half of the runtimes would get all the busy ones.
 fn runtime_index(number: u32, count: usize) -> usize {
+    // `fraction` is a fixed-point number from 0 to 1 with 32 bits, which the multiplication scales to an index.
     let fraction = u64::from(number.wrapping_mul(GOLDEN_STEP));
     ((fraction * count as u64) >> 32) as usize
 }

@@ -26,10 +26,12 @@ thread_local! {
     static WRITES: OnceCell<Arc<Writes>> = const { OnceCell::new() };
 }
 
-/// Runs a write that is expected to be fast, but may block. It usually runs without a handoff.
+/// Runs a write that is expected to be fast, but may block. It usually runs without a handoff, which is the move of
+/// the worker's other tasks to another thread by `Disk::block_in_place`.
 #[inline]
 pub fn watch_write<T>(write: impl FnOnce() -> T) -> T {
     WRITES.with(|writes| {
+        // `None` means that this thread has no watchdog, and `Some(None)` that the write needs a handoff.
         let in_flight = writes.get().map(|writes| writes.begin());
         if matches!(in_flight, Some(None)) { Disk::block_in_place(write) } else { write() }
     })
@@ -40,7 +42,9 @@ pub fn watch_write<T>(write: impl FnOnce() -> T) -> T {
 pub(super) struct Writes {
     /// Further concurrent writes hand off their workers.
     limit: usize,
-    /// By generation. A new one starts only when the previous one has drained, as in [`crate::Calls`].
+    /// The writes in flight, in two generations. New writes count in the current one. The generations swap only when
+    /// the previous one has drained, as in [`crate::Calls`], so a write that remains in it is older than the last
+    /// check.
     in_flight: [AtomicUsize; 2],
     generation: AtomicUsize,
     is_stalled: AtomicBool,
@@ -75,7 +79,8 @@ impl Writes {
         writes
     }
 
-    /// `None` if the caller must hand off its worker.
+    /// Counts a write until the result is dropped. `None` if the caller must hand off its worker, because another write
+    /// is stalled or the limit is exceeded.
     #[inline]
     fn begin(&self) -> Option<InFlight<'_>> {
         if self.is_stalled.load(Ordering::Relaxed) {
@@ -85,6 +90,7 @@ impl Writes {
         count.fetch_add(1, Ordering::SeqCst);
         let in_flight = InFlight(count);
 
+        // The watchdog may be parked, so the first write since it cleared the flag wakes it.
         if !self.is_active.load(Ordering::SeqCst) {
             self.is_active.store(true, Ordering::SeqCst);
             self.watchdog.get().into_iter().for_each(Thread::unpark);
@@ -98,6 +104,7 @@ impl Writes {
     }
 
     /// Returns true if a write has been in flight since before the last check.
+    /// Otherwise the drained generation becomes the current one, and the next check examines the writes that run now.
     fn check(&self) -> bool {
         let previous = 1 - self.generation.load(Ordering::Relaxed);
         let is_stalled = self.in_flight[previous].load(Ordering::SeqCst) > 0;
@@ -122,6 +129,7 @@ pub(super) struct Watchdog {
 }
 
 impl Watchdog {
+    /// Starts the thread, and gives each runtime's `Writes` the handle with which a write wakes it.
     pub(super) fn start(runtimes: Vec<(Handle, Arc<Writes>)>) -> io::Result<Watchdog> {
         let is_stopped = Arc::new(AtomicBool::new(false));
         let watched = runtimes.clone();
@@ -141,6 +149,7 @@ impl Drop for Watchdog {
     }
 }
 
+/// The watchdog's loop. It checks for stalled writes while any runtime writes, and parks otherwise.
 fn watch(runtimes: &[(Handle, Arc<Writes>)], is_stopped: &AtomicBool) {
     while !is_stopped.load(Ordering::SeqCst) {
         if !runtimes.iter().any(|(_, writes)| writes.needs_checks()) {
@@ -150,6 +159,7 @@ fn watch(runtimes: &[(Handle, Arc<Writes>)], is_stopped: &AtomicBool) {
         for _ in 0..CHECKS_PER_WAKE_UP {
             thread::sleep(CHECK_INTERVAL);
             for (runtime, writes) in runtimes {
+                // The blocked worker may be the one that polled the sockets, so an idle one must take over.
                 if writes.check() {
                     wake_worker(runtime);
                 }

@@ -56,6 +56,7 @@ pub struct RawFilter {
 impl AclFilter {
     /// Parses the filter of a request. The error names a field that has an unknown code.
     pub fn read(raw: RawFilter) -> Result<AclFilter, &'static str> {
+        // Decodes one field. `Ok(None)` matches any value, and the error is the field's name.
         fn part<T>(code: i8, known: impl Fn(i8) -> Option<T>, name: &'static str) -> Result<Option<T>, &'static str> {
             if code == ANY { Ok(None) } else { known(code).map(Some).ok_or(name) }
         }
@@ -95,6 +96,7 @@ impl AclFilter {
             return None;
         }
 
+        // MATCH selects the name itself, each of its prefixes, and `*`. `get` skips a length inside a UTF-8 character.
         let prefixes = (0..=name.len()).filter_map(|length| name.get(..length));
         let names: BTreeSet<&str> = prefixes.chain([WILDCARD]).collect();
         Some(names.into_iter().map(Str::from).collect())
@@ -105,6 +107,7 @@ impl AclFilter {
         self.principal.as_ref()
     }
 
+    /// Whether the ACL's name and pattern type both fit the filter. A filter without a name accepts every name.
     fn matches_name(&self, acl: &Acl) -> bool {
         match (self.pattern, &self.name) {
             (Pattern::Exactly(pattern), _) if pattern != acl.pattern => false,

@@ -54,10 +54,12 @@ impl AclHost {
     }
 }
 
+/// Parses `address/bits`. `None` if it is malformed.
 fn range(text: &str) -> Option<IpNet> {
     // Parse the address like a single one. That rejects `010.0.0.0`, which programs interpret differently.
     let (address, bits) = text.split_once('/')?;
     let range = IpNet::new(address.parse().ok()?, bits.parse().ok()?).ok()?;
+    // A range within the IPv4-mapped addresses becomes an IPv4 range, because `admits` compares canonical addresses.
     match (range.addr(), range.addr().to_canonical(), range.prefix_len().checked_sub(IPV4_MAPPED_PREFIX_BITS)) {
         (IpAddr::V6(_), IpAddr::V4(plain), Some(bits)) => Ipv4Net::new(plain, bits).ok().map(IpNet::V4),
         _ => Some(range),

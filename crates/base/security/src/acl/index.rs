@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Finding the prefixes that match a name takes one look-up for each distinct prefix length. All maps are `SharedMap`s,
-//! so a clone is cheap, and a change copies only the paths to its ACL.
+//! persistent trees whose clones share their nodes. So a clone is cheap, and a change copies only the paths to its ACL.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -21,7 +21,9 @@ use crate::{Operation, Principal, Resource, ResourceType};
 #[derive(Clone, Debug, Default)]
 pub struct AclIndex {
     by_principal: SharedMap<Principal, Patterns<Rules>>,
+    /// The ACLs of `Group:*`, which apply to each principal that has a group.
     every_group: Patterns<Rules>,
+    /// The ACLs of `User:*`, which apply to all principals.
     everyone: Patterns<Rules>,
     /// The number of ACLs for each pattern, whatever their principal.
     counts: Patterns<usize>,
@@ -82,6 +84,7 @@ impl<T: Slot> Slot for Patterns<T> {
     }
 }
 
+/// Applies `change` to the value of `key`, or to an empty one if the map has none. An empty result leaves no entry.
 fn update<K: Ord + Clone, T: Slot>(map: &mut SharedMap<K, T>, key: &K, change: impl FnOnce(&mut T)) {
     if let Some(slot) = map.get_mut(key) {
         change(slot);
@@ -114,6 +117,7 @@ impl AclIndex {
         self.update_rules(acl, |rules| {
             // Nearly every list has one or two rules.
             rules.reserve_exact(1);
+            // An ACL with a malformed CIDR range matches no connection.
             rules.push(Rule { acl: acl.clone(), host: AclHost::parse(&acl.host).unwrap_or(AclHost::Nowhere) });
         });
         self.update_counts(acl, |count| *count += 1);
@@ -129,6 +133,7 @@ impl AclIndex {
         self.update_counts(acl, |count| *count = count.saturating_sub(1));
     }
 
+    /// Applies `change` to the rules for the ACL's principal and pattern. Does nothing if the principal is malformed.
     fn update_rules(&mut self, acl: &Acl, change: impl FnOnce(&mut Vec<Rule>)) {
         let Some(principal) = acl.principal() else { return };
         let change = |patterns: &mut Patterns<Rules>| patterns.update(acl, |rules| change(Arc::make_mut(rules)));
@@ -141,6 +146,7 @@ impl AclIndex {
         }
     }
 
+    /// Applies `change`, an increment or a decrement, to each counter that includes this ACL.
     fn update_counts(&mut self, acl: &Acl, change: fn(&mut usize)) {
         change(&mut self.len);
         self.counts.update(acl, change);
@@ -174,6 +180,7 @@ impl AclIndex {
     }
 
     /// The ACL that decides the request. A DENY takes precedence over every ALLOW.
+    /// `None` if no ACL applies.
     pub(crate) fn find(
         &self,
         principal: &Principal,
@@ -234,6 +241,7 @@ impl AclIndex {
         let has_literal_rule = |name: &str, permission: Permission| {
             all.iter().filter_map(|names| names.literal.get(name)).any(|rules| has_rule(rules, permission))
         };
+        // The name `*` settles the question for all resources of the type.
         if has_literal_rule(WILDCARD, Permission::Deny) {
             return false;
         }
@@ -241,6 +249,8 @@ impl AclIndex {
             return true;
         }
 
+        // A name or prefix is open if it has an ALLOW, and no prefix of it has a DENY. A literal name must also have no
+        // DENY of its own.
         let is_open = |name: &str, rules: &Rules| {
             let mut prefixes = all.iter().flat_map(|names| names.prefixes_of(name));
             has_rule(rules, Permission::Allow) && !prefixes.any(|rules| has_rule(rules, Permission::Deny))
@@ -270,6 +280,7 @@ impl<T: Slot> Patterns<T> {
 }
 
 impl<T: Slot> Names<T> {
+    /// Applies `change` to the value of a prefix, and keeps `prefix_lengths` in step.
     fn update_prefixed(&mut self, prefix: &Str, change: impl FnOnce(&mut T)) {
         let before = self.prefixed.len();
         update(&mut self.prefixed, prefix, change);
@@ -279,6 +290,7 @@ impl<T: Slot> Names<T> {
             lengths.insert(index, (prefix.len(), 0));
             index
         });
+        // The map has grown or shrunk by at most one prefix, and that has this length.
         lengths[index].1 = lengths[index].1 + self.prefixed.len() - before;
         if lengths[index].1 == 0 {
             lengths.remove(index);
@@ -291,6 +303,7 @@ impl<T: Slot> Names<T> {
         literal.chain(self.prefixes_of(name))
     }
 
+    /// The values of the prefixed patterns that match this name, the shortest first.
     fn prefixes_of<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a T> {
         let fitting = self.prefix_lengths.iter().take_while(|(length, _)| *length <= name.len());
         fitting.filter_map(|(length, _)| self.prefixed.get(name.get(..*length)?))
@@ -298,6 +311,8 @@ impl<T: Slot> Names<T> {
 }
 
 impl Rule {
+    /// Whether the rule applies to this host and operation. An ALLOW also applies to the operations that it implies, as
+    /// Read implies Describe.
     fn fits(&self, host: IpAddr, operation: Operation) -> bool {
         self.acl.operation.covers(self.acl.permission, operation) && self.host.admits(host)
     }

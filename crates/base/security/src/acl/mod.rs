@@ -90,6 +90,7 @@ impl Granted {
     /// and allowing AlterConfigs implies DescribeConfigs. A DENY implies nothing.
     pub(crate) fn covers(self, permission: Permission, wanted: Operation) -> bool {
         use Operation::*;
+        // `Granted::All` covers every operation.
         let Granted::One(granted) = self else { return true };
         granted == wanted
             || permission == Permission::Allow

@@ -44,7 +44,8 @@ impl ClaimCheck {
     /// `None` for a filter that is malformed or not supported.
     pub(super) fn parse(text: &str) -> Option<ClaimCheck> {
         let mut parser = Parser(text);
-        let filter = parser.any(0)?;
+        let depth = 0;
+        let filter = parser.any(depth)?;
         parser.0.trim().is_empty().then(|| ClaimCheck { text: text.to_owned(), filter })
     }
 
@@ -54,8 +55,11 @@ impl ClaimCheck {
 }
 
 impl Filter {
-    /// Evaluates from left to right. `None` fails the whole filter.
+    /// Evaluates from left to right. `None` means that an operator got a value of the wrong type. That fails the whole
+    /// filter, even under a negation.
     fn evaluate(&self, claims: &Claims) -> Option<bool> {
+        // `neutral` is the result that leaves the outcome open: false for `||`, and true for `&&`. The first other
+        // result decides, and that may be `None`.
         let first_other_than = |filters: &[Filter], neutral: bool| {
             filters
                 .iter()
@@ -75,6 +79,7 @@ impl Filter {
 }
 
 impl Operand {
+    /// The operand's value for this token. A missing claim is null.
     fn value<'a>(&'a self, claims: &'a Claims) -> &'a Value {
         match self {
             Operand::Claim(path) => path.find(claims).unwrap_or(&Value::Null),
@@ -87,6 +92,7 @@ impl Operand {
 struct Parser<'a>(&'a str);
 
 impl<'a> Parser<'a> {
+    /// Skips white space and consumes `word`, if that comes next. Returns whether it did.
     fn takes(&mut self, word: &str) -> bool {
         self.0.trim_start().strip_prefix(word).inspect(|rest| self.0 = rest).is_some()
     }
@@ -106,11 +112,14 @@ impl<'a> Parser<'a> {
         Some(items)
     }
 
+    /// Parses alternatives, `a && b || c`, in which `&&` binds more tightly. `depth` is the nesting so far. As in the
+    /// other parsing methods, `None` means that the text is malformed or not supported.
     fn any(&mut self, depth: usize) -> Option<Filter> {
         let all = |parser: &mut Self| parser.separated("&&", |parser| parser.term(depth)).map(Filter::All);
         self.separated("||", all).map(Filter::Any)
     }
 
+    /// Parses a filter in parentheses, a negation, a comparison, or a path alone, which tests that the claim exists.
     fn term(&mut self, depth: usize) -> Option<Filter> {
         if depth > MAX_DEPTH {
             return None;
@@ -132,7 +141,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Empty if no operator follows.
+    /// Consumes an operator, which consists of signs (`<=`) or of letters (`in`). Empty if no operator follows.
     fn operator(&mut self) -> &'a str {
         self.0 = self.0.trim_start();
         if self.0.starts_with(OPERATOR_SIGNS) {
@@ -142,6 +151,7 @@ impl<'a> Parser<'a> {
         }
     }
 
+    /// Parses a claim (`@.path`), a literal, or a list of literals in brackets.
     fn operand(&mut self) -> Option<Operand> {
         if self.takes("@") {
             return self.path().map(Operand::Claim);
@@ -168,13 +178,15 @@ impl<'a> Parser<'a> {
         }
         let word =
             self.take_while(|character| character.is_ascii_alphanumeric() || character == '-' || character == '.');
+        // Trying an integer first also accepts leading zeros, which JSON forbids.
         word.parse::<i64>().map(Value::from).ok().or_else(|| serde_json::from_str(word).ok())
     }
 
-    /// `/pattern/flags`
+    /// Parses the regular expression `/pattern/flags`.
     fn pattern(&mut self) -> Option<Pattern> {
         let text = self.0.trim_start().strip_prefix('/')?;
         let mut characters = text.char_indices();
+        // Find the closing slash. A backslash escapes the character after it.
         let end = loop {
             match characters.next()? {
                 (index, '/') => break index,
@@ -184,6 +196,7 @@ impl<'a> Parser<'a> {
         };
 
         self.0 = &text[end + 1..];
+        // The flags become an inline group, such as `(?i)`.
         let pattern = match self.take_while(|flag| "imsux".contains(flag)) {
             "" => text[..end].to_owned(),
             flags => format!("(?{flags}){}", &text[..end]),

@@ -49,6 +49,7 @@ impl Claims {
 
     /// The token's remaining lifetime, allowing for a clock skew of `skew`.
     pub(super) fn valid_for(&self, now_ms: i64, skew: Duration) -> Result<Duration, TokenError> {
+        // The claim `nbf` (not before) is optional, and `exp` (expiry) is required.
         let skew_ms = i64::try_from(skew.as_millis()).unwrap_or(i64::MAX);
         if self.has("nbf") && self.time_ms("nbf")? > now_ms.saturating_add(skew_ms) {
             return Err(TokenError::NotYet);

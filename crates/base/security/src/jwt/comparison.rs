@@ -53,6 +53,7 @@ impl Operator {
     /// A missing claim is null. `None` where Strimzi rejects the token whatever the rest of the check says, also under a
     /// negation.
     pub(super) fn apply(self, left: &Value, right: &Value) -> Option<bool> {
+        // `===` also requires the same JSON type, so it converts nothing.
         let is_identical = || std::mem::discriminant(left) == std::mem::discriminant(right) && equals(left, right);
         Some(match self {
             Operator::Equal => equals(left, right),
@@ -63,6 +64,8 @@ impl Operator {
             Operator::LessOrEqual => order(left, right).is_some_and(Ordering::is_le),
             Operator::Greater => order(left, right).is_some_and(Ordering::is_gt),
             Operator::GreaterOrEqual => order(left, right).is_some_and(Ordering::is_ge),
+            // As in JsonPath, an object in place of a list contains nothing. Any other value that is no list gives
+            // `None`.
             Operator::In => !right.is_object() && has(right.as_array()?, left),
             Operator::NotIn => right.is_object() || !has(right.as_array()?, left),
             Operator::SubsetOf | Operator::AnyOf | Operator::NoneOf => self.apply_to_sets(left, right)?,
@@ -73,6 +76,7 @@ impl Operator {
             },
             Operator::Size => size(left).is_some_and(|size| right.as_f64().map(f64::trunc) == Some(size as f64)),
             Operator::Empty if left.is_object() => return None,
+            // The right side is a boolean: `@.a empty false` holds for a string or a list that is not empty.
             Operator::Empty => match size(left) {
                 Some(size) => (size == 0) == right.as_bool()?,
                 None => false,
@@ -80,6 +84,8 @@ impl Operator {
         })
     }
 
+    /// Applies `subsetof`, `anyof` or `noneof` to two lists. As in JsonPath, an object on either side makes the result
+    /// false, and any other value that is no list gives `None`.
     fn apply_to_sets(self, left: &Value, right: &Value) -> Option<bool> {
         if right.is_object() {
             return Some(false);
@@ -109,20 +115,24 @@ pub(super) struct Pattern {
 impl Pattern {
     /// `None` for a pattern that is malformed, or that would match other values than in Java.
     pub(super) fn new(text: &str) -> Option<Pattern> {
+        // Collect the letters of all inline flag groups, such as `(?i)`.
         let flags = text.split("(?").skip(1).flat_map(|rest| rest.chars().take_while(char::is_ascii_alphabetic));
         let flags = String::from_iter(flags);
         let folds_only_ascii = flags.contains('i') && !flags.contains(['u', 'U']);
 
+        // `regex` would also ignore the case of a letter outside ASCII, and an escape can denote such a letter.
         let has_other_letter =
             text.chars().any(|char| !char.is_ascii() && (char.is_lowercase() || char.is_uppercase()));
         let has_code_point = text.contains(r"\u") || text.contains(r"\x");
         if folds_only_ascii && (has_other_letter || has_code_point) {
             return None;
         }
+        // `exact` rejects syntax that Java reads differently, and `matcher` requires the whole text to match.
         Some(Pattern { regex: JavaPattern::new(text).exact()?.matcher()?, folds_only_ascii })
     }
 
-    /// One element of an array is enough, and a value without text counts as empty.
+    /// Whether the pattern matches the value. One element of an array is enough, and a value without text counts as
+    /// empty.
     pub(super) fn matches(&self, value: &Value) -> bool {
         let is_match = |value: &Value| match value {
             // Only the Kelvin sign and the long s fold to ASCII letters. The letters that replace them do not.
@@ -155,6 +165,7 @@ fn equals(left: &Value, right: &Value) -> bool {
     }
 }
 
+/// Orders two numbers or two strings. `None` for other types, for which `<` and `>` are both false.
 fn order(left: &Value, right: &Value) -> Option<Ordering> {
     match (left, right) {
         (Value::Number(left), Value::Number(right)) => compare_numbers(&left.to_string(), &right.to_string()),
@@ -173,6 +184,7 @@ fn compare_numbers(left: &str, right: &str) -> Option<Ordering> {
     finite(left)?.partial_cmp(&finite(right)?)
 }
 
+/// The length of a list, or of a string in UTF-16 code units, as Java counts it.
 fn size(value: &Value) -> Option<usize> {
     match value {
         Value::String(text) => Some(text.encode_utf16().count()),

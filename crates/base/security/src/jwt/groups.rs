@@ -32,6 +32,7 @@ impl GroupsClaim {
         Jwt::parse(token).is_ok_and(|jwt| self.path_in(&jwt.claims).find(&jwt.claims).is_some())
     }
 
+    /// The path that applies to this token: the fallback, if there is one and the token lacks the claim at `path`.
     fn path_in(&self, claims: &Claims) -> &ClaimPath {
         self.fallback.as_ref().filter(|_| self.path.find(claims).is_none()).unwrap_or(&self.path)
     }
@@ -40,18 +41,22 @@ impl GroupsClaim {
     pub fn groups_of(&self, token: &str) -> Result<Vec<String>, TokenError> {
         let claims = Jwt::parse(token)?.claims;
         let path = self.path_in(&claims);
+
         // Entra ID replaces a long list with a reference to it (OpenID Connect Core, 5.6.2), or with `hasgroups`.
         let is_elsewhere = claims
             .get("_claim_names")
             .is_some_and(|names| [path, &self.path].iter().any(|path| names.get(path.first()).is_some()))
             || (path.first() == "groups" && claims.has("hasgroups") && !claims.has("groups"));
+
         let groups = match path.find(&claims) {
             None => &[],
             Some(Value::Array(items)) => items.as_slice(),
             // Strimzi splits such a list, and an LDAP name looks the same. Either reading could miss a denial.
             Some(Value::String(text)) if text.contains(',') => return Err(TokenError::Claim(path.to_string())),
+            // A single value is a list of one group.
             Some(one) => std::slice::from_ref(one),
         };
+
         if is_elsewhere || groups.len() > MAX_GROUPS {
             return Err(TokenError::TooManyGroups);
         }

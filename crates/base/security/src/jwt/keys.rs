@@ -124,11 +124,14 @@ impl KeySet {
             (Family::Curve(_, algorithm), Public::Point { point, .. }) => {
                 UnparsedPublicKey::new(*algorithm, point).verify(signed, signature)
             }
+            // `find` returns only a key that fits the algorithm, so this cannot happen.
             _ => return Err(TokenError::UnknownKey),
         };
         verdict.map_err(|_| TokenError::Signature)
     }
 
+    /// The token's algorithm, and the key with the token's key id (`kid`). Without a key id, exactly one key must fit
+    /// the algorithm.
     fn find(&self, jwt: &Jwt<'_>) -> Result<(&'static Algorithm, &Key), TokenError> {
         let algorithm =
             ALGORITHMS.iter().find(|algorithm| algorithm.name == jwt.algorithm).ok_or(TokenError::Algorithm)?;
@@ -148,25 +151,29 @@ impl KeySet {
 }
 
 impl Key {
+    /// Parses one JWK. `None` if it is malformed, has an unsupported type, or is not meant for verifying signatures.
     fn of(jwk: &Value, key_use: KeyUse) -> Option<Key> {
         let text = |name: &str| jwk.get(name).and_then(Value::as_str);
         let bytes = |name: &str| decode_leniently(text(name)?);
-        let is_for = |operation: &Value| operation == "verify";
+        let is_verify = |operation: &Value| operation == "verify";
+        // A JWK can state its purpose in `use` and in `key_ops`. Without `use`, only `KeyUse::Signature` rejects it.
         let verifies = text("use").map_or(key_use != KeyUse::Signature, |purpose| purpose == "sig")
-            && jwk.get("key_ops").and_then(Value::as_array).is_none_or(|all| all.iter().any(is_for));
+            && jwk.get("key_ops").and_then(Value::as_array).is_none_or(|all| all.iter().any(is_verify));
         if !verifies && key_use != KeyUse::Any {
             return None;
         }
+
         let public = match text("kty")? {
             "RSA" => Public::Rsa {
                 // Some providers include the leading zero byte of Java's `BigInteger` (RFC 7518, 6.3.1.1).
                 modulus: bytes("n")?.into_iter().skip_while(|byte| *byte == 0).collect(),
                 exponent: bytes("e")?,
             },
-            // The uncompressed point format of SEC 1.
+            // The uncompressed point format of SEC 1: the byte 4, then both coordinates.
             "EC" => {
                 Public::Point { curve: text("crv")?.to_owned(), point: [vec![4], bytes("x")?, bytes("y")?].concat() }
             }
+            // An octet key pair (RFC 8037), as for Ed25519.
             "OKP" => Public::Point { curve: text("crv")?.to_owned(), point: bytes("x")? },
             _ => return None,
         };

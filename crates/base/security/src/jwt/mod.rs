@@ -126,6 +126,7 @@ impl fmt::Debug for Jwt<'_> {
 }
 
 impl Jwt<'_> {
+    /// Splits and decodes a token. It checks neither the signature nor the claims.
     fn parse(text: &str) -> Result<Jwt<'_>, TokenError> {
         if text.len() > MAX_TOKEN_BYTES {
             return Err(TokenError::TooLong);
@@ -133,6 +134,7 @@ impl Jwt<'_> {
         let (signed, signature) = text.rsplit_once('.').ok_or(TokenError::Malformed)?;
         let (header, claims) = signed.split_once('.').ok_or(TokenError::Malformed)?;
         let header = Claims::parse(&decode(header)?)?;
+        // `crit` lists extensions that a reader must understand (RFC 7515 §4.1.11), and none is supported.
         if header.has("crit") {
             return Err(TokenError::Extensions);
         }

@@ -56,6 +56,7 @@ impl fmt::Display for ClaimPath {
     }
 }
 
+/// Splits off one member name, `name` or `['name']`, and returns it with the rest.
 fn member(text: &str) -> Option<(&str, &str)> {
     if let Some(inside) = text.strip_prefix('[') {
         let (name, rest) = quoted(inside)?;

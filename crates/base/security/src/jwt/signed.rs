@@ -43,7 +43,7 @@ impl SignedRules {
             return Err(TokenError::Audience);
         }
         let valid_for = claims.valid_for(now_ms, self.clock_skew)?;
-        // Kafka requires it too.
+        // The issue time (`iat`) is not used, but it must be present, as in Kafka.
         claims.time_ms("iat")?;
         // Scopes grant nothing here, so only their type is checked. Keycloak sends an empty one.
         claims.texts(&self.scope_claim)?;

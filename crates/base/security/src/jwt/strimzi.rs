@@ -30,6 +30,7 @@ impl StrimziRules {
     pub fn of(options: Options<'_>) -> Result<StrimziRules, String> {
         options.check_supported()?;
         let issuer = options.text("oauth.valid.issuer.uri");
+        // The second argument of `flag` is the option's default.
         if options.flag("oauth.check.issuer", true)? && issuer.is_none() {
             return Err("set oauth.valid.issuer.uri, or oauth.check.issuer=false".to_owned());
         }
@@ -58,10 +59,13 @@ impl StrimziRules {
         let jwt = Jwt::parse(token)?;
         keys.verify(&jwt)?;
         let claims = &jwt.claims;
+
+        // This check is separate, because `valid_for` would also apply the skew to `exp`.
         if claims.time_ms("exp")? <= now_ms {
             return Err(TokenError::Expired);
         }
         let valid_for = claims.valid_for(now_ms, NOT_BEFORE_SKEW)?;
+
         if self.issuer.as_deref().is_some_and(|issuer| claims.text("iss") != Ok(issuer)) {
             return Err(TokenError::Issuer);
         }
@@ -77,6 +81,7 @@ impl StrimziRules {
         Ok(Accepted { subject: self.user(claims)?, valid_for })
     }
 
+    /// The user name: the prefix and the value of the first user claim that is present and not empty.
     fn user(&self, claims: &Claims) -> Result<String, TokenError> {
         for (path, prefix) in &self.user_claims {
             match path.find(claims) {
@@ -101,8 +106,11 @@ fn has_audience(claims: &Claims, audience: &str) -> bool {
     }
 }
 
+/// The claims that can name the user, each with the prefix for the name: the configured one and its fallback, or else
+/// `sub`. There is at least one.
 fn user_claims(options: Options<'_>) -> Result<Vec<(ClaimPath, String)>, String> {
     let is_path = options.flag("oauth.force.jsonpath.username.extraction", false)?;
+    // Reads the options `oauth.NAME.claim` and `oauth.NAME.prefix`. `Ok(None)` means that neither is set.
     let claim = |name: &str| {
         let key = format!("oauth.{name}.claim");
         let prefix = options.text(&format!("oauth.{name}.prefix"));

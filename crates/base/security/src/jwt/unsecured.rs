@@ -66,6 +66,7 @@ impl UnsecuredRules {
 pub fn unsecured_token(options: &BTreeMap<String, String>, now_ms: i64) -> Result<String, UnsecuredOption> {
     let invalid = |name: &str| UnsecuredOption(name.to_owned());
     let mut claims = Map::new();
+    // The option `unsecuredLogin<Kind>Claim_<name>` sets the claim `name`. Options of no known kind set no claim.
     for (name, value) in options {
         let Some(option) = name.strip_prefix("unsecuredLogin") else { continue };
         let (kind, claim) = option.split_once("Claim_").unwrap_or((option, ""));
@@ -76,6 +77,7 @@ pub fn unsecured_token(options: &BTreeMap<String, String>, now_ms: i64) -> Resul
             "List" => value.chars().next().map_or(Vec::new(), |by| value.split(by).skip(1).collect()).into(),
             _ => continue,
         };
+        // The issue time and the expiry are computed below, so no option may set them.
         if claim.is_empty() || matches!(claim, "iat" | "exp") {
             return Err(invalid(name));
         }
@@ -88,12 +90,14 @@ pub fn unsecured_token(options: &BTreeMap<String, String>, now_ms: i64) -> Resul
     claims.insert("iat".to_owned(), now.into());
     claims.insert("exp".to_owned(), (now + f64::from(seconds.map_err(|_| invalid(lifetime))?)).into());
 
+    // The claim that names the user must be a string that is not blank.
     let subject = "unsecuredLoginPrincipalClaimName";
     let claim = options.get(subject).map_or("sub", |name| name.trim());
     if claims.get(claim).and_then(Value::as_str).is_none_or(|name| name.trim().is_empty()) {
         return Err(invalid(&format!("unsecuredLoginStringClaim_{claim}")));
     }
 
+    // The signature after the last dot is empty.
     let encode = |part: Value| URL_SAFE_NO_PAD.encode(part.to_string());
     Ok(format!("{}.{}.", encode(json!({ "alg": "none" })), encode(Value::Object(claims))))
 }

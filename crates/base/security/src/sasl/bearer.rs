@@ -48,10 +48,12 @@ pub(super) fn respond(
 ) -> Result<Step, Refused> {
     let first = client_first(message).ok_or(Refused::log_only("the first message is malformed"))?;
     match validate(first.token) {
+        // The authorization id is the user as whom the client wants to act. It must be empty or the token's own user.
         Ok(Accepted { subject, .. }) if !["", &subject].contains(&first.authorization_id.as_str()) => {
             Err(OTHER_AUTHORIZATION_ID)
         }
         Ok(Accepted { subject, valid_for }) => {
+            // The server's final message is empty. `by_token` refers only to Kafka's delegation tokens.
             Ok(Step::Done { token: Vec::new(), user: subject, by_token: false, valid_for: Some(valid_for) })
         }
         Err(error) => Ok(Step::Refuse { answer: error_response(&error), reason: error.to_string() }),
@@ -67,9 +69,11 @@ fn error_response(error: &TokenError) -> String {
     response.to_string()
 }
 
+/// Parses the client's initial response. `None` if it is malformed. Extensions are validated, and then ignored.
 fn client_first(message: &[u8]) -> Option<ClientFirst<'_>> {
     let text = std::str::from_utf8(message).ok()?;
     let (header, parts) = text.strip_suffix("\x01\x01")?.split_once(SEPARATOR)?;
+    // The GS2 header is `n,`, an optional authorization id, and a comma. `n` means no channel binding.
     let authorization_id = authorization_id_of(header.strip_prefix("n,")?.strip_suffix(',')?)?;
     let mut token = None;
     for part in parts.split(SEPARATOR) {
@@ -83,6 +87,7 @@ fn client_first(message: &[u8]) -> Option<ClientFirst<'_>> {
     Some(ClientFirst { authorization_id, token: token? })
 }
 
+/// The token in `Bearer TOKEN`.
 fn bearer(value: &str) -> Option<&str> {
     let (scheme, token) = value.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim_start_matches(' ')).filter(|token| !token.is_empty())

@@ -24,6 +24,7 @@ impl PlainUsers {
         let users =
             module.options.iter().filter_map(|(option, password)| Some((option.strip_prefix(USER_OPTION)?, password)));
         let digests = users.map(|(name, password)| {
+            // A user without a second password has the first one twice, so that every check compares two digests.
             let alternate = module.options.get(&format!("{ALTERNATE_OPTION}{name}")).unwrap_or(password);
             (name.to_owned(), [password, alternate].map(|secret| digest_of(secret.as_bytes())))
         });
@@ -34,6 +35,7 @@ impl PlainUsers {
     fn is_valid_password(&self, user: &str, password: &[u8]) -> bool {
         let given = digest_of(password);
         let known = self.0.get(user);
+        // An unknown user is compared with zeros, and `|` does not short-circuit, so both comparisons always run.
         let [first, second] = known.unwrap_or(&[[0; SHA256_OUTPUT_LEN]; 2]);
         let same = same_secret(&given, first) | same_secret(&given, second);
         same && known.is_some()
@@ -74,6 +76,7 @@ impl PlainServer {
         else {
             return Err(MALFORMED);
         };
+
         if user.is_empty() {
             return Err(Refused::client_visible("Authentication failed: username not specified"));
         }
@@ -83,9 +86,11 @@ impl PlainServer {
         if !self.users.is_valid_password(user, password.as_bytes()) {
             return Err(Refused::client_visible("Authentication failed: Invalid username or password"));
         }
+        // The authorization id is the user as whom the client wants to act. Acting as another user is not supported.
         if !authorization_id.is_empty() && authorization_id != user {
             return Err(super::scram::OTHER_AUTHORIZATION_ID);
         }
+        // PLAIN has no final server message and no delegation tokens, and a password does not expire.
         Ok(Step::Done { token: Vec::new(), user: user.to_owned(), by_token: false, valid_for: None })
     }
 }

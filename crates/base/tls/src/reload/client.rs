@@ -22,6 +22,7 @@ use crate::{Choice, ClientKeys, Expiry, Roots, TlsError, revocation};
 
 const CHAIN: &str = "ssl.keystore.certificate.chain";
 
+/// The stores that clients of this process use. The list keeps none of them alive.
 static CLIENTS: InUse<Stores> = InUse::new();
 
 /// A client's `ssl.*` keys, from which a configuration is built that reloads the files that they name.
@@ -61,6 +62,7 @@ impl ReloadingKeys {
         let default_roots = if self.has_trust_store() { None } else { default_roots() };
         let stores = Stores::shared(system, Source { keys: self, default_roots })?;
 
+        // rustls calls any custom verifier dangerous. `Stores` delegates to the verifier of the current trust store.
         let mut config =
             builder.dangerous().with_custom_certificate_verifier(stores.clone()).with_client_cert_resolver(stores);
         // A resumed session skips verification. It would outlive a change of the trust store, or a revocation.
@@ -74,6 +76,7 @@ impl ReloadingKeys {
 
     /// The file or the key that holds the client's certificate.
     fn certificate_location(&self) -> &str {
+        // A key and a chain in the configuration take precedence over a key store file.
         let is_inline = self.values.contains_key("ssl.keystore.key") && self.values.contains_key(CHAIN);
         match (&self.pem_files, self.values.get("ssl.keystore.location")) {
             (Some((chain, _)), _) => chain,
@@ -103,8 +106,10 @@ struct Loaded {
 }
 
 impl Source {
+    /// Reads the stores through `files`, which records each file so that a change of it causes a reload.
     fn load(&self, files: &Files) -> Result<Loaded, String> {
         let mut values = self.keys.values.clone();
+        // The content of librdkafka's two PEM files is passed on as Kafka's keys for inline PEM.
         if let Some((chain, key)) = &self.keys.pem_files {
             values.insert(CHAIN, read_text(files, "ssl.certificate.location", chain)?);
             values.insert("ssl.keystore.key", read_text(files, "ssl.key.location", key)?);
@@ -120,6 +125,7 @@ impl Source {
         let location = self.keys.certificate_location();
         let expiry = tls.identity.as_ref().and_then(|identity| Expiry::of(location, identity, &tls.roots));
         let verifier = server_verifier(&tls.roots, tls.checks_name, provider.clone()).map_err(unusable)?;
+        // `certified` checks that the key belongs to the leaf certificate.
         let identity = tls.identity.map(|identity| certified(identity, &provider)).transpose();
         let identity = identity.map_err(|error| unusable(TlsError::Identity(error)))?;
         Ok(Loaded { verifier, identity: identity.map(Arc::new), expiry })
@@ -138,8 +144,10 @@ struct Stores {
 }
 
 impl Stores {
+    /// The stores of another client with the same source, or else newly loaded ones.
     fn shared(system: &'static dyn FileSystem, source: Source) -> Result<Arc<Stores>, String> {
         if let Some(known) = CLIENTS.all().into_iter().find(|known| known.source == source) {
+            // The files may have changed since the last periodic check. A failure keeps the current stores.
             known.loaded.reload();
             return Ok(known);
         }
@@ -205,6 +213,7 @@ impl ServerCertVerifier for Stores {
 /// It must not if the process has a revocation list and the client has a trust store of its own. Its server could be
 /// revoked at any time, and only a new handshake would show that.
 pub fn may_reuse_connections(config: &ClientConfig) -> bool {
+    // A configuration's certificate resolver is its `Stores`, so the address identifies them.
     let resolver = Arc::as_ptr(&config.client_auth_cert_resolver);
     let is_its_own = |stores: &Arc<Stores>| std::ptr::addr_eq(Arc::as_ptr(stores), resolver);
     let has_trust_store = CLIENTS.all().iter().any(|stores| is_its_own(stores) && stores.source.keys.has_trust_store());

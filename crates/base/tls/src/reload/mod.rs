@@ -50,6 +50,7 @@ impl<T> InUse<T> {
         // The scan happens only before the vector would grow, so its cost is amortized.
         if all.len() == all.capacity() {
             all.retain(|known| known.strong_count() > 0);
+            // Spare capacity for as many values again keeps the next scan far enough away.
             let live = all.len();
             all.reserve(live);
         }

@@ -41,11 +41,13 @@ impl Files {
     }
 
     /// The content of a file, or why it cannot be read.
+    /// Only the first call for a location reads it. Later calls return the recorded content.
     pub fn read(&self, location: &str) -> Result<Vec<u8>, String> {
         let mut snapshots = self.snapshots.borrow_mut();
         let snapshot = snapshots.entry(location.to_owned()).or_insert_with(|| {
             let content = self.system.read_regular(location, MAX_STORE_BYTES);
             let is_regular = content.is_ok();
+            // The location may be a pipe. Its content is recorded, and never read again.
             let content = content.or_else(|_| self.system.read_any(location, MAX_STORE_BYTES));
             Snapshot { content: content.map_err(|error| error.to_string()), is_regular }
         });
@@ -91,6 +93,7 @@ impl<T> Watched<T> {
     ) -> Result<Watched<T>, String> {
         let files = Files::new(system);
         let current = ArcSwap::from_pointee(build(&files)?);
+        // A value that was built without files cannot change.
         if !files.snapshots.borrow().is_empty() {
             system.start_reloading()?;
         }
@@ -121,6 +124,7 @@ impl<T> Watched<T> {
         }
     }
 
+    /// Builds the value from the recorded content. A failure keeps the current value, and is stored in `failure`.
     fn rebuild(&self, files: &Files) {
         let failure = match (self.build)(files) {
             Ok(value) => {
@@ -128,6 +132,7 @@ impl<T> Watched<T> {
                 tracing::info!(files = %files.locations(), "reloaded {}", self.name);
                 None
             }
+            // A retry that fails in the same way is not logged again.
             Err(error) if self.failure().as_ref() == Some(&error) => return,
             Err(error) => {
                 tracing::warn!(%error, "cannot reload {}; keeping the current ones", self.name);

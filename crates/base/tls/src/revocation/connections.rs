@@ -63,6 +63,7 @@ pub fn close_when_revoked(
 pub(super) fn close_revoked() {
     let mut checked_lists = CHECKED_LISTS.lock();
     let lists = in_force();
+    // A reload replaces the `Arc` of a file's lists, so the pointers show a change.
     let has_changed = !lists.iter().map(Arc::as_ptr).eq(checked_lists.iter().map(Arc::as_ptr));
     checked_lists.clone_from(&lists);
 
@@ -76,6 +77,7 @@ pub(super) fn close_revoked() {
         return;
     }
 
+    // `Judge` looks up a chain in the revocation lists. It needs the trusted CAs to find the issuers.
     let trusted = all_trusted();
     let judge = Judge::new(&lists, &trusted);
     let mut closed = Vec::new();

@@ -51,11 +51,13 @@ pub(super) fn verify_signatures(lists: &[List], trusted: &Roots) -> Result<(), S
         trusted.iter().filter_map(|der| Some(x509_parser::parse_x509_certificate(der).ok()?.1)).collect();
 
     for list in lists {
+        // The trusted CAs that have the name of the list's issuer.
         let mut namesakes = trusted.iter().filter(|ca| ca.subject().as_raw() == list.issuer);
         // A new CA often has the name of the old one.
         let has_other_key = |ca: &X509Certificate<'_>| {
             subject_key_id(ca.extensions()).zip(list.key_id.as_deref()).is_some_and(|(own, signing)| own != signing)
         };
+        // The list claims to be from each of them whose key id does not contradict its own.
         let is_claimed = namesakes.clone().any(|ca| !has_other_key(ca));
         if is_claimed && !namesakes.any(|ca| list.is_signed_by(ca)) {
             let issuer = &list.issuer_text;
@@ -66,11 +68,12 @@ pub(super) fn verify_signatures(lists: &[List], trusted: &Roots) -> Result<(), S
 }
 
 impl List {
+    /// Parses one list in DER. Its signature is verified separately, by `verify_signatures`.
     fn parse(der: &[u8]) -> Result<List, String> {
         let (_, parsed) = x509_parser::parse_x509_crl(der).map_err(|_| MALFORMED)?;
         let signed = Signed::of(der).ok_or(MALFORMED)?;
         let entries = &parsed.tbs_cert_list.revoked_certificates;
-        // The parser takes entries that it cannot read for an absent field.
+        // The parser reports entries that it cannot read as an absent field. The list would then revoke nothing.
         if entries.is_empty() && has_entries(signed.message) {
             return Err(MALFORMED.to_owned());
         }
@@ -79,6 +82,7 @@ impl List {
         if !signed.has_supported_algorithm() {
             return Err(format!("the list of {issuer_text} is signed with an unsupported algorithm, such as SHA-1"));
         }
+
         // A distribution point only narrows what the list covers. Its entries are revoked in any case.
         let is_unknown = |extension: &&X509Extension<'_>| {
             extension.critical && extension.oid != OID_X509_EXT_ISSUER_DISTRIBUTION_POINT

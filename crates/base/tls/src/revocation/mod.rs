@@ -52,6 +52,7 @@ impl RevocationFile {
     ///
     /// If the process already enforces this file and it has become unusable, the previous lists stay in force.
     pub fn open(system: &'static dyn FileSystem, location: &str, trusted: Roots) -> Result<RevocationFile, String> {
+        // Register these CAs first, so that `all_trusted` includes them.
         let trusted = remember_trust_store(trusted);
         let failed = |location: &str, error: String| format!("{CRL_LOCATION}: {}: {error}", shown_location(location));
 
@@ -61,6 +62,7 @@ impl RevocationFile {
             return Ok(RevocationFile { _file: file, _trusted: trusted });
         }
 
+        // `Watched` runs this closure now, and again whenever the file changes.
         let path = location.to_owned();
         let lists = Watched::open("the certificate revocation lists", system, move |files| {
             let lists = files.read(&path).and_then(|text| list::parse_all(&text));
@@ -100,6 +102,7 @@ pub fn stale_lists(now: i64) -> Vec<StaleList> {
     stale.collect()
 }
 
+/// A message about the list with the earliest `nextUpdate`, if that is before `now`.
 fn overdue(file: &ListFile, now: i64) -> Option<String> {
     let lists = file.lists.current();
     let (due, issuer) = lists.iter().filter_map(|list| Some((list.next_update?, &list.issuer_text))).min()?;
@@ -112,6 +115,7 @@ pub(crate) fn remember_trust_store(roots: Roots) -> Arc<Roots> {
     TRUST_STORES.add(roots)
 }
 
+/// The certificates of all trust stores in this process, without duplicates.
 fn all_trusted() -> Roots {
     let mut all: Roots = TRUST_STORES.all().iter().flat_map(|roots| roots.iter().cloned()).collect();
     all.sort_by(|left, right| left[..].cmp(&right[..]));
@@ -145,8 +149,10 @@ pub(crate) fn check(
     }
 }
 
+/// Reloads the files that have changed, and then closes the connections of revoked peers.
 pub(crate) fn reload() {
-    // A list may have arrived before the CA that has signed it.
+    // A list may have arrived before the CA that has signed it, so a rejected file is tried again even if it is
+    // unchanged.
     for file in FILES.all().iter() {
         file.lists.reload_or_retry();
     }

@@ -24,6 +24,8 @@ pub(super) struct Signed<'a> {
 }
 
 impl<'a> Signed<'a> {
+    /// Splits a certificate or a list, which is `SEQUENCE { message, algorithm, signature }`. `None` if it is
+    /// malformed.
     pub(super) fn of(der: &'a [u8]) -> Option<Signed<'a>> {
         let (parts, _) = content(der, SEQUENCE)?;
         let (_, after_message) = content(parts, SEQUENCE)?;

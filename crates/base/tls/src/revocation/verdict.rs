@@ -65,11 +65,13 @@ impl<'a> Judge<'a> {
         // Most peers pass here, without the verification of any signature.
         let is_named = |certificate: &&Certificate<'_>| self.lists.iter().any(|list| list.names(&certificate.parsed));
         let named = std::iter::once(&own).chain(known.iter().copied()).find(is_named)?;
+        // In a longer chain, a matching issuer name and serial number are enough to reject the peer.
         if chain.len() > MAX_CHAIN {
             return Some(named.describe());
         }
 
-        // The peer chooses what it presents, so every path to a root counts.
+        // The peer chooses what it presents, so every path to a root counts. This is a breadth-first search over the
+        // issuers, in which `reached` is both the queue and the set of visited certificates.
         let mut reached = vec![&own];
         let mut next = 0;
         while let Some(&certificate) = reached.get(next) {
@@ -89,6 +91,8 @@ impl<'a> Judge<'a> {
     }
 }
 
+/// Whether `list` revokes the certificate. `issuers` are the known CAs that have signed that certificate.
+///
 /// A serial number is unique only for one CA, and a new CA often has the name of the old one. So an entry counts unless
 /// the list is known to be from another CA than the certificate.
 fn revokes(list: &List, certificate: &Certificate<'_>, issuers: &[&Certificate<'_>]) -> bool {

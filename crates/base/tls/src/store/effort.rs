@@ -23,10 +23,12 @@ pub(super) fn is_key_within_limits(scheme: &EncryptionScheme) -> bool {
         Some(Kdf::Pbkdf2(kdf)) => u64::from(kdf.iteration_count) <= MAX_ROUNDS,
         // A cost of 0 would make the library panic.
         Some(Kdf::Scrypt(kdf)) => {
+            // scrypt processes 128 · N · r · p bytes, for the cost N, the block size r and the parallelization p.
             let blocks = kdf.cost_parameter.saturating_mul(kdf.block_size.into());
             let bytes = blocks.saturating_mul(kdf.parallelization.into()).saturating_mul(128);
             (1..=MAX_SCRYPT_BYTES).contains(&bytes)
         }
+        // The cost of another key derivation function is unknown.
         Some(_) => false,
         // The caller has already handled the schemes older than PBES2.
         None => true,
@@ -40,6 +42,8 @@ pub(super) fn is_store_within_limits(der: &[u8]) -> bool {
     rounds(der, MAX_DEPTH) <= MAX_ROUNDS
 }
 
+/// The sum of the round counts in these elements, down to `depth` further levels. Any integer that follows an octet
+/// string counts as one, because that string may be a salt.
 fn rounds(mut der: &[u8], depth: u32) -> u64 {
     let mut sum = 0u64;
     let mut follows_salt = false;
@@ -64,6 +68,7 @@ fn is_sequence(der: &[u8]) -> bool {
 
 /// Decodes a round count. A longer integer cannot be one, because the library reads 32 bits.
 fn number(content: &[u8]) -> u64 {
+    // 32 bits can take five bytes, with a leading zero for the sign.
     if content.len() > 5 { 0 } else { content.iter().fold(0, |number, byte| (number << 8) | u64::from(*byte)) }
 }
 

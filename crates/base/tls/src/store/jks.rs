@@ -41,6 +41,7 @@ pub(super) fn read(bytes: &[u8], password: Option<&str>, key_password: Option<&s
     }
 
     let mut entries = Entries::default();
+    // The limit applies to the chains and the trusted certificates together.
     let mut certificates = 0;
     for _ in 0..reader.number()? {
         let tag = reader.number()?;
@@ -59,6 +60,7 @@ pub(super) fn read(bytes: &[u8], password: Option<&str>, key_password: Option<&s
                         return Err(StoreError::TooLarge);
                     }
                 }
+                // As in Java, the leaf certificate of a key is trusted too.
                 entries.trusted.extend(chain.first().cloned());
                 if let Some(password) = key_password
                     && !chain.is_empty()
@@ -87,6 +89,7 @@ fn unprotect(protected: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
     let end = rest.len().checked_sub(SHA1_OUTPUT_LEN).ok_or(MALFORMED)?;
     let (masked, check) = rest.split_at(end);
     let password = utf16(password);
+    // Each block of the mask is the digest of the password and the previous block. The salt starts the chain.
     let mut mask = sha1(&[&password, salt]);
     let mut key = Vec::with_capacity(masked.len());
     for block in masked.chunks(SHA1_OUTPUT_LEN) {
@@ -131,6 +134,7 @@ impl<'a> Reader<'a> {
         self.take(length as usize)
     }
 
+    /// Reads a certificate. In version 2 of the format, the name of its type comes first.
     fn certificate(&mut self, version: u32) -> Result<CertificateDer<'static>, StoreError> {
         if version == 2 && self.text()? != b"X.509" {
             return Err(MALFORMED);

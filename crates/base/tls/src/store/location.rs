@@ -5,11 +5,13 @@ const SECRET_CHARS: usize = 32;
 
 /// The path, or a placeholder if it looks like a key or a token.
 pub fn shown_location(location: &str) -> &str {
+    // A long part with upper case, lower case and digits looks like Base64.
     let is_random = |part: &str| {
         let classes = [u8::is_ascii_uppercase, u8::is_ascii_lowercase, u8::is_ascii_digit];
         part.len() >= SECRET_CHARS && classes.iter().all(|class| part.as_bytes().iter().any(class))
     };
     let is_pem = location.contains("-----") || location.contains('\n');
+    // `eyJ` is the Base64 of `{"`, with which a JWT's header starts.
     let is_jwt = location.starts_with("eyJ");
     let is_opaque = location.len() >= SECRET_CHARS && !location.contains(['/', '.']);
     if is_pem || is_jwt || is_opaque || location.split(['/', '.']).any(is_random) {

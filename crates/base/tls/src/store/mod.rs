@@ -107,6 +107,7 @@ pub fn identity(
 ) -> Result<Identity, StoreError> {
     check_size(bytes)?;
     match kind {
+        // One PEM file holds both the key and the chain.
         StoreKind::Pem => identity_of_pem(bytes, bytes, key_password),
         StoreKind::Java => {
             java(bytes, password, key_password.or(password))?.keys.into_iter().next().ok_or(StoreError::NoKey)
@@ -118,9 +119,11 @@ pub fn identity(
 /// certificates are trusted, and the rest of their chains is not.
 pub fn roots(bytes: &[u8], kind: StoreKind, password: Option<&str>) -> Result<Roots, StoreError> {
     check_size(bytes)?;
+    // Without a key password, JKS skips the private keys.
+    let key_password = None;
     let roots = match kind {
         StoreKind::Pem => roots_of_pem(bytes)?,
-        StoreKind::Java => java(bytes, password, None)?.trusted,
+        StoreKind::Java => java(bytes, password, key_password)?.trusted,
     };
     if roots.is_empty() { Err(StoreError::NoCertificate) } else { Ok(roots) }
 }

@@ -40,6 +40,7 @@ pub fn roots_of_pem(text: &[u8]) -> Result<Roots, StoreError> {
 /// OpenSSL's `TRUSTED CERTIFICATE` has trust settings after the certificate, and Kafka ignores them. This returns `None`
 /// if they reject every use in TLS, because system bundles list distrusted CAs in that way.
 fn without_trust_settings(der: CertificateDer<'static>) -> Option<CertificateDer<'static>> {
+    // Without bytes after the certificate's SEQUENCE, there are no settings.
     let Some((_, settings @ [_, ..])) = content(&der, SEQUENCE) else { return Some(der) };
     let rejected = rejected_usages(settings).unwrap_or_default();
     let is_distrusted =
@@ -50,6 +51,7 @@ fn without_trust_settings(der: CertificateDer<'static>) -> Option<CertificateDer
 /// The settings start with an optional list of trusted usages. The rejected ones follow, with the tag `[0]`.
 fn rejected_usages(settings: &[u8]) -> Option<Vec<&[u8]>> {
     let (fields, _) = content(settings, SEQUENCE)?;
+    // Skip the trusted usages, if they are there.
     let (mut list, _) = content(content(fields, SEQUENCE).map_or(fields, |(_, rest)| rest), EXPLICIT)?;
     let mut usages = Vec::new();
     while let Some((usage, rest)) = content(list, OBJECT_IDENTIFIER) {
@@ -75,6 +77,8 @@ pub fn private_key(text: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<
 
 /// Decrypts a PKCS#8 private key.
 pub(super) fn decrypt_key(protected: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, StoreError> {
+    // The older schemes of PKCS#12, such as PBE-SHA1-3DES, need another library. Of the others, only PBES2 is
+    // supported.
     if pkcs12::protects(protected) {
         return pkcs12::decrypt_key(protected, password);
     }
@@ -82,6 +86,7 @@ pub(super) fn decrypt_key(protected: &[u8], password: &str) -> Result<PrivateKey
     if key.encryption_algorithm.pbes2().is_none() {
         return Err(StoreError::Protection);
     }
+    // The key specifies its own derivation cost, which could take hours or all memory.
     if !effort::is_key_within_limits(&key.encryption_algorithm) {
         return Err(StoreError::Effort);
     }

@@ -34,11 +34,14 @@ pub(crate) fn normalized(bytes: &[u8], wanted: &str) -> Result<String, StoreErro
     for captures in MARKER.captures_iter(&text) {
         let marker = captures.get_match();
         let (_, [kind, label]) = captures.extract();
+        // Find the start of the marker's line. Only the text since the previous marker is searched.
         let line_end = text[scanned..marker.start()].rfind(['\n', '\r']);
         line_start = line_end.map_or(line_start, |index| scanned + index + 1);
         scanned = marker.start();
         let before = &text[line_start..marker.start()];
 
+        // Any marker ends the open block. A block that is invalid or lacks its own END is an error only if it started a
+        // line. Otherwise it is dropped.
         if let Some(block) = open.take() {
             let is_end = kind == "END" && label.trim() == block.label;
             match base64_of(&text[block.body_start..marker.start()]) {
@@ -48,6 +51,7 @@ pub(crate) fn normalized(bytes: &[u8], wanted: &str) -> Result<String, StoreErro
             }
         }
 
+        // A line that starts with `#` is a comment.
         if kind == "BEGIN" && label.trim().ends_with(wanted) && !before.trim_start().starts_with('#') {
             open = Some(Open { label: label.trim(), body_start: marker.end(), starts_line: before.is_empty() });
         }
@@ -57,6 +61,7 @@ pub(crate) fn normalized(bytes: &[u8], wanted: &str) -> Result<String, StoreErro
 
 /// The Base64 of a body, without white space and without header lines.
 fn base64_of(body: &str) -> Result<String, StoreError> {
+    // This header marks OpenSSL's legacy encryption, which is not supported.
     if body.contains("DEK-Info:") {
         return Err(StoreError::Protection);
     }
@@ -66,6 +71,7 @@ fn base64_of(body: &str) -> Result<String, StoreError> {
     if is_valid && !base64.is_empty() { Ok(base64) } else { Err(MALFORMED) }
 }
 
+/// Writes one block. The older labels of a certificate become the standard one.
 fn strict(label: &str, base64: &str) -> String {
     let label = if matches!(label, "X509 CERTIFICATE" | "TRUSTED CERTIFICATE") { "CERTIFICATE" } else { label };
     format!("-----BEGIN {label}-----\n{base64}\n-----END {label}-----\n")

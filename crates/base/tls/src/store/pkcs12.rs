@@ -19,11 +19,13 @@ const PROTECTED_KEY: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.11
 /// The OID prefix of the encryption schemes that PKCS#12 defines.
 const PKCS12_SCHEMES: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.12.1");
 
+/// Parses a store into its first key with its chain, and its trusted certificates. A missing password counts as empty.
 pub(super) fn read(bytes: &[u8], password: Option<&str>) -> Result<Entries, StoreError> {
     let archive = open(bytes, password.unwrap_or(""))?;
     if archive.certs.len().max(archive.keys.len()) > MAX_CERTIFICATES {
         return Err(StoreError::TooLarge);
     }
+
     let mut entries = Entries::default();
     // Read only the first key. Callers need no other, and building a chain searches all certificates.
     let first = archive.keys.iter().find_map(|key| Some((key, leaf_certificate(key, &archive.certs)?)));
@@ -31,15 +33,18 @@ pub(super) fn read(bytes: &[u8], password: Option<&str>) -> Result<Entries, Stor
         let key = PrivatePkcs8KeyDer::from(key.key.as_der().to_vec()).into();
         entries.keys.push(Identity { chain: chain_of(own, &archive.certs), key });
     }
+
     // OpenSSL marks no certificate as trusted, so all certificates of a store without keys are trusted.
-    let keys: HashSet<&[u8]> =
+    // As in Java, the leaf certificate of a key is trusted too. A key and its certificate have the same local key id.
+    let key_ids: HashSet<&[u8]> =
         archive.keys.iter().filter_map(|key| Some(key.local_key_id.as_ref()?.as_ref())).collect();
-    let is_of_key = |bag: &CertificateBag| bag.local_key_id.as_deref().is_some_and(|id| keys.contains(id));
+    let is_of_key = |bag: &CertificateBag| bag.local_key_id.as_deref().is_some_and(|id| key_ids.contains(id));
     let trusted = archive.certs.iter().filter(|bag| bag.trusted || archive.keys.is_empty() || is_of_key(bag));
     entries.trusted = trusted.map(certificate).collect();
     Ok(entries)
 }
 
+/// Decrypts a store, unless its key derivation would take too much time or memory.
 fn open(bytes: &[u8], password: &str) -> Result<Pkcs12Archive, StoreError> {
     use p12_keystore::error::Error;
     if !effort::is_store_within_limits(bytes) {
@@ -63,6 +68,8 @@ pub(super) fn protects(key: &[u8]) -> bool {
 
 /// Decrypts such a key. The library supports these schemes only inside a store, so this wraps the key in one.
 pub(super) fn decrypt_key(key: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, StoreError> {
+    // `named` encodes a value with the OID of its type, and `list_of` encodes unencrypted data with one item. A store
+    // is the version 3 and a list of contents, each of which is a list of bags.
     let named = |name: ObjectIdentifier, value: &[u8]| {
         tlv(SEQUENCE, &[&tlv(OBJECT_IDENTIFIER, &[name.as_bytes()]), &tlv(EXPLICIT, &[value])])
     };
@@ -75,6 +82,7 @@ pub(super) fn decrypt_key(key: &[u8], password: &str) -> Result<PrivateKeyDer<'s
     Ok(PrivatePkcs8KeyDer::from(key.key.as_der().to_vec()).into())
 }
 
+/// The certificate that has the key's local key id.
 fn leaf_certificate<'a>(key: &PrivateKeyBag, all: &'a [CertificateBag]) -> Option<&'a CertificateBag> {
     let own_id: &[u8] = key.local_key_id.as_ref()?.as_ref();
     all.iter().find(|bag| bag.local_key_id.as_deref() == Some(own_id))
@@ -84,6 +92,7 @@ fn leaf_certificate<'a>(key: &PrivateKeyBag, all: &'a [CertificateBag]) -> Optio
 fn chain_of(own: &CertificateBag, all: &[CertificateBag]) -> Vec<CertificateDer<'static>> {
     let mut chain = vec![certificate(own)];
     let mut last = own;
+    // A self-signed certificate ends the chain. The length limit also ends a cycle.
     while chain.len() < MAX_CHAIN_LENGTH && last.cert.subject() != last.cert.issuer() {
         let Some(issuer) = all.iter().find(|bag| bag.cert.subject() == last.cert.issuer()) else { break };
         chain.push(certificate(issuer));

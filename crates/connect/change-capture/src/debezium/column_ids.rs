@@ -24,15 +24,17 @@ pub(crate) const OFFSET_KEY: &str = "vltava_columns";
 const MAX_STORED_BYTES: usize = 64 << 10;
 /// A table with more renamed or dropped names starts a new lineage.
 const MAX_NAMES: usize = 4096;
-/// The column limit of a copy.
+/// The column limit of a copy, which is a table that a sink builds from the events.
 const MAX_ABSENT_FIELDS: usize = 1000;
 
+/// A column's first name, and the version at which an earlier column gave up that name, or 0.
 pub(crate) type ColumnId = (String, i64);
 
 /// The ids of one table's columns.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ColumnIds {
-    /// Ids and versions can be compared only within a lineage. A connector that has lost its offset starts another one.
+    /// The series of ids to which these belong. Ids and versions can be compared only within a lineage. A connector
+    /// that has lost its offset starts another one.
     pub lineage: i64,
     /// Counts the statements that have renamed or dropped columns.
     pub version: i64,
@@ -62,6 +64,7 @@ impl ColumnIds {
 
     /// Whether a column has given up this name. A new column may have taken it since.
     pub(crate) fn is_vacated(&self, name: &str) -> bool {
+        // `alter` gives a name that is given up a new id, which is the name itself with a number other than 0.
         self.by_name.get(name).is_some_and(|(first_name, number)| first_name == name && *number != 0)
     }
 
@@ -70,11 +73,12 @@ impl ColumnIds {
     fn earlier_names(&self, name: &str) -> Vec<&str> {
         let mut names = Vec::new();
         for (present, former) in &self.former_names {
-            // The stream can be behind the ids, and have one of the former names.
+            // The stream can be behind the ids, and have one of the former names. Then only the names before it count.
             let count =
                 if present == name { Some(former.len()) } else { former.iter().position(|earlier| earlier == name) };
             names.extend(former[..count.unwrap_or(0)].iter().map(String::as_str));
         }
+        // Names that were given up in one statement have the same number, and values may have moved between them.
         if let Some((_, number)) = self.by_name.get(name).filter(|(_, number)| *number != 0) {
             names.extend(self.by_name.values().filter(|id| id.1 == *number).map(|id| id.0.as_str()));
         }
@@ -90,7 +94,8 @@ impl ColumnIds {
     /// Each `SCHEMA.TABLE.COLUMN` that a column of `table` may have been.
     pub(crate) fn earlier_columns(&self, table: &str, column: &str) -> Vec<String> {
         let mut names = BTreeSet::from_iter(self.earlier_names(column).into_iter().chain([column]));
-        // Each pass follows the renames under one more of the table's names.
+        // Each pass follows the renames under one more of the table's names. The map does not keep their order, so the
+        // loop makes as many full rounds as there are names.
         for renames in self.former_tables.values().cycle().take(self.former_tables.len().pow(2)) {
             let former = Vec::from_iter(names.iter().filter_map(|name| renames.get(*name)).flatten());
             names.extend(former.into_iter().map(String::as_str));
@@ -102,6 +107,7 @@ impl ColumnIds {
     /// Assigns new column ids to these names. That is safe if the columns cannot be identified, because their values
     /// are then never mixed with those of another column. Copies need a new read to fill the new columns.
     pub(crate) fn replace<'a>(&mut self, names: impl IntoIterator<Item = &'a String>) {
+        // A change without a new name is a drop, which gives the name a new id.
         self.alter(&Vec::from_iter(names.into_iter().map(|name| (name.clone(), None))));
     }
 
@@ -115,6 +121,8 @@ impl ColumnIds {
         }
 
         self.version = self.version.saturating_add(1);
+        // Each old name gets a new id, for a column that may take it later. Each new name gets the id of its column.
+        // The taken names come last, so they win in a swap.
         let freed = changes.iter().map(|(old, _)| (old.clone(), (old.clone(), self.version)));
         let taken = changes.iter().filter_map(|(old, new)| Some((new.clone()?, self.id_of(old))));
         let entries: Vec<_> = freed.chain(taken).collect();
@@ -122,7 +130,9 @@ impl ColumnIds {
         self.note_former_names(changes);
     }
 
+    /// Moves each renamed column's former names to its new name, and adds the old one. A dropped column loses them.
     fn note_former_names(&mut self, changes: &[(String, Option<String>)]) {
+        // All histories are removed before any is inserted, because the changes may swap names.
         let histories = Vec::from_iter(changes.iter().map(|(old, _)| self.former_names.remove(old)));
         for ((old, new), former) in changes.iter().zip(histories) {
             let Some(new) = new else { continue };
@@ -139,6 +149,7 @@ impl ColumnIds {
         [self.ids_header(row, config), self.former_names_header(row, config)]
     }
 
+    /// The header with the former names of the row's renamed fields. `None` if it has none.
     fn former_names_header(&self, row: &Schema, config: &Config) -> Option<Header> {
         let mut fields = BTreeMap::new();
         for (name, former) in &self.former_names {
@@ -155,6 +166,7 @@ impl ColumnIds {
         Some(Header { key: Text::from_static(FORMER_NAMES_HEADER), data: Data::new(Schema::of(Type::String), text) })
     }
 
+    /// The header with the lineage, the version, and the ids of those fields of the row that are in `by_name`.
     fn ids_header(&self, row: &Schema, config: &Config) -> Option<Header> {
         let mut ids = BTreeMap::new();
         for (name, (first_name, number)) in &self.by_name {
@@ -164,6 +176,7 @@ impl ColumnIds {
             }
         }
         // Once events have had a header, later ones keep it. Otherwise they would look like those of a new lineage.
+        // After a single statement, empty `ids` mean that it has affected no field of the row.
         if ids.is_empty() && self.version <= 1 {
             return None;
         }

@@ -28,6 +28,7 @@ impl Names {
 /// names.
 pub(crate) fn note_hidden(selection: &Selection, tables: &[Names]) -> Result<()> {
     for Names([_, table, columns]) in tables {
+        // Each column is `SCHEMA.TABLE.COLUMN`, so the slice removes the table and its dot.
         columns.iter().try_for_each(|column| selection.note_column(&table[0], &column[table[0].len() + 1..]))?;
     }
     Ok(())
@@ -53,12 +54,16 @@ pub(crate) fn added<'a>(
     namespace: &str,
     tables: impl Iterator<Item = &'a Names>,
 ) -> Result<Vec<usize>> {
+    // Nothing was added if the stored lists are missing, unreadable, or the same as the current ones.
     let text = offset.get(OFFSET_KEY).and_then(|value| value.as_str()).filter(|text| *text != lists(config, namespace));
     let Some(old) = text.and_then(|text| serde_json::from_str::<BTreeMap<String, String>>(text).ok()) else {
         return Ok(Vec::new());
     };
+
     let tables = Vec::from_iter(tables);
     let mut is_added = vec![false; tables.len()];
+    // A table counts if its schema, its name or one of its columns passes the current lists, and did not pass the
+    // stored ones.
     for (part, [include, exclude]) in list_keys(namespace).iter().enumerate() {
         let stored = |key: &String| Patterns::parse(key, old.get(key).map_or("", String::as_str));
         let before = [stored(include)?, stored(exclude)?];
@@ -78,6 +83,9 @@ pub(crate) fn added<'a>(
 /// Reports a table for which the lists capture more than its snapshot has read.
 pub(crate) fn report_added(config: &Config, repairs: &mut Repairs, queue: &mut Queue, table: &str) {
     const ADDED: &str = "the table, or a column of it, was added to the lists after the snapshot, so copies lack it for the existing rows";
+    // Copies are the tables that sinks build from the events. A connector that does not stream cannot read a table
+    // again, so the difference names no table for a snapshot. Otherwise `repairs` requests a read or raises a
+    // condition.
     if config.text("snapshot.mode") == "initial_only" {
         config.warnings().copy_differs(&format!("{table} (added)"), None, format_args!("{ADDED}; reset the offsets"));
     } else {
@@ -96,9 +104,11 @@ struct Entry {
 
 impl Entry {
     fn selects(&self, table: &Names) -> bool {
+        // A match that fails at the backtracking limit counts as a match.
         table.0[self.part].iter().any(|name| self.pattern.matches(name) != Ok(false))
     }
 
+    /// The key under which its warning is reported and withdrawn.
     fn warning(&self) -> String {
         format!("{} ({})", self.text, self.key)
     }
@@ -109,27 +119,32 @@ impl Entry {
 pub(crate) struct Unmatched(Vec<Entry>);
 
 impl Unmatched {
+    /// Warns of each pattern in the configuration that selects nothing in `tables`, and returns these patterns.
     pub(crate) fn find(config: &Config, namespace: &str, tables: &[Names]) -> Result<Unmatched> {
         let [[schemas, _], _, [included, excluded]] = list_keys(namespace);
         let masks = config
             .properties()
             .keys()
             .filter(|key| key.starts_with("column.mask.") || key.starts_with("column.truncate."));
+        // Each number is the part of `Names` that the key's patterns match: 0 for schemas, 1 for tables, 2 for columns.
         let lists =
             [(&*schemas, 0), (TABLE_LIST, 1), (SNAPSHOT_LIST, 1), (KEY_COLUMNS, 1), (&*included, 2), (&*excluded, 2)];
         let mut entries = Vec::new();
         for (key, part) in lists.into_iter().chain(masks.map(|key| (key.as_str(), 2))) {
             let list = match key {
+                // Only the table patterns of `TABLE:COLUMN,COLUMN;…` are checked.
                 KEY_COLUMNS => {
                     Vec::from_iter(config.text(key).split(';').filter_map(|entry| Some(entry.split_once(':')?.0)))
                         .join(",")
                 }
                 _ => config.text(key).to_owned(),
             };
+            // The key of a hash mask ends with its salt, which a warning must not show.
             let shown = key.split(".with.salt.").next().unwrap_or(key);
             let entry = |(text, pattern)| Entry { key: shown.to_owned(), text, pattern, part };
             entries.extend(Patterns::parse(key, &list)?.0.into_iter().map(entry));
         }
+
         entries.retain(|entry| !tables.iter().any(|table| entry.selects(table)));
         let upper = namespace.to_uppercase();
         for entry in &entries {

@@ -75,10 +75,13 @@ pub(crate) fn field_name(config: &Config, column: &str) -> String {
     adjust(column, config.text("field.name.adjustment.mode"), "_")
 }
 
+/// Applies an adjustment mode, which replaces the characters that Avro forbids in names. `allowed` has those that may
+/// stay besides letters and digits.
 fn adjust(name: &str, mode: &str, allowed: &str) -> String {
     match mode {
         "avro" => avro_name(name, allowed),
         "avro_unicode" => {
+            // The underscore starts an escape, so it is escaped itself.
             let keeps = |letter: char| letter.is_ascii_alphanumeric() || (letter != '_' && allowed.contains(letter));
             avro_name(&escape_unicode(name, keeps), allowed)
         }
@@ -90,6 +93,7 @@ fn adjust(name: &str, mode: &str, allowed: &str) -> String {
 pub(crate) fn row_schema(name: String, fields: impl Iterator<Item = Field>) -> Result<Schema> {
     let schema = Schema::structure(fields);
     let mut names = schema.fields().iter().map(|field| &field.name).enumerate();
+    // `field_index` finds one position for each name, so a field at another position is a duplicate.
     if let Some((_, field)) = names.find(|(index, field)| schema.field_index(field) != Some(*index)) {
         let remedy = "exclude one, or set `field.name.adjustment.mode` to `avro_unicode` or `none`";
         return Err(Error::fatal(format!("two columns would share the field `{field}` of {name}; {remedy}")));
@@ -107,7 +111,8 @@ pub(crate) fn text_header(key: &'static str, text: String) -> Header {
     Header { key: Text::from_static(key), data: Data::new(Schema::of(Type::String), text) }
 }
 
-/// The header of an event that belongs to a new read of its table.
+/// The header of an event that belongs to a new read of its table, which emits all rows again to repair the copies
+/// that sinks have built.
 pub(crate) fn read_header(part: Part) -> Header {
     text_header(read::PART_HEADER, part.to_string())
 }
@@ -143,10 +148,13 @@ pub(crate) struct Envelopes {
     pub prefix: Text,
     pub run_id: String,
     pub source: Schema,
+    /// The schema of an event's `transaction` field.
     pub block: Schema,
     pub headers: Vec<Header>,
     pub skips_unchanged: bool,
+    /// The schema of one table's event count in an END record.
     count: Schema,
+    /// The schemas of the key and the value, here and in `heartbeat`.
     transaction: [Schema; 2],
     heartbeat: [Schema; 2],
     transaction_topic: Option<Text>,
@@ -160,11 +168,15 @@ pub(crate) struct Envelopes {
 }
 
 impl Envelopes {
+    /// Prepares the schemas, topics and headers that all records share. `connector` is the connector's name in
+    /// Debezium's records, and `source` the schema of their `source` field.
     pub(crate) fn new(config: &Config, connector: &str, source: Schema) -> Result<Envelopes> {
         let mut random = [0; 16];
         aws_lc_rs::rand::fill(&mut random).map_err(|_| Error::failed("the system has no random numbers"))?;
         let prefix = config.text("topic.prefix");
+        // A random UUID, of version 4, identifies this run of the task.
         let run_id = uuid(random, 4);
+
         let text = |name| required(name, Type::String);
         let long = |name| required(name, Type::Int64);
         let common = |name: &str, fields| structure(&format!("io.debezium.connector.common.{name}"), fields);
@@ -179,7 +191,9 @@ impl Envelopes {
             optional("data_collections", Type::Array(count.clone())),
             long("ts_ms"),
         ];
+
         let join = |parts: [&str; 2]| Text::from(parts.join(config.text("topic.delimiter")));
+        // The connector has only one task, so its id is always 0.
         let context =
             [("connectorLogicalName", prefix), ("taskId", "0"), ("connectorName", connector), ("runId", &*run_id)];
         let header = |(key, value): (&str, &str)| Header {
@@ -213,6 +227,7 @@ impl Envelopes {
         })
     }
 
+    /// The schema of a change event for a table with this row. The name is left to the caller.
     pub(crate) fn envelope(&self, row: &Schema) -> Schema {
         let fields = [
             Field::new("before", row.clone()),
@@ -232,6 +247,8 @@ impl Envelopes {
     }
 
     /// Appends a change, and the tombstone of a delete.
+    /// `op` is Debezium's code: `c` for an insert, `u` for an update, `d` for a delete, `r` for a snapshot's row, and
+    /// `t` for a truncate.
     pub(crate) fn change(
         &mut self,
         op: &'static str,
@@ -252,6 +269,7 @@ impl Envelopes {
             Value::Int64(now),
             Value::Int64(now * 1000),
         ];
+
         let keyless = self.keyless_header.iter().filter(|_| key.value.is_null());
         let headers = own_headers.into_iter().flatten().chain(self.headers.iter().chain(keyless).cloned()).collect();
         // A truncate has no key, and concerns the rows of every partition.
@@ -279,14 +297,20 @@ impl Envelopes {
         Struct::new(self.block.clone(), vec![id(), counts.total.into(), (*in_table).into()]).into()
     }
 
+    /// Starts a transaction. With `provide.transaction.metadata`, it appends the BEGIN record and starts to count
+    /// events.
     pub(crate) fn begin(&mut self, id: impl FnOnce() -> Value, time_us: i64) {
         self.counts = self.transaction_topic.is_some().then(Counts::default);
+        // A BEGIN record has no event counts.
         self.boundary("BEGIN", [Value::Null, Value::Null], id, time_us);
     }
 
+    /// Appends the END record with the event counts, if the transaction's events were counted.
     pub(crate) fn end(&mut self, id: impl FnOnce() -> Value, time_us: i64) {
         let Some(counts) = self.counts.take() else { return };
         let mut tables: Vec<_> = counts.by_table.into_iter().map(|(table, count)| (table.to_string(), count)).collect();
+        // Debezium lists the tables in the order of a Java `HashMap`. The first sort makes the order within a bucket
+        // repeatable.
         tables.sort();
         sort_as_java_hash_map(&mut tables);
         let entry = |(table, count): (String, i64)| data(&self.count, vec![table.into(), count.into()]).value;

@@ -19,6 +19,7 @@ const KEYS: &str = "bigint.unsigned.handling.mode binary.handling.mode converter
 /// It has checksums in place of the keys, because that of a mask can contain a salt.
 #[derive(Deserialize, Serialize)]
 struct Formats {
+    /// The checksum of the settings that affect all tables: `KEYS`, and the keys of the converters.
     general: u32,
     /// For each key that excludes, masks or truncates columns: its checksum and its patterns.
     rules: Vec<(u32, String)>,
@@ -33,6 +34,7 @@ impl Formats {
             if ["column.mask.", "column.truncate.", "column.exclude.list"].iter().any(|prefix| key.starts_with(prefix))
             {
                 rules.extend(Patterns::of(config, key)?.0.into_iter().map(|(text, _)| (checksum(key), text)));
+            // A converter's own keys start with its alias.
             } else if key.split_once('.').is_some_and(|(alias, _)| config.list("converters").contains(&alias)) {
                 general.push((key, value));
             }
@@ -56,15 +58,20 @@ pub(crate) fn report_changed<'a>(
     queue: &mut Queue,
 ) -> Result<()> {
     let stored = offset.get(OFFSET_KEY).and_then(|value| serde_json::from_str::<Formats>(value.as_str()?).ok());
+    // Without `auto.repair`, a change of the configuration is not reported.
     let Some(old) = stored.filter(|_| repairs.is_automatic()) else { return Ok(()) };
     let new = Formats::of(config)?;
+    // The rules that only one of the two configurations has.
     let changed =
         old.rules.iter().chain(&new.rules).filter(|rule| old.rules.contains(rule) != new.rules.contains(rule));
     let patterns = Patterns::parse(OFFSET_KEY, &Vec::from_iter(changed.map(|(_, text)| text.as_str())).join(","))?;
 
     for Names([_, table, columns]) in tables {
+        // A match that fails at the backtracking limit counts as a match.
         if old.general != new.general || columns.iter().any(|column| patterns.matches(column) != Ok(false)) {
             let message = "the connector's configuration gives the table's values another form";
+            // `Effect::Followed` means that a sink which follows column ids and types stays correct. The read serves
+            // other sinks.
             repairs.report(queue, &table[0], Cause::new(Effect::Followed, &table[0], "configuration", message));
         }
     }

@@ -32,6 +32,8 @@ pub(crate) fn number(name: &str, default: &str, range: std::ops::RangeInclusive<
     Key::new(name, KeyType::Int, doc).default(default).within(range)
 }
 
+/// The keys that would have no effect in this configuration, each with the reason. The worker reports only those that
+/// the user has set.
 pub(crate) fn ineffective(config: &Config) -> Vec<ConfigError> {
     const OVERRIDES: &str = "snapshot.select.statement.overrides";
     let listed = config.list(OVERRIDES);
@@ -121,6 +123,7 @@ pub(crate) fn check_topic_names(config: &Config) -> Result<(), ConfigError> {
     }
 }
 
+/// Fails if an unsupported key has a value that would change the results. `unsupported` adds the connector's own keys.
 pub(crate) fn check_supported(config: &Config, unsupported: Unsupported) -> Result<(), ConfigError> {
     for (key, harmless) in UNSUPPORTED.iter().chain(unsupported) {
         if config

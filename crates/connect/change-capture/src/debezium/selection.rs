@@ -18,6 +18,7 @@ const HIDDEN_KEY: &str = "this column is excluded or masked, but the records' ke
 
 /// Whether a tool fills a table with this name while it rebuilds another one. Applications use a leading `_` too.
 pub(crate) fn is_work_table(schema: &str, table: &str) -> bool {
+    // A name with a leading `_` has an empty first part.
     let (first, rest) = table.split_once('_').unwrap_or_default();
     match first {
         // pg_repack.
@@ -25,6 +26,7 @@ pub(crate) fn is_work_table(schema: &str, table: &str) -> bool {
         // LHM and pg-osc.
         "lhmn" | "lhma" | "pgosc" => true,
         // pt-online-schema-change, gh-ost, Spirit and Vitess.
+        // The first word after the `_` is skipped, because it belongs to the original's name.
         "" => {
             rest.split('_').skip(1).any(|word| ["new", "old", "gho", "ghc", "del", "chkpnt", "vrepl"].contains(&word))
         }
@@ -65,6 +67,7 @@ impl Patterns {
         self.0.iter().try_fold(false, |found, (_, pattern)| Ok(found || pattern.matches(name)?))
     }
 
+    /// Like `matches`, but an empty list includes every name.
     pub(crate) fn includes(&self, name: &str) -> Result<bool> {
         Ok(self.0.is_empty() || self.matches(name)?)
     }
@@ -101,11 +104,13 @@ impl Filter {
 
 pub(crate) struct Selection {
     pub schemas: Filter,
+    /// A table that is never captured.
     builtin: Option<&'static str>,
     tables: Filter,
     pub columns: Filter,
     pub messages: Filter,
     snapshots: Patterns,
+    /// The tables that are to get PostgreSQL's `REPLICA IDENTITY FULL`.
     full_identities: Patterns,
     /// For each column of `message.key.columns`, the patterns of its table and of itself.
     keys: Vec<(Patterns, Patterns)>,
@@ -141,7 +146,8 @@ impl Selection {
         })
     }
 
-    /// A work table has the excluded and masked values of its original, so no wildcard captures it.
+    /// Whether the lists select a table. A work table, which a migration tool fills while it rebuilds another table,
+    /// has the excluded and masked values of its original, so no wildcard captures it.
     pub(crate) fn captures(&self, schema: &str, table: &str) -> Result<bool> {
         let id = format!("{schema}.{table}");
         if self.builtin == Some(table) || !self.schemas.allows(schema)? || !self.tables.allows(&id)? {
@@ -184,6 +190,7 @@ impl Selection {
                     }
                 }
             }
+            // An entry for another table does not make this key incomplete.
             is_complete &= is_found || !tables.matches(table)?;
         }
         Ok((key, is_complete))
@@ -203,16 +210,20 @@ impl Selection {
         let is_masked =
             |name: &str| Ok::<_, Error>(self.mask(name)?.is_some_and(|mask| !matches!(mask, Mask::Truncate(_))));
         let table = name.rsplit_once('.').map_or(name, |(table, _)| table);
+        // `?` stands for an arbitrary column. A mask that matches it is one for any column of the table.
         Ok(self.columns.exclude.matches(name)?
             || (is_masked(name)? && (is_string || !is_masked(&format!("{table}.?"))?)))
     }
 
     /// Whether rows may have the column `own`, whose [rule](Selection::rule_name) has a mask for strings only.
+    /// `own` is the column's `SCHEMA.TABLE.COLUMN`, and `rule` the name by which the lists and masks apply to it. A
+    /// masked column that is no string gets a warning. It is left out, unless the mask is one for any column.
     pub(crate) fn admits(&self, own: &str, rule: &str, schema: &Schema, warnings: &Warnings) -> Result<bool> {
         if schema.kind == Type::String || self.mask(rule)?.is_none_or(|mask| matches!(mask, Mask::Truncate(_))) {
             return Ok(true);
         }
-        let is_hidden = self.hides(rule, false)?;
+        let is_string = false;
+        let is_hidden = self.hides(rule, is_string)?;
         let (kind, message) = match is_hidden {
             true => ("left out", "records lack this column, because masks apply only to strings; exclude it instead"),
             false => ("not masked", "masks apply only to strings; exclude the column instead"),
@@ -222,6 +233,7 @@ impl Selection {
     }
 
     /// Checks a column of a key that the user has not chosen. `auto.repair` could publish all its values by itself.
+    /// So an excluded or masked key column is an error with `auto.repair`, and a warning without it.
     pub(crate) fn check_key(&self, own: &str, rule: &str, schema: &Schema, config: &Config) -> Result<()> {
         if !self.hides(rule, schema.kind == Type::String)? {
             return Ok(());
@@ -233,6 +245,8 @@ impl Selection {
     }
 
     /// The name of a column in the table with the strictest rule for it, among those that contain its own.
+    /// `ancestors` are those tables, such as the parents of a partition. `ids` supplies the column's former names.
+    /// `None` if no rule exists. A pattern that fails at the backtracking limit counts as a rule.
     fn inherited_rule(&self, ancestors: &[String], column: &str, ids: Option<&ColumnIds>) -> Option<String> {
         let names_in = |table: &String| {
             let earlier = ids.map(|ids| ids.earlier_columns(table, column)).unwrap_or_default();
@@ -246,15 +260,17 @@ impl Selection {
     }
 
     /// An exclusion is stricter than a mask, and that is stricter than anything else.
+    /// The result is 0 for an excluded column, 1 for a masked one, and 2 otherwise.
     fn laxness(&self, name: &str) -> u8 {
-        u8::from(self.columns.allows(name) == Ok(true)) + u8::from(self.hides(name, true) == Ok(false))
+        let is_string = true;
+        u8::from(self.columns.allows(name) == Ok(true)) + u8::from(self.hides(name, is_string) == Ok(false))
     }
 
     /// Remembers the name of a column of a captured `SCHEMA.TABLE` if its values are hidden.
     pub(super) fn note_column(&self, table: &str, column: &str) -> Result<()> {
         let own = format!("{table}.{column}");
         let is_masked = self.mask(&own)?.is_some_and(|mask| !matches!(mask, Mask::Truncate(_)));
-        // A rule for any column of the table says nothing about this name.
+        // A rule for any column of the table, which matches even the name `?`, says nothing about this name.
         if (is_masked || !self.columns.allows(&own)?) && !self.has_rule(&format!("{table}.?"))? {
             let mut hidden = self.hidden.lock().unwrap_or_else(PoisonError::into_inner);
             if hidden.len() < MAX_HIDDEN_NAMES {
@@ -281,15 +297,18 @@ impl Selection {
         let id = format!("{schema}.{table}");
         let own = format!("{id}.{column}");
         self.note_column(&id, column)?;
+        // Nothing is stricter than the column's own exclusion.
         if !self.columns.allows(&own)? {
             return Ok(own);
         }
+        // An ancestor's rule applies if the column has none of its own, or a less strict one.
         match (self.inherited_rule(ancestors, column, ids), self.has_rule(&own)?) {
             (Some(name), has_own) if !has_own || self.laxness(&name) < self.laxness(&own) => return Ok(name),
             (_, true) => return Ok(own),
             _ => {}
         }
 
+        // A rule for a former name of the column or of the table still applies.
         let mut earlier = ids.into_iter().flat_map(|ids| ids.earlier_columns(&id, column));
         if let Some(name) = earlier.find(|name| self.has_rule(name) != Ok(false)) {
             let message = format_args!(
@@ -300,10 +319,14 @@ impl Selection {
             return Ok(name);
         }
 
+        // Each shorter run of words in the table's name may be the name of its original, the longest first.
         let words = Vec::from_iter(table.split('_'));
         let originals = (1..words.len()).rev().flat_map(|count| words.windows(count));
         let mut names = originals.map(|original| format!("{schema}.{}.{column}", original.join("_")));
+        // A user who has listed this very table or column gets no warning only because another hidden column has its
+        // name.
         let is_named = self.tables.names_exactly(&id) || self.columns.names_exactly(&own);
+        // `hidden` is an excluded or masked column whose data this one may have.
         let hidden = match names.find(|name| self.has_rule(name) != Ok(false)) {
             Some(name) if is_work_table(schema, table) => return Ok(name),
             None if !is_named => {
@@ -332,6 +355,7 @@ impl Selection {
     }
 }
 
+/// The table patterns of `replica.identity.autoset.values`, whose entries are `PATTERN:FULL`.
 fn identity_patterns(config: &Config) -> Result<Patterns, ConfigError> {
     const KEY: &str = "replica.identity.autoset.values";
     let table = |entry| match str::rsplit_once(entry, ':') {
@@ -341,6 +365,8 @@ fn identity_patterns(config: &Config) -> Result<Patterns, ConfigError> {
     Patterns::parse(KEY, &config.list(KEY).into_iter().map(table).collect::<Result<Vec<_>, _>>()?.join(","))
 }
 
+/// Parses `message.key.columns`. For each column, it returns the pattern of its table and that of
+/// `SCHEMA.TABLE.COLUMN`.
 fn key_patterns(config: &Config) -> Result<Vec<(Patterns, Patterns)>, ConfigError> {
     const KEY: &str = "message.key.columns";
     let mut keys = Vec::new();
@@ -369,6 +395,7 @@ pub(crate) enum Mask {
 }
 
 impl Mask {
+    /// The mask that a configuration key defines. Its parameters are part of the key. `None` for any other key.
     fn parse(key: &str) -> Result<Option<Mask>, ConfigError> {
         let length = |rest: &str| {
             let length = rest.strip_suffix(".chars").and_then(|number| number.parse().ok());
@@ -382,6 +409,7 @@ impl Mask {
         if let Some(rest) = key.strip_prefix("column.mask.with.") {
             return Ok(Some(Mask::Replace("*".repeat(length(rest)?).into())));
         }
+
         let Some(rest) = key.strip_prefix("column.mask.hash.") else { return Ok(None) };
         let (name, salt) = rest.strip_prefix("v2.").unwrap_or(rest).split_once(".with.salt.").unwrap_or_default();
         let algorithm = match name.to_ascii_uppercase().as_str() {
@@ -406,6 +434,8 @@ impl Mask {
         }
     }
 
+    /// Masks one value. `length` is the column's declared length, to which a hash is cut. A value of a type that the
+    /// mask does not apply to stays as it is.
     pub(crate) fn apply(&self, value: Value, schema: &Schema, length: usize) -> Value {
         match (self, value) {
             (Mask::Replace(mask), _) if schema.kind == Type::String => mask.clone(),
@@ -436,12 +466,14 @@ fn java_serialized(text: &str) -> Vec<u8> {
     let mut body = Vec::with_capacity(text.len());
     for unit in text.encode_utf16() {
         let tail = |shift: u16| 0x80 | (unit >> shift & 0x3f) as u8;
+        // Modified UTF-8 encodes each UTF-16 unit separately, and NUL in two bytes.
         match unit {
             1..0x80 => body.push(unit as u8),
             ..0x800 => body.extend([0xc0 | (unit >> 6) as u8, tail(0)]),
             _ => body.extend([0xe0 | (unit >> 12) as u8, tail(6), tail(0)]),
         }
     }
+    // The header is the stream's magic number, its version 5, and the tag of a string (0x74) or a long string (0x7c).
     match u16::try_from(body.len()) {
         Ok(length) => [&[0xac, 0xed, 0, 5, 0x74][..], &length.to_be_bytes(), &body].concat(),
         Err(_) => [&[0xac, 0xed, 0, 5, 0x7c][..], &(body.len() as u64).to_be_bytes(), &body].concat(),

@@ -33,6 +33,7 @@ impl Unit {
         }
     }
 
+    /// The schema of a date, a time or a timestamp in this unit. Its name is Debezium's, such as `time.MicroTimestamp`.
     pub(crate) fn schema(self, kind: Logical) -> Schema {
         let name = match kind {
             Logical::Date => "Date",
@@ -58,12 +59,14 @@ impl Unit {
         })
     }
 
+    /// Converts a time in microseconds. `None` if the unit's type cannot hold it, here and in `date` and `timestamp`.
     pub(crate) fn time(self, us: i64) -> Option<Value> {
         Some(match self {
             Unit::Millis => Value::Int32((us / 1000).try_into().ok()?),
             Unit::Micros => Value::Int64(us),
             Unit::Nanos => Value::Int64(us.checked_mul(1000)?),
             Unit::Connect => Value::Time((us / 1000).try_into().ok()?),
+            // With 0 digits, `iso_time` writes as many as the time needs.
             Unit::Iso => iso_time(String::new(), us.rem_euclid(DAY_US), 0),
         })
     }
@@ -94,6 +97,7 @@ impl Date {
     /// Days since 1970. Counting years from March puts the leap day last.
     fn days(&self) -> i64 {
         let year = self.year - i64::from(self.month <= 2);
+        // From March on, every five months have 153 days. 719,468 days lie between 1 March of the year 0 and 1970.
         let day_of_year = (153 * ((self.month + 9) % 12) + 2) / 5 + self.day - 1;
         year * 365 + year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400) + day_of_year - 719_468
     }
@@ -104,6 +108,7 @@ impl Date {
         if (0..=9999).contains(&self.year) {
             push_digits(&mut text, self.year, 4);
         } else {
+            // ISO 8601 gives other years a sign. Writing to a `String` cannot fail.
             let _ = write!(text, "{:+05}", self.year);
         }
         for part in [self.month, self.day] {
@@ -134,6 +139,7 @@ pub(crate) fn iso_time(mut text: String, us: i64, mut digits: usize) -> Value {
     (text + "Z").into()
 }
 
+/// Appends the last `width` digits of a number that is not negative, with leading zeros. `width` is at most 6.
 fn push_digits(text: &mut String, mut number: i64, width: usize) {
     let mut digits = [b'0'; 6];
     for digit in digits[..width].iter_mut().rev() {

@@ -26,6 +26,7 @@ impl Topics {
     ) -> Result<(), ConfigError> {
         let topic = topic(schema, name, config);
         match self.0.insert(topic.clone(), (oid, schema.to_owned(), name.to_owned())) {
+            // The topic's previous table is another one unless it has the same OID or the same name.
             Some((other, its_schema, its_name))
                 if (oid.is_none() || other != oid) && (&*its_schema, &*its_name) != (schema, name) =>
             {
@@ -43,9 +44,11 @@ impl Topics {
     }
 }
 
+/// The topic of a table. Characters that Kafka forbids become `_`, or escapes with a Unicode naming strategy.
 pub(crate) fn topic(schema: &str, name: &str, config: &Config) -> String {
     let topic = [config.text("topic.prefix"), schema, name].join(config.text("topic.delimiter"));
     if config.text(STRATEGY).to_lowercase().contains("unicode") {
+        // The underscore starts an escape, so it is escaped itself.
         let mut escaped = escape_unicode(&topic, |letter| letter != '_' && is_topic_character(letter));
         escaped.truncate(MAX_TOPIC_CHARS);
         return escaped;

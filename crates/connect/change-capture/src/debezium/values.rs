@@ -52,6 +52,7 @@ pub(crate) fn enum_schema(allowed: &str) -> Schema {
 
 /// The text of a UUID of this version.
 pub(crate) fn uuid(mut bytes: [u8; 16], version: u8) -> String {
+    // Set the version and the variant bits of RFC 9562.
     bytes[6] = bytes[6] & 0x0f | version << 4;
     bytes[8] = bytes[8] & 0x3f | 0x80;
     uuid_text(&bytes)
@@ -63,6 +64,8 @@ pub(crate) fn uuid_text(bytes: &[u8; 16]) -> String {
 
 /// Orders entries as Java's `HashMap` iterates over them, which decides the text of Debezium's records.
 pub(crate) fn sort_as_java_hash_map<T>(entries: &mut [(String, T)]) {
+    // Java's table has a power of two of buckets, at least 16, and is at most three quarters full. It mixes the high
+    // half of a hash into the low one.
     let buckets = (entries.len() * 4).div_ceil(3).next_power_of_two().max(16);
     entries.sort_by_cached_key(|(key, _)| {
         let hash = types::java_hash(key).cast_unsigned();
@@ -70,6 +73,7 @@ pub(crate) fn sort_as_java_hash_map<T>(entries: &mut [(String, T)]) {
     });
 }
 
+/// Parses a decimal number without an exponent. A short one takes a faster path through `i128`.
 pub(crate) fn decimal(text: &str) -> Option<Decimal> {
     let digits = text.strip_prefix('-').unwrap_or(text);
     if digits.len() > MAX_SMALL_DIGITS {
@@ -84,6 +88,7 @@ pub(crate) fn decimal(text: &str) -> Option<Decimal> {
 /// A decimal with the fewest bytes that keep the sign, as Java's `BigInteger` writes them.
 pub(crate) fn small(unscaled: i128, scale: i32) -> Option<Decimal> {
     let sign_bits = if unscaled < 0 { unscaled.leading_ones() } else { unscaled.leading_zeros() };
+    // Drop the leading bytes that only repeat the sign, but keep at least one sign bit.
     let bytes = &unscaled.to_be_bytes()[(sign_bits as usize - 1) / 8..];
     Decimal::from_bytes(Bytes::copy_from_slice(bytes), scale).ok()
 }

@@ -14,6 +14,7 @@ pub(crate) const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Waits until the next batch can be sent, or for [`LOCK_TIMEOUT`].
+/// Returns true after the timeout, when the snapshot must release its locks.
 pub(crate) async fn is_blocked<T>(batches: &Sender<T>) -> bool {
     batches.capacity() == 0 && tokio::time::timeout(LOCK_TIMEOUT, batches.reserve()).await.is_err()
 }
@@ -28,6 +29,7 @@ pub(crate) async fn until_unblocked<T>(batches: &Sender<T>) -> Result<()> {
 /// Continues a query without an order by running it again, and skipping the rows that it has returned before.
 #[derive(Default)]
 pub(crate) struct Reread {
+    /// The number of rows that were emitted, and their checksum.
     emitted: (u64, flate2::Crc),
     /// The rows of the running query that are yet to be skipped, and the checksum of those before.
     skipping: (u64, flate2::Crc),
@@ -43,7 +45,8 @@ impl Reread {
         self.skipping = (self.emitted.0, flate2::Crc::new());
     }
 
-    /// Whether the next row was emitted before. `None` is the end of the query.
+    /// Whether the next row was emitted before. `None` is the end of the query. Fails if the query ends early, or if
+    /// the skipped rows differ from the emitted ones.
     pub(crate) fn skips(&mut self, row: Option<&[u8]>) -> Result<bool> {
         let (left, checksum) = &mut self.skipping;
         if *left == 0 {

@@ -65,7 +65,7 @@ pub(crate) fn keys() -> Vec<Key> {
     ]
 }
 
-/// Rejects `auto.repair` where a copy cannot become equal to its source.
+/// Rejects `auto.repair` where a copy, a table that a sink builds from the events, cannot become equal to its source.
 pub(crate) fn check(config: &Config) -> Result<(), ConfigError> {
     let conflict = match config.text("snapshot.mode") {
         _ if !config.flag(AUTO_REPAIR) => return Ok(()),
@@ -85,6 +85,8 @@ pub(crate) fn signal_table(config: &Config) -> Option<String> {
     config.get(SIGNAL_TABLE).filter(|_| has_channel(config, "source")).map(|name| name.replace('"', ""))
 }
 
+/// The keys that would have no effect in this configuration, each with the reason. The worker reports only those that
+/// the user has set.
 pub(crate) fn ineffective(config: &Config) -> Vec<ConfigError> {
     let mut found = Vec::new();
     for (key, channel) in [(SIGNAL_TABLE, "source"), ("signal.kafka.topic", "kafka"), (topic::SERVERS, "kafka")] {

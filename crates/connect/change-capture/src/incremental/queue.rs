@@ -1,4 +1,7 @@
 //! The tables that wait for an incremental snapshot, and the progress of the first.
+//!
+//! A copy is a table that a sink builds from the events. A job that replaces rows is called a read. Its marks are
+//! headers on the table's events and a record at its end, by which copies find and remove the rows that the read lacks.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Not;
@@ -30,7 +33,8 @@ const MAX_OUTCOMES: usize = 16;
 const MAX_TEXT_CHARS: usize = 400;
 pub(super) const MAX_DUE_TABLES: usize = 1024;
 const MAX_REMEMBERED_TABLES: usize = 512;
-/// A cluster returns to an earlier loss id when the mirror of a failover is deleted.
+/// A loss id identifies a restore or a failover of the cluster. A cluster returns to an earlier loss id when the mirror
+/// of a failover is deleted.
 const MAX_REMEMBERED_LOSSES: usize = 8;
 const MAX_OUTCOME_TOPICS: usize = 32;
 /// Each start of a read repeats the rows of the last one in the topic.
@@ -102,6 +106,7 @@ impl Progress {
     /// Returns false if there are too many, so that the table must start again. The open chunk has read the first
     /// `covered` keys.
     pub(crate) fn note_move(&mut self, from: Option<&RowKey>, to: RowKey, covered: usize) -> bool {
+        // At the end of the table, a row can be unread only if its old key is unknown, or still waits in `moved`.
         let may_be_unread = !self.is_at_end || from.is_none_or(|from| self.moved.contains(from));
         if may_be_unread && !self.moved.iter().skip(covered).any(|key| *key == to) {
             self.moved.push(to);
@@ -130,6 +135,7 @@ pub(crate) struct Queue {
     pub progress: Progress,
     pub is_paused: bool,
     outcomes: Vec<Outcome>,
+    /// The position in the Kafka topic of signals.
     pub topic: Option<Position>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read: Option<Read>,
@@ -141,7 +147,7 @@ pub(crate) struct Queue {
     /// The last tables that were dropped or renamed, the oldest first. `DATABASE.` stands for all tables of a database.
     #[serde(skip_serializing_if = "VecDeque::is_empty")]
     gone: VecDeque<String>,
-    /// The tables with [`Part::Reported`].
+    /// The tables whose key has changed, which a condition has reported. Their events have [`Part::Reported`].
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     rekeyed: BTreeSet<String>,
     /// The tables whose announced read is left to a user. It stays due, so that no event before it stops a copy.
@@ -153,12 +159,15 @@ pub(crate) struct Queue {
 }
 
 impl Queue {
-    /// Debezium stores its keys as serialized Java objects, so its unfinished tables start again.
+    /// The queue in a source offset, which may be Debezium's. Debezium stores its keys as serialized Java objects, so
+    /// its unfinished tables start again.
     pub(crate) fn read(offset: &SourceOffset) -> Result<Queue> {
         if let Some(text) = offset.get(OFFSET_KEY).and_then(Value::as_str) {
             let invalid = |error| Error::fatal(format!("the offset's `{OFFSET_KEY}` is invalid ({error}); remove it"));
             return serde_json::from_str(text).map_err(invalid);
         }
+
+        // Debezium's list of tables is either a JSON array or names with commas between them.
         let text = offset.get(DEBEZIUM_KEY).and_then(Value::as_str).unwrap_or_default();
         let entries: Vec<Value> =
             serde_json::from_str(text).unwrap_or_else(|_| text.split_terminator(',').map(Value::from).collect());
@@ -184,8 +193,9 @@ impl Queue {
         self.jobs.first()
     }
 
-    /// Returns whether the open chunk must be dropped. `captured` lists the tables. An invalid signal gets a warning,
-    /// because failing would stop the stream at it for ever.
+    /// Applies a signal. Returns whether the open chunk, the rows that were read but not yet emitted, must be dropped.
+    /// `captured` lists the tables. An invalid signal gets a warning, because failing would stop the stream at it for
+    /// ever.
     pub(crate) async fn obey(
         &mut self,
         signal: Result<Signal>,
@@ -197,6 +207,7 @@ impl Queue {
             Err(error) => (String::new(), Err(error)),
         };
         match outcome {
+            // The kind `Data` means that the signal itself is invalid. Its outcome has no rows.
             Err(error) if error.kind == ErrorKind::Data => {
                 tracing::info!(id, %error, "rejected a signal");
                 config.warnings().warn("signal (rejected)", &error);
@@ -207,12 +218,15 @@ impl Queue {
         }
     }
 
+    /// Changes the queue as a signal requests. Returns true after a stop, a pause or a resume, which drop the open
+    /// chunk.
     async fn apply(
         &mut self,
         signal: &Signal,
         captured: impl Future<Output = Result<Vec<String>>>,
         config: &Config,
     ) -> Result<bool> {
+        // Debezium's watermarks, which it writes around each chunk, are not logged.
         if !signal.kind.starts_with("snapshot-window") {
             let text = signal.data.as_str().or(signal.data["message"].as_str()).filter(|_| signal.kind == "log");
             tracing::info!(id = signal.id, kind = signal.kind, text, "received a signal");
@@ -222,6 +236,7 @@ impl Queue {
                 if request.is_blocking() {
                     config.warnings().warn("signal (blocking)", "a blocking snapshot runs as an incremental one");
                 }
+                // New jobs go to the end of the queue, so the open chunk stays valid.
                 return self.add(&signal.id, request.jobs(config, &captured.await?)?).map(|()| false);
             }
             Action::Stop(request) => self.stop(&request, config)?,
@@ -232,12 +247,14 @@ impl Queue {
         Ok(true)
     }
 
+    /// Appends the jobs of a signal, unless the queue would become too large for the offset.
     fn add(&mut self, signal: &str, jobs: Vec<Job>) -> Result<()> {
         let requested_ms = Some(Clock::system().now_ms());
         let jobs: Vec<Job> = jobs.into_iter().map(|job| Job { signal: shorten(signal), requested_ms, ..job }).collect();
         if json!([self.jobs, jobs]).to_string().len() > MAX_JOBS_BYTES {
             return Err(Error::data("too many tables would wait for a snapshot; request fewer at a time"));
         }
+        // A signal id can be used again, and its earlier outcome must not count for this request.
         self.outcomes.retain(|outcome| outcome.signal != signal);
         self.jobs.extend(jobs);
         Ok(())
@@ -246,6 +263,8 @@ impl Queue {
     /// Requests a read of a table. It returns the cause if too many tables wait.
     pub(super) fn make_due(&mut self, table: &str, cause: Cause) -> Result<(), Cause> {
         let is_full = self.due.len() + self.jobs.len() >= MAX_DUE_TABLES;
+        // A read that has begun may have passed the affected rows, so it cannot serve this request. A job that waits
+        // can, and then counts as requested now.
         let begun = usize::from(self.read.is_some());
         let waiting = self.jobs.iter_mut().skip(begun).find(|job| job.table == table && job.cause.is_some());
         let known = match waiting {
@@ -257,6 +276,8 @@ impl Queue {
         };
 
         match known {
+            // Keep the cause with the more serious effect. One that stands for a snapshot always wins, because it lifts
+            // the size limit.
             Some(known) if known.effect < cause.effect || cause.is_snapshot => *known = cause,
             Some(_) => {}
             None if is_full => return Err(cause),
@@ -265,6 +286,7 @@ impl Queue {
         Ok(())
     }
 
+    /// Appends a read that `auto.repair` has requested. Its signal id is `auto.repair`.
     pub(super) fn add_repair(&mut self, table: String, cause: Cause) {
         tracing::info!(table, cause = cause.message, "reading a table again");
         self.outcomes.retain(|outcome| outcome.signal != AUTO_REPAIR);
@@ -290,7 +312,9 @@ impl Queue {
         self.losses.push_back(loss_id);
     }
 
+    /// Remembers that a table or a database was dropped or renamed, so that a new table with that name gets a read.
     pub(super) fn note_gone(&mut self, table: &str) {
+        // Remove an earlier entry, so that the name counts as the newest.
         self.take_gone(table);
         if self.gone.len() == MAX_REMEMBERED_TABLES {
             self.gone.pop_front();
@@ -304,6 +328,7 @@ impl Queue {
         position.and_then(|position| self.gone.remove(position)).is_some()
     }
 
+    /// Whether the table's whole database was dropped earlier.
     pub(super) fn has_lost_database(&self, table: &str) -> bool {
         self.gone.iter().any(|gone| gone.ends_with('.') && table.starts_with(gone))
     }
@@ -315,13 +340,15 @@ impl Queue {
         }
     }
 
-    /// The header for a change of this table.
+    /// The header for a change of this table. It says that a read is running, that one is due, or that a new key was
+    /// reported. `None` if none of these applies.
     #[inline]
     pub(crate) fn part_of(&self, table: &str) -> Option<Part> {
         if let Some(read) = self.read.as_ref().filter(|_| self.current().is_some_and(|job| job.table == table)) {
             return Some(Part::Change(read.id));
         }
         // Copies rely on a read that events announce. That of a table that was only rewritten can be dropped silently.
+        // `Effect::Rewritten` is the mildest effect: the copies are probably still equal.
         let is_announced = |cause: &Cause| cause.effect > Effect::Rewritten;
         let is_due = |job: &Job| job.replaces && job.table == table && job.cause.as_ref().is_none_or(is_announced);
         if self.jobs.iter().any(is_due)
@@ -340,11 +367,13 @@ impl Queue {
         if has_key && self.read.as_ref().is_some_and(|read| read.definition == definition) {
             return Ok(());
         }
+        // Without a key, each start repeats the rows in the topic, so the starts are limited.
         let starts = self.read.as_ref().map_or(1, |read| read.starts + u32::from(read.rows > 0));
         if !has_key && starts > MAX_KEYLESS_STARTS {
             return Err(Error::data("it has no key, and its read was interrupted too often, as by waits for Kafka"));
         }
 
+        // The id is the time, but it increases even if the clock goes back.
         let id = now_us().max(self.last_read_id.map_or(0, |last| last.saturating_add(1)));
         self.last_read_id = Some(id);
         self.read = Some(Read { id, rows: 0, definition, has_key, starts });
@@ -377,6 +406,7 @@ impl Queue {
         Some(Part::Row(read.id))
     }
 
+    /// Removes the jobs of the tables that a `stop-snapshot` signal names, or all jobs if it names none.
     fn stop(&mut self, request: &Request, config: &Config) -> Result<()> {
         let stopped = request.among(&Vec::from_iter(self.jobs.iter().map(|job| job.table.clone())))?;
         for index in (0..self.jobs.len()).rev() {
@@ -392,15 +422,18 @@ impl Queue {
     pub(crate) fn complete(&mut self, config: &Config, source: &[(&str, &str)]) -> Option<Record> {
         let job = self.current()?.clone();
         let read = self.read.clone();
-        self.finish(None, config);
+        let error = None;
+        self.finish(error, config);
         // Only a read that replaces rows removes those with an old key, and gives the columns their new types.
         let is_repair = job.replaces || !(self.rekeyed.contains(&job.table) || self.postponed.contains(&job.table));
+        // A snapshot of all rows ends the differences that were reported for the table before its request.
         if let Some(requested_ms) = job.requested_ms.filter(|_| job.filter.is_none() && is_repair) {
             config.warnings().copied_again(&job.table, requested_ms);
             self.rekeyed.remove(&job.table);
             self.postponed.remove(&job.table);
         }
 
+        // Only a job that replaces rows, and whose topic is known, has an end record.
         let (Some(Read { id, rows, has_key, .. }), Route::Topic(topic)) = (read, route(config, &job.table)) else {
             return None;
         };
@@ -409,9 +442,11 @@ impl Queue {
                 .warnings()
                 .repaired(format_args!("has read the {rows} rows of {} again: {}", job.table, cause.message));
         }
+        // `finish` has made this signal's outcome the last one.
         if let Some(outcome) = self.outcomes.last_mut().filter(|outcome| outcome.topics.len() < MAX_OUTCOME_TOPICS) {
             outcome.topics.push(topic.clone());
         }
+
         // A copy that has missed rows of the read prints these arguments of `vltava connect snapshot`.
         let arguments = [config.text("name"), &job.table].map(shell_word).join(" ");
         // A copy may attribute missing rows to compaction only if the topic has received all rows.
@@ -429,14 +464,18 @@ impl Queue {
         }
     }
 
+    /// Removes a job, and adds its result to its signal's outcome. After an `error`, it reports that copies may differ.
     fn remove(&mut self, index: usize, error: Option<&str>, config: &Config) {
         let job = self.jobs.remove(index);
+        // Only the first job has progress and an open read.
         let rows = if index == 0 { std::mem::take(&mut self.progress).rows } else { 0 };
         let read = self.read.take_if(|_| index == 0);
         self.is_paused &= !self.jobs.is_empty();
         tracing::info!(table = job.table, rows, error, "the incremental snapshot of a table has ended");
         self.record(&job.signal, rows, error.map(|error| format!("{}: {error}", job.table)).as_deref());
 
+        // A job with a cause comes from `auto.repair`. If its table is gone, a read follows when the name returns.
+        // After another error, the read is left to a user.
         match (error, &job.cause) {
             (Some(GONE), Some(_)) => self.note_gone(&job.table),
             (Some(error), Some(cause)) => {
@@ -447,6 +486,8 @@ impl Queue {
             }
             _ => {}
         }
+
+        // A read that ends early leaves the copies with rows that they would have removed at its end.
         if !job.replaces || error.is_none_or(|error| error == GONE) {
             return;
         }
@@ -494,6 +535,7 @@ impl Queue {
     }
 }
 
+/// Whether the worker may skip records that it cannot convert or send.
 fn may_drop_records(config: &Config) -> bool {
     config.text("errors.tolerance").trim().eq_ignore_ascii_case("all")
 }

@@ -2,6 +2,9 @@
 //!
 //! With `auto.repair`, the table becomes due. That is stored with the source offset, so no restart loses it. The read
 //! starts when the database has been without DDL for a moment, so that a series of migrations causes one read.
+//!
+//! A copy is a table that a sink builds from the events, and a read emits all rows again to repair it. A difference is
+//! a stored report that copies differ. It raises the condition `copy-differs` until a read or a user ends it.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -67,6 +70,7 @@ impl Cause {
         let is_refused = obstacle.is_some();
         let obstacle = obstacle.map(|why| format!("; `{AUTO_REPAIR}` has not read the table, because {why}"));
         let message = format!("{}{}", self.message, obstacle.unwrap_or_default());
+        // A read of an outbox table would publish its events again, so the difference must not suggest one.
         let may_read = route(config, table) != Route::Outbox;
         match self.effect {
             // The events have announced a read, so a copy that needs one raises no condition of its own.
@@ -80,7 +84,7 @@ impl Cause {
     }
 }
 
-/// Changes that the log no longer has.
+/// Changes that the database's log no longer has.
 pub(crate) struct Gap {
     /// The subject in the key of its difference.
     pub subject: &'static str,
@@ -99,6 +103,7 @@ impl Gap {
         let loss = if self.starts_again { "; a new snapshot lacks the rows that were deleted" } else { "" };
         let obstacle = obstacle.map(|why| format!("; `{AUTO_REPAIR}` has not read the tables, because {why}"));
         let message = format_args!("{}{loss}{}", self.message, obstacle.unwrap_or_default());
+        // The gap concerns all tables, so the difference names none for a snapshot.
         config.warnings().copy_differs(&self.key(), None, message);
     }
 }
@@ -135,10 +140,13 @@ impl Repairs {
         self.last_ddl = Instant::now();
     }
 
+    /// Reports that a table's rows may have changed without events. With `auto.repair`, the table becomes due for a
+    /// read. Otherwise the cause's effect decides between a condition, a warning and nothing.
     pub(crate) fn report(&mut self, queue: &mut Queue, table: &str, cause: Cause) {
         if !self.is_automatic() {
             return cause.raise(&self.config, table, None);
         }
+        // Each report delays the reads as DDL does, so that a series of causes leads to one read.
         self.note_ddl();
         if let Err(cause) = queue.make_due(table, cause) {
             cause.raise(&self.config, table, Some("too many tables wait for a read"));
@@ -164,6 +172,7 @@ impl Repairs {
             gap.raise(&self.config, None);
             return Ok(false);
         }
+        // The reads repair the gap only if every table can be read, so the first obstacle leaves it all to a user.
         let routes = Routes::new(&self.config, captured);
         let mut obstacle = (captured.len() > MAX_DUE_TABLES).then(|| format!("there are over {MAX_DUE_TABLES}"));
         for table in captured {
@@ -174,8 +183,10 @@ impl Repairs {
             return Ok(false);
         }
 
-        // A task that has failed at this gap has reported it. A read that fails reports its own table.
+        // A task that has failed at this gap has reported it, and the reads replace that report. A read that fails
+        // reports its own table.
         self.config.warnings().resolve(&gap.key());
+        // An open read lacks the lost changes too, so it starts again.
         queue.abandon_read();
         for table in captured {
             let cause = Cause::new(Effect::Differs, table, "gap", &gap.message);
@@ -221,6 +232,7 @@ impl Repairs {
             tracing::info!(table, "a captured table is gone; its copies keep their rows");
             queue.note_gone(table);
         } else if cause.effect == Effect::Differs {
+            // The table no longer exists, so the difference names none for a snapshot.
             self.config.warnings().copy_differs(&cause.key, None, &cause.message);
         }
     }
@@ -243,6 +255,7 @@ impl Repairs {
             return false;
         }
         let waited = self.waiting_since.get_or_insert_with(Instant::now).elapsed();
+        // The last condition spaces the attempts, because a rate-limited table stays due.
         (self.last_ddl.elapsed() >= QUIET_TIME || waited >= MAX_DELAY) && self.last_schedule.elapsed() >= QUIET_TIME
     }
 
@@ -265,6 +278,8 @@ impl Repairs {
                 queue.note_gone(&table);
             } else if obstacle.is_some() {
                 cause.raise(&self.config, &table, obstacle);
+            // Each read moves `rested_at` one interval ahead. At `MAX_BURST` intervals, the table stays due for a later
+            // attempt.
             } else if rested_at >= now + READ_INTERVAL * MAX_BURST {
                 queue.due.insert(table, cause);
             } else {
@@ -284,6 +299,7 @@ fn find_obstacle(routes: &Routes<'_>, selection: &Selection, table: &str) -> Res
 
 /// Fails if a table is too large for a read that no user has requested.
 pub(crate) fn check_size(config: &Config, job: &Job, bytes: u64) -> Result<()> {
+    // Only the jobs of `auto.repair` have a cause.
     if job.cause.as_ref().is_some_and(|cause| !cause.is_snapshot) && bytes > config.count(MAX_BYTES) as u64 {
         return Err(Error::data(format!("its {bytes} bytes exceed `{MAX_BYTES}`")));
     }

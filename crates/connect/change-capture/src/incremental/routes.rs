@@ -1,4 +1,6 @@
 //! Which topic the rows of a captured table reach, and whether a new read may remove the other rows of its copies.
+//!
+//! A copy is a table that a sink builds from the events. A new read emits all rows of the source table again.
 
 use std::collections::HashMap;
 
@@ -35,23 +37,30 @@ pub(crate) enum Route {
 /// Follows the topic of `SCHEMA.TABLE` through the connector's transforms.
 pub(crate) fn route(config: &Config, table: &str) -> Route {
     let (schema, name) = table.split_once('.').unwrap_or(("", table));
+    // `topic` becomes `None` when the route is unknown. The loop continues, because a later transform may be an
+    // outbox's.
     let mut topic = Some(topic(schema, name, config));
     for alias in config.list("transforms") {
         let key = |name: &str| config.text(&format!("transforms.{alias}.{name}")).trim();
+        // The class's simple name, without its package and without `$Key` or `$Value`.
         let class = key("type").rsplit('.').next().unwrap_or_default().split('$').next().unwrap_or_default();
+        // These modes of `ExtractNewRecordState` drop a delete or turn it into an ordinary record.
         let keeps_deleted_rows = ["delete.tombstone.handling.mode", "delete.handling.mode"]
             .iter()
             .any(|mode| key(mode).starts_with("rewrite") || key(mode) == "drop");
 
         match (class, applies(config, alias, topic.as_deref())) {
             (_, Some(false)) => {}
+            // `EventRouter` is Debezium's transform for outbox tables.
             ("EventRouter", _) => return Route::Outbox,
             ("RegexRouter", Some(true)) => {
+                // A topic that the pattern does not match keeps its name. An invalid pattern makes the route unknown.
                 let rename = |old: String| {
                     Some(Pattern::new(key("regex")).ok()?.replace(&old, key("replacement")).ok()?.unwrap_or(old))
                 };
                 topic = topic.and_then(rename);
             }
+            // `route.by.field` takes the topic from each record.
             _ if ROW_TRANSFORMS.contains(&class) && key("route.by.field").is_empty() && !keeps_deleted_rows => {}
             _ => topic = None,
         }

@@ -96,6 +96,8 @@ impl Request {
             let tables = Some(select(name, captured)?).filter(|tables| !tables.is_empty());
             tables.ok_or_else(|| Error::data(format!("`{name}` matches no captured table; {remedy}")))
         };
+
+        // A blank value counts as not set.
         let given = |text: Option<&String>| text.filter(|text| !text.trim().is_empty()).cloned();
         let filter = given(self.additional_condition.as_ref());
         let key = given(self.surrogate_key.as_ref());
@@ -106,7 +108,7 @@ impl Request {
                 jobs.push(Job { table, filter: filter.clone(), surrogate_key: key.clone(), ..Job::default() });
             }
         }
-        // The first condition for a table counts.
+        // The first condition for a table counts, so they are applied in reverse.
         for condition in self.additional_conditions.iter().flatten().rev() {
             let tables = find(&condition.data_collection)?;
             for job in jobs.iter_mut().filter(|job| tables.contains(&job.table)) {
@@ -114,6 +116,8 @@ impl Request {
             }
         }
 
+        // A job that replaces rows makes sinks remove the rows that it lacks, which an obstacle makes unsafe. That is
+        // an error if the signal demands `replace`. With `auto.repair` alone, the job just does not replace rows.
         if self.replace || config.flag(AUTO_REPAIR) {
             let routes = Routes::new(config, captured);
             for job in &mut jobs {

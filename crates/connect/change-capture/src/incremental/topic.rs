@@ -37,6 +37,7 @@ pub(crate) fn start(context: &ConnectorContext, stored: Option<Position>) -> Opt
     let default = format!("{}-signal", config.text("topic.prefix"));
     let topic = config.get("signal.kafka.topic").map_or(default, str::to_owned);
     let first = Position { topic, since_ms: jiff::Timestamp::now().as_millisecond(), offset: 0 };
+    // A position in another topic is discarded.
     has_channel(config, "kafka").then(|| stored.filter(|stored| stored.topic == first.topic).unwrap_or(first))
 }
 
@@ -56,6 +57,8 @@ pub(crate) async fn read(
     }
 }
 
+/// Sends this connector's signals from `position` on, and advances that. Returns `Ok` only when the receiver is
+/// dropped. `retrying` reports to the worker whether the reads fail.
 async fn consume(
     context: &ConnectorContext,
     host: &dyn TaskHost,
@@ -67,7 +70,7 @@ async fn consume(
     let partition = TopicPartition::new(position.topic.as_str(), 0);
     consumer.assign([partition.clone()]).map_err(Error::failed)?;
     consumer.seek(&partition, position.offset).map_err(Error::failed)?;
-    let own = context.config.text("topic.prefix").as_bytes();
+    let own_key = context.config.text("topic.prefix").as_bytes();
 
     loop {
         let timeout = if retrying.is_failing() { RECOVERY_POLL_TIMEOUT } else { POLL_TIMEOUT };
@@ -76,9 +79,10 @@ async fn consume(
 
         for record in records {
             position.offset = record.offset + 1;
-            let is_own = record.key.as_deref() == Some(own);
+            let is_own = record.key.as_deref() == Some(own_key);
             if is_own && record.timestamp_ms < position.since_ms {
                 let reason = "the signal is older than the connector's first start with this topic; send it again";
+                // The worker counts this one record as skipped, and logs it.
                 host.skip_at(&format_args!("{partition} at offset {}", record.offset), 1, reason);
             } else if is_own {
                 let signal = serde_json::from_slice(record.value.as_deref().unwrap_or_default());
@@ -92,14 +96,17 @@ async fn consume(
     }
 }
 
+/// Builds the consumer from the keys `signal.consumer.*`.
 fn consumer(context: &ConnectorContext) -> Result<Consumer, ConfigError> {
     const PREFIX: &str = "signal.consumer.";
     let mut properties = context.config.with_prefix(PREFIX);
+    // The position is part of the source offset, so the consumer uses no group and commits nothing.
     properties.remove("group.id");
     properties.entry("client.id".to_owned()).or_insert_with(|| format!("connector-signals-{}", context.name));
     for (key, value) in [("bootstrap.servers", context.config.text(SERVERS)), ("isolation.level", "read_committed")] {
         properties.entry(key.to_owned()).or_insert_with(|| value.to_owned());
     }
+    // Fails if the keys name files or a login that a connector may not use.
     net::check_client_files(PREFIX, &mut properties, &*context.files)?;
     let fixed = [("enable.auto.commit", "false"), ("auto.offset.reset", "earliest")];
     properties.extend(fixed.map(|(key, value)| (key.to_owned(), value.to_owned())));

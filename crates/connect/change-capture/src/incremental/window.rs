@@ -8,6 +8,7 @@ use super::RowKey;
 const MAX_BYTES: usize = 4 << 20;
 
 pub(crate) struct Window<Row> {
+    /// In the order of the read. A row that was taken leaves `None`, so that the positions stay valid.
     rows: Vec<Option<Row>>,
     positions: HashMap<RowKey, usize>,
     bytes: usize,
@@ -24,6 +25,7 @@ impl<Row> Window<Row> {
 
     /// Adds a row, unless its key is there already.
     pub(crate) fn push(&mut self, key: RowKey, row: Row, bytes: usize) {
+        // Only a new key gets the next free position.
         if *self.positions.entry(key).or_insert(self.rows.len()) == self.rows.len() {
             self.rows.push(Some(row));
             self.bytes += bytes;

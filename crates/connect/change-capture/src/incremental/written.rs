@@ -29,6 +29,7 @@ async fn unused_topics(admin: &Admin, topics: Vec<String>) -> BTreeSet<String> {
                 let latest =
                     partitions.map(|partition| (TopicPartition::new(&*topic, partition.partition), OffsetSpec::Latest));
                 let latest = Vec::from_iter(latest);
+                // Uncommitted records count too. A partition whose end cannot be read counts as used.
                 let ends = admin.list_offsets(latest, IsolationLevel::ReadUncommitted).await;
                 ends.into_values().all(|end| end.is_ok_and(|end| end.offset == Some(0)))
             }

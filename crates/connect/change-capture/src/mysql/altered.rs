@@ -2,7 +2,7 @@
 //!
 //! An online schema change fills a new table, and renames it. The server lets an older view read that table, without
 //! the rows that were copied later. The binlog has those rows only under the temporary name. MySQL also hides
-//! the rows of a rebuilt partition from an older view, without an error.
+//! the rows of a rebuilt partition from an older view, without an error. A view is the snapshot's transaction.
 
 use std::collections::{HashMap, HashSet};
 
@@ -34,6 +34,8 @@ pub(super) async fn build_times(server: &Server, wire: &mut Wire, only: Option<&
 pub(super) struct Altered {
     /// How far the binlog has been searched.
     position: Position,
+    /// The view's tables that no DDL has altered so far, by stored name, which is in lower case if the server ignores
+    /// case.
     unchanged: HashSet<Name>,
     built: BuildTimes,
 }
@@ -44,15 +46,17 @@ impl Altered {
         Altered { position: view.offset.position.clone(), unchanged, built: view.built.clone() }
     }
 
-    /// The view must hold the table's metadata lock.
+    /// Whether the table was altered, renamed or rebuilt since the view began. The view must hold its metadata lock.
     pub(super) async fn has_changed(&mut self, capture: &mut Capture, name: &Name) -> Result<bool> {
-        // `snapshot.mode=initial_only` does not require these privileges.
+        // `snapshot.mode=initial_only` does not require the privileges for the binlog. Without them, the result is
+        // `None`.
         if let Some((statements, end)) = if_available(ddl_since(capture, &self.position).await)? {
             self.unchanged.retain(|name| statements.get(name) != Some(&true));
             self.position = end;
         } else {
             let message = "the snapshot can miss rows during an online schema change; \
                 grant REPLICATION SLAVE and REPLICATION CLIENT";
+            // This fails the task or warns, as `inexact.copy.handling.mode` says.
             capture.settings.inexact("snapshot", "privilege", message)?;
         }
         let built = build_times(&capture.server, &mut capture.catalog.wire, Some(name)).await?;
@@ -69,9 +73,14 @@ pub(super) async fn ddl_since(capture: &mut Capture, start: &Position) -> Result
     if end.order() <= start.order() {
         return Ok((found, start.clone()));
     }
-    let mut binlog = Binlog::open(&capture.server, 0, start, None).await?;
+
+    // With the replica id 0, this reader does not displace the task's stream.
+    let replica_id = 0;
+    let gtids = None;
+    let mut binlog = Binlog::open(&capture.server, replica_id, start, gtids).await?;
     while binlog.position.order() < end.order() {
         let event = binlog.next().await?;
+        // Most query events only begin a transaction, and need no parsing.
         if event.kind == Kind::Query && !event.body.ends_with(b"\0BEGIN") {
             let query = Query::parse(&event).ok_or_else(|| malformed("a statement"))?;
             if let (_, Statement::Ddl(ddl)) = query.decode(&mut capture.catalog).await? {

@@ -1,4 +1,7 @@
 //! The work of a task, in order: checks, backlog, snapshot, stream. It sends batches to `poll`.
+//!
+//! A view is a transaction that sees everything before a binlog position, and a cursor is the progress of a snapshot. A
+//! copy is a table that a sink builds from the events. `auto.repair` reads a table again when its copies may differ.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -48,6 +51,7 @@ pub(super) struct Capture {
     /// The number of the last batch, and of the last one whose offset is stored.
     pub ticket: u64,
     pub stored: watch::Receiver<u64>,
+    /// The tables that wait for an incremental snapshot.
     pub queue: Queue,
     pub repairs: Repairs,
     /// With `auto.repair`, the end of the binlog when the task resumed. An earlier run may have written the changes before it.
@@ -56,18 +60,24 @@ pub(super) struct Capture {
     pub signals: Option<mpsc::Receiver<Received>>,
     /// The columns that the catalog has shown, newest first. The binlog can still have those that are gone.
     pub known: HashMap<Name, Vec<Column>>,
+    /// The definitions of the tables at the stream's position, for a binlog without the names of columns.
     pub history: History,
+    /// The ids by which consumers can follow renamed and dropped columns.
     pub columns: AlteredColumns,
+    /// With `auto.repair`, finds the tables that were created or rebuilt without a statement in the binlog.
     pub unlogged: Option<Unlogged>,
     /// The connection that holds the lock of `snapshot.locking.mode=extended`, until the task has to wait.
     pub lock: Option<Wire>,
+    /// The patterns of the configuration that select no table so far.
     unmatched: Unmatched,
+    /// The include and exclude lists. Each offset stores them and `formats`, so that a later task can detect a change.
     lists: String,
     formats: Option<String>,
     topics: Topics,
     max_records: usize,
     is_exactly_once: bool,
     partition: SourcePartition,
+    /// The offset and the queue of the last batch.
     flushed: (Offset, Queue),
     pub batches: mpsc::Sender<Result<SourceBatch>>,
 }
@@ -113,31 +123,44 @@ impl Capture {
         })
     }
 
+    /// Does the task's work, and sends its error as the last batch. `stored` is the offset of an earlier run. A trial
+    /// only shows sample records, and changes nothing on the server.
     pub(super) async fn run(mut self, stored: Option<SourceOffset>, is_trial: bool) {
+        // The larger futures in this file are boxed, so that they do not add to the size of their callers.
         let outcome = if is_trial { Box::pin(self.sample()).await } else { Box::pin(self.capture(stored)).await };
         let batches = self.batches.clone();
+        // Close the connections and release any lock before waiting for the worker.
         drop(self);
         match outcome {
             // The task may be gone.
             Err(error) => drop(batches.send(Err(error)).await),
+            // Keep the channel open until the task stops.
             Ok(()) => batches.closed().await,
         }
     }
 
+    /// Takes the snapshot of a trial, which must not block commits.
     async fn sample(&mut self) -> Result<()> {
         let view = View::open(&self.server, &mut self.catalog, Locking::Never).await?;
         self.offset = view.offset.clone();
-        snapshot::run(self, view, false).await
+        let is_resumed = false;
+        snapshot::run(self, view, is_resumed).await
     }
 
+    /// Checks the server, reports what has changed since the offset `previous` was stored, takes or continues a
+    /// snapshot, and then streams.
     async fn capture(&mut self, previous: Option<SourceOffset>) -> Result<()> {
         let mut stored = previous.as_ref().map(Offset::read).transpose()?;
         let server = self.server.clone();
         let settings = self.settings.clone();
         let mode = settings.snapshot_mode();
+        // Debezium's offsets lack the identity of the binlog file, so its absence means that this task takes over from
+        // Debezium.
         let is_takeover = stored.as_ref().is_some_and(|stored| stored.position.file_id.is_none());
         let tables = Box::pin(self.check(is_takeover)).await?;
 
+        // A loss id identifies a restore or a failover of the Kafka cluster, which may have lost the last records of
+        // any table. Without an offset, only the tables whose topics have had records are affected.
         if let Some(loss_id) = self.host.loss_id().filter(|_| settings.streams()) {
             let mut written = Vec::from_iter(tables.iter().map(|(name, _)| name.to_string()));
             // Without a client, no table is known to be new.
@@ -149,10 +172,13 @@ impl Capture {
             self.repairs.report_loss(&mut self.queue, loss_id, &written);
         }
 
+        // A gap means that the server cannot send the changes after the offset. `reads_again` is true if `auto.repair`
+        // will read all tables, which replaces the new snapshot.
         let mut reads_again = false;
         if let Some(offset) = stored.as_mut().filter(|_| settings.streams())
             && let Some(gap) = server.gap(&mut self.catalog.wire, offset).await?
         {
+            // Waiting may help, as when a new server lacks some transactions yet.
             if gap.kind != ErrorKind::Fatal {
                 return Err(gap);
             }
@@ -167,10 +193,13 @@ impl Capture {
             stored = None;
         }
 
+        // Without exactly-once delivery, the last run may have written records beyond its stored offset.
         if stored.is_some() && self.repairs.is_automatic() && !self.is_exactly_once {
             self.repeats_until = server.end(&mut self.catalog.wire).await?;
         }
 
+        // After a gap, the rest of the old offset does not apply either. Added tables matter only after a finished
+        // snapshot, because an unfinished one starts again when the lists change.
         let previous = previous.filter(|_| stored.is_some());
         if let Some(previous) =
             previous.as_ref().filter(|_| stored.as_ref().is_some_and(|stored| stored.snapshot.is_none()))
@@ -191,6 +220,7 @@ impl Capture {
             None if mode.ends_with("recovery") => {
                 return Err(Error::fatal("there is no offset to recover; change `snapshot.mode`"));
             }
+            // Without a snapshot, the stream starts at the beginning of the oldest file.
             None if mode == "never" => {
                 let oldest = server.files().await?.into_iter().next().unwrap_or_default();
                 self.offset.position = Position { pos: FIRST_POSITION, ..oldest };
@@ -198,14 +228,18 @@ impl Capture {
             None => Box::pin(self.start(settings.takes_snapshot() && !reads_again)).await?,
         }
 
+        // A snapshot ends early if it must release a table to DDL. It then continues in a new view.
         while self.offset.snapshot.is_some() {
             let offset = self.offset.clone();
             Box::pin(self.resume(offset)).await?;
         }
-        if settings.streams() { self.stream(None).await } else { Ok(()) }
+        let until = None;
+        if settings.streams() { self.stream(until).await } else { Ok(()) }
     }
 
-    /// Returns the names of the captured tables.
+    /// Checks the server and the captured tables, and warns of likely mistakes. Returns each table with the names that
+    /// the include and exclude lists match. `is_takeover` means that the offset is Debezium's, whose records may have
+    /// had other types.
     async fn check(&mut self, is_takeover: bool) -> Result<Vec<(Name, Names)>> {
         let settings = self.settings.clone();
         let tables = self.catalog.tables().await?;
@@ -217,6 +251,7 @@ impl Capture {
 
         let mut names = Vec::new();
         for name in &tables {
+            // This fails if two tables would share a topic. MySQL's tables have no OID.
             self.topics.add(None, &name.database, &name.table, &settings.config)?;
             let columns = self.describe(name).await?.unwrap_or_default().columns;
             names.push(Names::new(&name.database, &name.table, columns.iter().map(|column| &column.name)));
@@ -237,18 +272,22 @@ impl Capture {
             settings.config.warnings().warn(incremental::SIGNAL_TABLE, super::signals::missing_table(name));
         }
 
+        // Warn of patterns that select nothing, remember the excluded and masked columns, and report the tables that
+        // the user's privileges hide.
         self.unmatched = Unmatched::find(&settings.config, "database", &names)?;
         note_hidden(&settings.selection, &names)?;
         coverage::report_hidden(&mut self.catalog, &settings, &self.unmatched).await?;
         Ok(tables.into_iter().zip(names).collect())
     }
 
+    /// Opens a view, and keeps its lock, if it still has one, where `flush` and `store` can release it.
     async fn open_view(&mut self, locking: Locking) -> Result<View> {
         let mut view = View::open(&self.server, &mut self.catalog, locking).await?;
         self.lock = view.lock.take();
         Ok(view)
     }
 
+    /// Starts without an offset: with a snapshot if `reads_rows`, and otherwise at the end of the binlog.
     async fn start(&mut self, reads_rows: bool) -> Result<()> {
         let server = self.server.clone();
         if !reads_rows {
@@ -258,28 +297,34 @@ impl Capture {
             let tables = self.catalog.tables().await?;
             self.complete_history().await?;
             self.store().await?;
+            // `announce` emits a schema change record for each table.
             return schema_changes::announce(self, &tables).await;
         }
 
         snapshot::check(self).await?;
         let view = self.open_view(Locking::AsConfigured).await?;
         let cursor = Cursor::default();
+        // `locked_at` records the progress at which the snapshot has blocked commits. See `resume`.
         self.offset = Offset { locked_at: Some(cursor.checksum()), snapshot: Some(cursor), ..view.offset.clone() };
         self.complete_history().await?;
         // After a crash, the stream must start before every row in Kafka. Otherwise it could miss that row's delete.
         self.store().await?;
         schema_changes::announce(self, &view.tables).await?;
-        snapshot::run(self, view, false).await
+        let is_resumed = false;
+        snapshot::run(self, view, is_resumed).await
     }
 
+    /// Adds the captured tables that the schema history lacks, as they are at the offset's position.
     async fn complete_history(&mut self) -> Result<()> {
         let start = self.offset.position.clone();
         Box::pin(history::complete(self, &start)).await
     }
 
-    /// An unfinished snapshot continues in a new view, after the changes up to that view.
+    /// Continues at a stored offset. An unfinished snapshot continues in a new view, after the changes up to that view.
     async fn resume(&mut self, mut offset: Offset) -> Result<()> {
         let is_resumed = offset.snapshot.is_some();
+        // The snapshot starts again if other lists have chosen its tables, or if Debezium began it. That repeats rows,
+        // unless it had not reached its first table.
         if let Some(cursor) =
             offset.snapshot.as_mut().filter(|cursor| cursor.selection != snapshot::selection(&self.settings.config))
         {
@@ -290,38 +335,46 @@ impl Capture {
             *cursor = Cursor::default();
         }
 
+        // With `always`, each start takes a snapshot. A mode without snapshots drops an unfinished one.
         let again = (self.settings.snapshot_mode() == "always").then(Cursor::default);
         offset.snapshot = offset.snapshot.or(again).filter(|_| self.settings.takes_snapshot());
         self.offset = offset;
         let Some(progress) = self.offset.snapshot.as_ref().map(Cursor::checksum) else { return Ok(()) };
 
         snapshot::check(self).await?;
+        // If the snapshot has made no progress since its last lock, it avoids another one. Otherwise a persistent error
+        // would block the server at each restart.
         let is_repeated = self.offset.locked_at.replace(progress) == Some(progress);
-        // While Kafka takes no offsets, the view would block commits for nothing.
+        // While Kafka takes no offsets, the view would block commits for nothing. So an offset is stored first.
         self.store().await?;
         let view = self.open_view(if is_repeated { Locking::IfUnavoidable } else { Locking::AsConfigured }).await?;
         if self.settings.streams() {
             self.stream(Some(&view.offset)).await?;
         }
+        // A snapshot that starts from the beginning first emits a schema change record for each table.
         if self.offset.snapshot == Some(Cursor::default()) {
             schema_changes::announce(self, &view.tables).await?;
         }
         snapshot::run(self, view, is_resumed).await
     }
 
+    /// Streams the binlog for ever, or only the transactions that are visible at `until`.
     async fn stream(&mut self, until: Option<&Offset>) -> Result<()> {
         let stream = Box::pin(Stream::open(self)).await?;
         Box::pin(stream.run(until)).await
     }
 
     /// Reads a captured table's current definition, and remembers its columns.
+    /// `None` if the table does not exist, or if the user may not read it.
     pub(super) async fn describe(&mut self, name: &Name) -> Result<Option<Definition>> {
         let Some(definition) = self.catalog.describe(name).await? else { return Ok(None) };
+        // The binlog can lack the changes that a foreign key cascades. That fails the task or warns, as configured.
         self.server.check_cascades(name, &definition.ddl)?;
         if self.known.len() >= MAX_CACHED {
             self.known.clear();
         }
         let known = self.known.entry(name.clone()).or_default();
+        // The current columns go first. Older ones stay behind them, unless a current one has the same name and type.
         known.retain(|old| !definition.columns.iter().any(|new| new.name == old.name && new.sql == old.sql));
         known.splice(..0, definition.columns.iter().cloned());
         known.truncate(MAX_CACHED);
@@ -343,6 +396,7 @@ impl Capture {
 
     /// Starts the reads that `auto.repair` has found to be due, if it is time for them.
     pub(super) async fn schedule_repairs(&mut self) -> Result<()> {
+        // A topic that was deleted and created again lacks its table's earlier rows.
         let recreated = self.host.take_recreated_topics();
         if !recreated.is_empty() {
             let captured = Vec::from_iter(self.catalog.tables().await?.iter().map(Name::to_string));
@@ -361,10 +415,12 @@ impl Capture {
         if self.is_exactly_once {
             return self.report_duplicates(subject, kind, message);
         }
+        // The difference names no table, because a snapshot would not remove the repeated records.
         self.settings.copy_differs(subject, kind, None, message);
         Ok(())
     }
 
+    /// Stops the task or stores a difference, as `inexact.copy.handling.mode` says.
     fn report_duplicates(&self, subject: &str, kind: &str, message: &str) -> Result<()> {
         connector_support::inexact::report_event(&self.settings.config, &format!("{subject} ({kind})"), message)
     }
@@ -386,6 +442,8 @@ impl Capture {
         }
     }
 
+    /// Builds the schemas and conversions for a table's events. It fails if another table has the same topic, and
+    /// withdraws the warnings of the patterns that select this table.
     pub(super) fn table(&mut self, definition: Definition) -> Result<Table> {
         self.topics.add(None, &definition.name.database, &definition.name.table, &self.settings.config)?;
         let Definition { name, columns, .. } = &definition;
@@ -416,6 +474,7 @@ impl Capture {
         let count = self.record_count();
         self.batch_bytes = 0;
         self.last_flush = Instant::now();
+        // A change of the queue alone is worth a batch, because the offset stores the queue.
         if self.queue != self.flushed.1 {
             self.flushed.1 = self.queue.clone();
             self.host.set_detail("incremental_snapshot", self.queue.detail());
@@ -434,8 +493,10 @@ impl Capture {
             unlogged.write(&mut written);
         }
 
+        // The schema history has a source offset for each changed table, and a checksum in the connector's own.
         let mut offsets = self.history.take_changes(&mut written, &self.settings.config);
         offsets.push((self.partition.clone(), Some(written)));
+        // A lock must not block the server's writers while the worker takes no batch.
         if self.lock.is_some() && is_blocked(&self.batches).await {
             self.lock = None;
         }
@@ -454,6 +515,7 @@ impl Capture {
         self.host.set_detail("phase", "storing the first offset".into());
         self.flush().await?;
         let ticket = self.ticket;
+        // If that takes long, release the lock, so that it does not block the server's writers.
         if tokio::time::timeout(LOCK_TIMEOUT, self.stored.wait_for(|stored| *stored >= ticket)).await.is_err() {
             self.lock = None;
         }

@@ -79,6 +79,7 @@ pub(super) struct Column {
     pub charset: Charset,
     /// The length of a CHAR, VARCHAR or their binary forms.
     pub length: Option<usize>,
+    /// The values of an ENUM or a SET.
     pub labels: Vec<String>,
     /// The type according to a table map, where `declared` is missing or may be newer.
     pub logged: Option<String>,
@@ -115,6 +116,7 @@ pub(super) struct Catalog {
 }
 
 impl Catalog {
+    /// Connects, and loads the character set of each collation id, by which the binlog names a column's encoding.
     pub(super) async fn connect(server: &Arc<Server>) -> Result<Catalog> {
         let mut wire = server.connect().await?;
         let mut collations = HashMap::new();
@@ -124,6 +126,7 @@ impl Catalog {
                 "SELECT id, character_set_name, maxlen
                 FROM information_schema.{table} JOIN information_schema.character_sets USING (character_set_name)"
             );
+            // `if_available` gives `None` if this server lacks the table or its `id` column.
             for [id, name, width] in if_available(wire.rows(&sql).await)?.unwrap_or_default() {
                 collations.extend(id.parse::<usize>().ok().map(|id| (id, (name, width.parse().unwrap_or(1)))));
             }
@@ -152,6 +155,7 @@ impl Catalog {
         for [database, charset] in
             self.wire.rows("SELECT schema_name, default_character_set_name FROM information_schema.schemata").await?
         {
+            // A name with an empty table stands for a database.
             let name = Name::new(&database, "");
             if self.server.settings.captures_database(&name)? {
                 found.push((name, charset));
@@ -161,6 +165,7 @@ impl Catalog {
     }
 
     /// The captured tables, in the order of their names.
+    /// It fails if one is system-versioned, or if two would share a topic.
     pub(super) async fn tables(&mut self) -> Result<Vec<Name>> {
         let sql = "SELECT table_schema, table_name, table_type FROM information_schema.tables
             WHERE table_schema NOT IN ('information_schema', 'performance_schema', 'sys', 'mysql')
@@ -197,6 +202,7 @@ impl Catalog {
         let condition = name.condition();
         let show = format!("SHOW CREATE TABLE {}", name.sql());
         let shown = self.wire.row(&show).await;
+        // The errors 1044 and 1142 deny access to the database and to the table.
         if shown.as_ref().is_err_and(|error| matches!(code(error), Some(1044 | 1142))) {
             super::coverage::report_unreadable(&self.server.settings, name)?;
         }
@@ -216,24 +222,27 @@ impl Catalog {
         );
         let mut columns = Vec::new();
         let mut key = Vec::new();
-        for [column, declared, nullable, charset, collation, default, has_none, role, extra] in
+        for [column, declared, nullable, charset, collation, default, has_no_default, role, extra] in
             self.wire.rows(&sql).await?
         {
             let unknown = || {
                 Error::fatal(format!("the type {declared} of {name} is not supported; change it, or exclude the table"))
             };
             let (sql, length) = parse_type(&declared).ok_or_else(unknown)?;
+            // Any collation of the column's character set serves to load that set.
             let id = self.collations.iter().find(|(_, known)| known.0 == charset).map(|(id, _)| *id);
+            // Without a primary key, the server also shows a unique NOT NULL key as `PRI`.
             if role == "PRI" {
                 key.push(columns.len());
             }
+            // The labels of an ENUM or a SET are the quoted tokens of its type.
             columns.push(Column {
                 charset: if let Some(id) = id { self.charset(id).await?.0 } else { Charset::Utf8 },
                 labels: tokens(&declared)
                     .filter(|(_, quote)| quote.is_some())
                     .map(|(label, _)| label.into_owned())
                     .collect(),
-                default: self.constant(default, sql, has_none == "1" || extra.contains("GENERATED")),
+                default: self.constant(default, sql, has_no_default == "1" || extra.contains("GENERATED")),
                 is_auto_increment: extra.contains("auto_increment"),
                 is_optional: nullable == "YES",
                 has_prefix_index: false,
@@ -246,7 +255,8 @@ impl Catalog {
             });
         }
 
-        // The key's index comes first.
+        // The key's index comes first, so a column's first row gives its place in the key. In a row of SHOW INDEX,
+        // index 4 is the column's name, and 7 the length of the indexed prefix.
         let indexed = if_available(self.wire.rows::<8>(&format!("SHOW INDEX FROM {}", name.sql())).await)?;
         key.shared_sort_by_key(|index| indexed.iter().flatten().position(|row| row[4] == columns[*index].name));
         for column in &mut columns {
@@ -271,12 +281,13 @@ impl Catalog {
     }
 
     /// The text of a default. As in Debezium, the current time is the start of 1970, and other expressions are none.
+    /// `is_computed` means that the column has no default, or a generated one.
     fn constant(&self, text: String, sql: SqlType, is_computed: bool) -> Option<String> {
         let is_now = ["current_timestamp", "now("].iter().any(|function| text.to_lowercase().starts_with(function));
         if is_now && matches!(sql, SqlType::DateTime(_) | SqlType::Timestamp(_)) {
             return Some("1970-01-01 00:00:00".to_owned());
         }
-        // MariaDB quotes strings.
+        // MariaDB quotes strings, so its other unquoted defaults, besides numbers and bit literals, are expressions.
         let is_plain = !self.server.is_mariadb || text.parse::<f64>().is_ok() || text.starts_with("b'");
         match &Vec::from_iter(tokens(&text))[..] {
             _ if is_computed => None,
@@ -293,9 +304,12 @@ fn check_kind(name: &Name, kind: &str) -> Result<()> {
     if kind == "SYSTEM VERSIONED" { Err(Error::fatal(format!("{name} {problem}"))) } else { Ok(()) }
 }
 
+/// Parses a type as the catalog spells it, such as `decimal(10,2) unsigned`. It also returns the length of a CHAR, a
+/// VARCHAR, their binary forms or a VECTOR. `None` if the type is not supported.
 pub(super) fn parse_type(declared: &str) -> Option<(SqlType, Option<usize>)> {
     let mut parts = declared.split(['(', ',', ')', ' ']);
     let name = parts.next()?;
+    // The two numbers in parentheses. A missing one is 0.
     let [first, scale] = [(); 2].map(|()| parts.next().and_then(|number| number.parse().ok()).unwrap_or(0));
     let integer = |width| SqlType::Integer { width, is_unsigned: declared.contains("unsigned") };
     let sql = match name {
@@ -320,6 +334,7 @@ pub(super) fn parse_type(declared: &str) -> Option<(SqlType, Option<usize>)> {
         "set" => SqlType::Set,
         "json" => SqlType::Json,
         "point" => SqlType::Point,
+        // Each dimension is a float of four bytes.
         "vector" => return Some((SqlType::Vector, Some(4 * first))),
         "uuid" => SqlType::Uuid,
         "inet4" | "inet6" => SqlType::Inet,

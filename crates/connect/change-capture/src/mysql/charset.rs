@@ -12,6 +12,7 @@ use super::wire::{Wire, identifier};
 pub(super) enum Charset {
     #[default]
     Utf8,
+    /// The function reads a code unit in the character set's byte order.
     Utf16(fn([u8; 2]) -> u16),
     Utf32,
     /// The character of each big-endian code, and whether they include ASCII.
@@ -19,22 +20,30 @@ pub(super) enum Charset {
 }
 
 impl Charset {
-    /// `width` is the length of the longest code.
+    /// Loads a character set. For one that is not Unicode, the server converts every possible code, with one query for
+    /// each length. `width` is the length of the longest code.
     pub(super) async fn load(wire: &mut Wire, name: &str, width: usize) -> Result<Charset> {
+        // `longer` selects the codes of more than two bytes.
         let longer = match (name, width) {
             ("utf8" | "utf8mb3" | "utf8mb4" | "binary", _) => return Ok(Charset::Utf8),
             ("ucs2" | "utf16", _) => return Ok(Charset::Utf16(u16::from_be_bytes)),
             ("utf16le", _) => return Ok(Charset::Utf16(u16::from_le_bytes)),
             ("utf32", _) => return Ok(Charset::Utf32),
+            // The three-byte codes of EUC-JP start with 0x8F, and 9371648 is 0x8F0000.
             (_, 3) => "a.n * 256 + b.n + 9371648 FROM byte a, byte b WHERE a.n > 160 AND b.n > 160",
+            // The four-byte codes of GB 18030 up to U+FFFF. `supplementary` computes the others.
             _ => {
                 "((a.n * 256 + b.n) * 256 + c.n) * 256 + d.n FROM byte a, byte b, byte c, byte d
                 WHERE a.n BETWEEN 129 AND 132 AND b.n BETWEEN 48 AND 57 AND c.n > 128 AND d.n BETWEEN 48 AND 57"
             }
         };
+
+        // The question mark is added here, because the loop drops it.
         let mut table = HashMap::from([(u32::from(b'?'), '?')]);
         let name = identifier(name);
         let bytes = Vec::from_iter((0..256).map(|byte| format!("SELECT {byte}"))).join(" UNION ALL ");
+        // A set of width 1 needs only the first query, and one of width 2 the first two. The length check drops invalid
+        // codes.
         for codes in ["n FROM byte", "a.n * 256 + b.n FROM byte a, byte b WHERE a.n > 128", longer].iter().take(width) {
             let sql = format!(
                 "WITH byte (n) AS ({bytes}), codes (n) AS (SELECT {codes})
@@ -49,8 +58,10 @@ impl Charset {
         Ok(Charset::Table(Arc::new(table), has_ascii))
     }
 
+    /// The encoded comma, which separates the labels of a SET.
     pub(super) fn comma(&self) -> &'static [u8] {
         match self {
+            // This is true for big-endian units.
             Charset::Utf16(unit) if unit([0, 1]) == 1 => b"\0,",
             Charset::Utf16(_) => b",\0",
             Charset::Utf32 => b"\0\0\0,",
@@ -69,6 +80,8 @@ impl Charset {
             Charset::Utf32 => bytes.extend(text.chars().flat_map(|letter| u32::from(letter).to_be_bytes())),
             Charset::Table(table, _) => {
                 for letter in text.chars() {
+                    // Several codes can have the same character, and the lowest is used. It is written without leading
+                    // zero bytes.
                     let code = table.iter().filter(|entry| *entry.1 == letter).map(|entry| *entry.0).min()?;
                     bytes.extend(&code.to_be_bytes()[(code.leading_zeros() as usize / 8).min(3)..]);
                 }
@@ -96,6 +109,7 @@ impl Charset {
                 let mut text = String::with_capacity(bytes.len() * 2);
                 while !input.0.is_empty() {
                     let mut code = 0;
+                    // Extend the code byte by byte until it is known. Only GB 18030 has the code 0x81308130.
                     text.push((0..4).find_map(|_| {
                         code = code << 8 | u32::from(input.byte()?);
                         table
@@ -113,6 +127,7 @@ impl Charset {
 
 /// GB 18030 has the characters above U+FFFF in order.
 fn supplementary(code: u32) -> Option<char> {
+    // Its four bytes are digits with the bases 10, 126 and 10 after the first, and 0x90308130 is U+10000.
     let [a @ 0x90..0xff, b @ 0x30..0x3a, c @ 0x81..0xff, d @ 0x30..0x3a] = code.to_be_bytes().map(u32::from) else {
         return None;
     };

@@ -1,4 +1,5 @@
-//! Tracks the column ids of captured tables in which streamed DDL has renamed or dropped columns.
+//! Tracks the column ids of captured tables in which streamed DDL has renamed or dropped columns. An id stays with its
+//! column through a rename, so that a copy, a table that a sink builds from the events, can follow it.
 //!
 //! A table that replaces another one, as in an online schema change, inherits that table's ids by column name. If a
 //! name has moved from one column of the replacement to another, the binlog does not show which values were copied to
@@ -23,14 +24,16 @@ const MAX_MOVED_NAMES: usize = 4096;
 
 #[derive(Default)]
 pub(super) struct AlteredColumns {
-    /// By stored name.
+    /// By stored name, which is in lower case if the server ignores case.
     tables: BTreeMap<String, ColumnIds>,
+    /// Whether `encoded`, the text of `tables` for the offset, is outdated.
     has_changed: bool,
     encoded: Option<String>,
 }
 
 impl AlteredColumns {
-    /// An edited offset has no valid ids, because the stream could apply a statement twice or not at all.
+    /// Reads the ids from a stored offset. An edited offset has no valid ids, because the stream could apply a
+    /// statement twice or not at all.
     pub(super) fn load(stored: Option<&SourceOffset>) -> AlteredColumns {
         let is_valid =
             |offset: &&SourceOffset| offset.get(POSITION_KEY) == Some(&checksum(&position_text(offset)).into());
@@ -42,7 +45,8 @@ impl AlteredColumns {
         self.tables.get(&name.to_string())
     }
 
-    /// `changes` are those of a statement at this time. `spellings` are names that the table's columns may have had.
+    /// Applies the `changes` of a statement at this time: each column's old name, with its new one unless it is
+    /// dropped. `spellings` are names that the table's columns may have had.
     pub(super) fn alter(
         &mut self,
         name: &Name,
@@ -59,7 +63,8 @@ impl AlteredColumns {
         changes.retain(|(old, new)| new.as_ref() != Some(old));
 
         if !changes.is_empty() && (self.tables.len() < MAX_CACHED || self.get(name).is_some()) {
-            // The statement's time gives the same lineage if a restarted task reads it again.
+            // A lineage identifies a series of ids. The statement's time gives the same one if a restarted task reads
+            // it again.
             self.tables.entry(name.to_string()).or_insert_with(|| ColumnIds::new(time_us)).alter(&changes);
             self.has_changed = true;
         }
@@ -74,9 +79,11 @@ impl AlteredColumns {
         let words = Vec::from_iter(words.filter(|word| !is_filler(word)));
 
         let mut added = words.windows(2).filter(|pair| pair[0].eq_ignore_ascii_case("ADD")).map(|pair| pair[1]);
+        // A name is vacated if a column has given it up by a rename or a drop.
         added.any(|column| ids.by_name.keys().any(|known| known.eq_ignore_ascii_case(column) && ids.is_vacated(known)))
     }
 
+    /// The ids of a table, for a change. A table without any starts the lineage `time_us`.
     fn edit(&mut self, name: &Name, time_us: i64) -> &mut ColumnIds {
         self.has_changed = true;
         self.tables.entry(name.to_string()).or_insert_with(|| ColumnIds::new(time_us))
@@ -95,6 +102,8 @@ impl AlteredColumns {
         if moved.is_empty() {
             return;
         }
+        // These entries hold nothing but moved names. At the limit, the oldest is dropped. A lineage is a creation
+        // time.
         let replacements =
             Vec::from_iter(self.tables.iter().filter(|(_, ids)| ids.version == 0 && ids.former_tables.is_empty()));
         let oldest = replacements.iter().min_by_key(|(_, ids)| ids.lineage).map(|(name, _)| (*name).clone());
@@ -105,11 +114,12 @@ impl AlteredColumns {
         known.extend(moved.into_iter().take(MAX_MOVED_NAMES.saturating_sub(known.len())));
     }
 
-    /// Call this when a table loses its name.
+    /// Call this when a table loses its name. Returns its moved names, and forgets its former table names.
     pub(super) fn take_moved_names(&mut self, name: &Name) -> BTreeSet<String> {
         let Some(ids) = self.tables.get_mut(&name.to_string()) else { return BTreeSet::new() };
         let moved = std::mem::take(&mut ids.moved_names);
         ids.former_tables.clear();
+        // The column ids stay, because a table that takes this name inherits them. An entry without any is removed.
         if *ids == ColumnIds::new(ids.lineage) {
             self.tables.remove(&name.to_string());
         }
@@ -128,6 +138,7 @@ impl AlteredColumns {
     /// Follows a rename of a table. `has_copies` says that the new name is that of a captured table, and no temporary one.
     pub(super) fn rename_table(&mut self, from: &Name, to: &Name, has_copies: bool, time_us: i64) {
         let moved = self.take_moved_names(from);
+        // A table with copies gets new ids for the moved names. Any other keeps them until it takes such a name.
         if has_copies { self.replace(to, &moved, time_us) } else { self.note_moved_names(to, moved, time_us) }
     }
 

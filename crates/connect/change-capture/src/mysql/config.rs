@@ -62,9 +62,11 @@ pub(super) fn other_keys() -> Vec<&'static str> {
 
 const CONVERTER_KEYS: [&str; 3] = ["*.type", "*.selector", "*.length.checker"];
 
-/// Also finds the keys of a converter that `converters` does not list.
+/// The keys that would have no effect in this configuration. It also finds the keys of a converter that `converters`
+/// does not list.
 pub(super) fn ineffective(config: &Config) -> Vec<ConfigError> {
     let is_stray = |key: &&String| {
+        // The `*` of a pattern is the converter's name, which has no dots.
         let name = CONVERTER_KEYS.iter().find_map(|pattern| key.strip_suffix(&pattern[1..]));
         name.is_some_and(|name| !name.contains('.') && !config.list("converters").contains(&name))
     };
@@ -85,6 +87,7 @@ fn connection_keys(connector: MySqlConnector) -> Vec<Key> {
         Key::new("database.server.id", KeyType::Long, "An id that no server, replica or other connector has.")
             .within(1..=u32::MAX.into())
             .required(),
+        // `default_under` sets the default for one value of `connector.class`: Debezium's class, or the short name.
         choice(SSL_MODE, &modes, "Whether to use TLS, and what to verify.")
             .default_under(connector.class, if connector.name == "mariadb" { "disable" } else { "preferred" }),
         text(
@@ -175,11 +178,13 @@ pub(super) struct Settings {
 }
 
 impl Settings {
+    /// Checks the configuration, and loads the TLS files.
     pub(super) async fn load(connector: MySqlConnector, context: &ConnectorContext) -> Result<Settings, ConfigError> {
         let config = &context.config;
         keys::check_topic_names(config)?;
         incremental::check(config)?;
         keys::check_supported(config, UNSUPPORTED)?;
+        // Yields the converter's column patterns, and whether its columns must be TINYINT(1).
         let converter = |name: &str| {
             if !config.text(&format!("{name}.type")).trim().ends_with(".converters.TinyIntOneToBooleanConverter") {
                 let message = "only TinyIntOneToBooleanConverter is supported; use a transform for other conversions";
@@ -192,6 +197,7 @@ impl Settings {
             let name = name.replace('`', "").split_once('.').map(|(database, table)| Name::new(database, table));
             name.ok_or_else(|| ConfigError::new(incremental::SIGNAL_TABLE, "use the form DATABASE.TABLE"))
         };
+
         let include = "gtid.source.includes";
         let exclude = "gtid.source.excludes";
         let endpoint = Endpoint::load(context).await?;
@@ -220,7 +226,8 @@ impl Settings {
         self.config.warnings().warn(&format!("{subject} ({kind})"), message);
     }
 
-    /// Reports an event after which copies differ. A snapshot of `table` repairs them.
+    /// Reports an event after which copies, the tables that sinks build from the events, differ from their source. A
+    /// snapshot of `table` repairs them.
     pub(super) fn copy_differs(&self, subject: impl Display, kind: &str, table: Option<&str>, message: impl Display) {
         self.config.warnings().copy_differs(&format!("{subject} ({kind})"), table, message);
     }
@@ -264,9 +271,12 @@ impl Settings {
         let list = self.config.text("table.include.list").to_lowercase();
         let database = database.to_lowercase();
         let may_match = |pattern: &str| {
+            // A pattern without a dot is taken to match `DATABASE.TABLE` only through an escape or a character class.
             let Some((start, rest)) = pattern.split_once('.') else { return pattern.contains(['\\', '[']) };
             let start = start.trim().trim_start_matches('^').trim_end_matches('\\');
             let is_plain = |letter: char| letter.is_alphanumeric() || "_-".contains(letter);
+            // The first dot may be a wildcard. So a start that is only a prefix of the database's name counts too, if
+            // the rest can still match the real dot.
             !start.chars().all(is_plain)
                 || database.strip_prefix(start).is_some_and(|end| end.is_empty() || rest.contains(['*', '+', '.']))
         };
@@ -275,13 +285,17 @@ impl Settings {
 
     /// Whether the stream needs the table's rows.
     pub(super) fn reads(&self, name: &Name) -> bool {
+        // A table whose match fails with an error counts as needed, so that the error is reported when its rows arrive.
         self.signal_table.as_ref() == Some(name) || self.captures(name) != Ok(false)
     }
 
+    /// Whether a converter makes this column a boolean. `id` is its `DATABASE.TABLE.COLUMN`.
     pub(super) fn is_boolean(&self, id: &str, column: &Column) -> Result<bool> {
         let is_tiny = matches!(column.sql, SqlType::Integer { width: 1, .. });
-        let mut converters =
-            self.booleans.iter().filter(|converter| is_tiny && (!converter.1 || column.declared.contains("(1)")));
+        let mut converters = self
+            .booleans
+            .iter()
+            .filter(|(_, checks_length)| is_tiny && (!*checks_length || column.declared.contains("(1)")));
         converters.try_fold(false, |found, (selector, _)| Ok(found || selector.includes(id)?))
     }
 }

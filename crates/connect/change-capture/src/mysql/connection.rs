@@ -49,6 +49,7 @@ pub(super) enum Purpose {
 }
 
 impl Endpoint {
+    /// Reads the connection's keys and its TLS files. Each TLS mode has a MySQL and a MariaDB spelling.
     pub(super) async fn load(context: &ConnectorContext) -> Result<Endpoint, ConfigError> {
         let config = &context.config;
         let mode = context.config.text(SSL_MODE);
@@ -69,6 +70,7 @@ impl Endpoint {
             "disabled" | "disable" => None,
             _ => Some(net::client_config(SSL_MODE, verify, files, &*context.files).await?),
         };
+        // `;;` is a literal semicolon. NUL stands in for it while the script is split.
         let script = config.text(INITIAL_STATEMENTS).replace(";;", "\0");
         Ok(Endpoint {
             statements: script
@@ -91,32 +93,39 @@ impl Endpoint {
         outcome.map_err(|error| error.context(format_args!("cannot connect to {}:{}", self.host, self.port)))
     }
 
+    /// Connects, starts TLS if both sides support it, authenticates, and prepares the session.
     async fn open(&self, purpose: Purpose) -> Result<Wire> {
-        let mut wire = Wire::new(Box::new(tcp(&self.host, self.port).await.map_err(Error::failed)?), 0);
+        let first_sequence = 0;
+        let mut wire = Wire::new(Box::new(tcp(&self.host, self.port).await.map_err(Error::failed)?), first_sequence);
         let (has_tls, nonce, plugin) = greeting(&wire.piece().await?).ok_or_else(|| malformed("a handshake"))?;
         let tls = self.tls.as_ref().filter(|_| has_tls);
         let flags = CAPABILITIES | if tls.is_some() { CLIENT_SSL } else { 0 };
+        // The response starts with the capabilities, the largest packet, the collation, and 23 reserved bytes. Sent
+        // alone, this head requests TLS.
         let head = [&flags.to_le_bytes()[..], &(MAX_PACKET_BYTES as u32).to_le_bytes(), &[UTF8MB4], &[0; 23]].concat();
 
         if let Some(config) = tls {
             wire.send(&head).await?;
             let name = ServerName::try_from(self.host.clone()).map_err(Error::failed)?;
             let socket = TlsConnector::from(config.clone()).connect(name, wire.socket).await.map_err(Error::failed)?;
+            // The packet numbers continue across the TLS handshake.
             wire = Wire::new(Box::new(socket), wire.sequence.wrapping_add(1));
         } else if self.needs_tls {
             return Err(Error::failed(format!("the server does not support TLS; enable it, or change `{SSL_MODE}`")));
         }
 
         let proof = self.scramble(plugin, &nonce);
+        // The user and the plugin end with NUL, and the proof has a length byte.
         let response = [&head, self.user.as_bytes(), &[0, proof.len() as u8], &proof, plugin.as_bytes(), &[0]].concat();
         wire.send(&response).await?;
         self.authenticate(&mut wire, nonce, tls.is_some()).await?;
 
-        // They come first, so that they cannot change the settings that values depend on.
+        // The user's statements come first, so that they cannot change the settings that values depend on.
         if purpose == Purpose::Sql && !self.statements.is_empty() {
             for sql in &self.statements {
                 wire.query(sql).await.map_err(|error| error.context(format_args!("`{INITIAL_STATEMENTS}`")))?;
             }
+            // End any transaction that they have begun, whatever `completion_type` they have set.
             wire.query("COMMIT AND NO CHAIN NO RELEASE").await?;
         }
 
@@ -125,11 +134,15 @@ impl Endpoint {
         Ok(wire)
     }
 
+    /// Responds to the server's authentication packets until it accepts the user. `piece` turns a rejection into an
+    /// error.
     async fn authenticate(&self, wire: &mut Wire, mut nonce: Vec<u8>, is_encrypted: bool) -> Result<()> {
         let password = [self.password.as_bytes(), &[0]].concat();
         loop {
             let response = match &wire.piece().await?[..] {
+                // The OK packet.
                 [0, ..] => return Ok(()),
+                // The server switches to another plugin, with a new nonce.
                 [0xfe, switch @ ..] => {
                     let mut input = Input(switch);
                     let plugin = text(input.terminated());
@@ -137,6 +150,7 @@ impl Endpoint {
                     match &*plugin {
                         NATIVE | CACHING => self.scramble(&plugin, &nonce),
                         "sha256_password" | "mysql_clear_password" if is_encrypted => password.clone(),
+                        // Without TLS, request the server's public key.
                         "sha256_password" => vec![1],
                         _ => {
                             let remedy = format!("use an account with {CACHING} or {NATIVE}");
@@ -147,7 +161,9 @@ impl Endpoint {
                 // The cache of caching_sha2_password has the account (3), or the server needs the password (4).
                 [1, 3] => continue,
                 [1, 4] if is_encrypted => password.clone(),
+                // Without TLS, request the server's public key.
                 [1, 4] => vec![2],
+                // The public key has arrived. The password is masked with the nonce, and encrypted with RSA.
                 [1, key @ ..] => encrypt(key, &xor(&password, &nonce)).ok_or_else(|| malformed("a public key"))?,
                 _ => return Err(malformed("a handshake")),
             };
@@ -155,6 +171,8 @@ impl Endpoint {
         }
     }
 
+    /// The proof of the password for `mysql_native_password` or `caching_sha2_password`: its hash, masked with a hash
+    /// of the nonce and of that hash's hash.
     fn scramble(&self, plugin: &str, nonce: &[u8]) -> Vec<u8> {
         if self.password.is_empty() {
             return Vec::new();
@@ -169,12 +187,15 @@ impl Endpoint {
 
 /// Whether the server supports TLS, its nonce, and the plugin to try first.
 fn greeting(packet: &[u8]) -> Option<(bool, Vec<u8>, &'static str)> {
+    // The protocol version 10, and the server's version text.
     let mut input = Input(packet.strip_prefix(&[10])?);
     input.terminated();
     let _id = input.le(4)?;
     let first = input.take(8)?;
     let _filler = input.byte()?;
     let flags = input.le(2)?;
+    // The collation, the status, the upper capabilities, the nonce's length, and reserved bytes. The second part of the
+    // nonce follows, and ends with NUL.
     let _rest = input.take(16)?;
     let nonce = [first, &input.take(13)?[..12]].concat();
     Some((
@@ -188,6 +209,7 @@ fn xor(bytes: &[u8], pad: &[u8]) -> Vec<u8> {
     bytes.iter().zip(pad.iter().cycle()).map(|(byte, pad)| byte ^ pad).collect()
 }
 
+/// Encrypts with RSA-OAEP, without a label. `None` if the server's public key is unusable.
 fn encrypt(pem: &[u8], secret: &[u8]) -> Option<Vec<u8>> {
     let key = PublicEncryptingKey::from_der(&SubjectPublicKeyInfoDer::from_pem_slice(pem).ok()?).ok()?;
     let key = OaepPublicEncryptingKey::new(key).ok()?;

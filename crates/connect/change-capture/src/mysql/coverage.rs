@@ -8,19 +8,22 @@ use super::config::Settings;
 use super::wire::{Wire, code, if_available};
 use crate::debezium::coverage::{self, Names, TABLE_LIST, Unmatched};
 
-/// For the tables that the lists have gained since `previous` was stored.
+/// Reports the tables that the include and exclude lists have gained since `previous` was stored, unless they are
+/// empty.
 pub(super) async fn report_added(
     capture: &mut Capture,
     previous: &SourceOffset,
     tables: &[(Name, Names)],
 ) -> Result<()> {
     let settings = &capture.settings;
+    // Without snapshots, the user does not expect the existing rows. With `always`, the next snapshot reads them.
     if !settings.takes_snapshot() || settings.snapshot_mode() == "always" {
         return Ok(());
     }
     for index in coverage::added(previous, &settings.config, "database", tables.iter().map(|(_, names)| names))? {
         let name = &tables[index].0;
         let id = tables[index].0.to_string();
+        // `None` means that the table cannot be read, so it may have rows.
         let rows = if_available(capture.catalog.wire.query(&format!("SELECT 1 FROM {} LIMIT 1", name.sql())).await)?;
         if settings.selection.snapshots(&id)? && rows.is_none_or(|rows| !rows.is_empty()) {
             coverage::report_added(&settings.config, &mut capture.repairs, &mut capture.queue, &id);
@@ -29,13 +32,16 @@ pub(super) async fn report_added(
     Ok(())
 }
 
-/// For the tables that a pattern names, and for the databases in which a pattern can select hidden ones.
+/// Reports what the user's privileges hide: the tables that a pattern names, and the databases in which a pattern can
+/// select hidden ones. `unmatched` has the patterns that select no visible table.
 pub(super) async fn report_hidden(catalog: &mut Catalog, settings: &Settings, unmatched: &Unmatched) -> Result<()> {
     for name in unmatched.tables().filter_map(plain_name) {
         if settings.captures(&name)? && is_denied(&mut catalog.wire, &name).await? {
             report_unreadable(settings, &name)?;
         }
     }
+
+    // If every pattern names one table, the loop above has checked them all.
     let patterns = settings.config.list(TABLE_LIST);
     if !patterns.is_empty() && patterns.iter().all(|pattern| plain_name(pattern).is_some()) {
         return Ok(());
@@ -52,12 +58,15 @@ pub(super) async fn report_hidden(catalog: &mut Catalog, settings: &Settings, un
     Ok(())
 }
 
+/// Reports a table that the user may not read. If a snapshot should have read it, the tables that sinks build from the
+/// events lack rows, which is stored as a difference. Otherwise it is a warning.
 pub(super) fn report_unreadable(settings: &Settings, name: &Name) -> Result<()> {
     let id = name.to_string();
     let remedy = format!("run GRANT SELECT ON {} TO the connector's user", name.sql());
     if settings.takes_snapshot() && settings.captures(name)? && settings.selection.snapshots(&id)? {
         let message =
             format_args!("the user may not read the table, so copies can lack its rows; {remedy}, and take a snapshot");
+        // Only a connector that streams can take an incremental snapshot of the table.
         settings.copy_differs(name, "privilege", settings.streams().then_some(&id), message);
     } else {
         settings.warn(name, "privilege", format_args!("snapshots and defaults need the whole table; {remedy}"));
@@ -74,6 +83,8 @@ fn plain_name(pattern: &str) -> Option<Name> {
     (is_plain(database) && is_plain(table)).then(|| Name::new(database, table))
 }
 
+/// Whether the server denies access to the table (error 1142) or to its database (1044). An error without a server
+/// code, such as a lost connection, is returned.
 async fn is_denied(wire: &mut Wire, name: &Name) -> Result<bool> {
     match wire.query(&format!("SELECT 1 FROM {} LIMIT 0", name.sql())).await {
         Err(error) if code(&error).is_none() => Err(error),

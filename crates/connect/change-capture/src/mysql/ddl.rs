@@ -1,5 +1,8 @@
 //! Derives a table's [`Shape`] from CREATE TABLE and ALTER TABLE. The server has accepted these statements, so this
 //! checks no syntax. It returns `None` if the result is uncertain, and the shape must then come from the catalog.
+//!
+//! A shape is what a table's rows need besides their types: the names of the columns, the key, labels and character
+//! sets.
 
 use std::collections::BTreeSet;
 
@@ -23,6 +26,8 @@ pub(super) struct Parsed<'a> {
 struct Words<'a>(&'a [Token<'a>]);
 
 impl<'a> Words<'a> {
+    /// Whether the next token is one of `words`. Here and in the other methods, these are alternative keywords with
+    /// spaces between them. A quoted token is never a keyword.
     fn peek(&self, words: &str) -> bool {
         self.0.first().is_some_and(|token| is(token, words))
     }
@@ -35,8 +40,9 @@ impl<'a> Words<'a> {
         self.0.split_off_first().map(|token| &*token.0)
     }
 
-    /// Passes IF EXISTS or IF NOT EXISTS.
+    /// Passes IF EXISTS or IF NOT EXISTS, and returns whether it was there.
     fn condition(&mut self) -> bool {
+        // `|` does not short-circuit, so EXISTS is also consumed after NOT.
         self.eat("IF") && (self.eat("NOT") | self.eat("EXISTS"))
     }
 
@@ -47,6 +53,7 @@ impl<'a> Words<'a> {
 
     /// The content of the parentheses that follow.
     fn group(&mut self) -> Option<Words<'a>> {
+        // The group ends before the next token outside of parentheses.
         let length = self.peek("(").then(|| self.outer().nth(1).map_or(self.0.len(), |(index, _)| index))?;
         let group = self.0.split_off(..length)?;
         Some(Words(group.get(1..length - 1)?))
@@ -71,6 +78,7 @@ impl<'a> Words<'a> {
         self.after(words).is_some()
     }
 
+    /// Splits at the commas outside of parentheses.
     fn split(self) -> Vec<Words<'a>> {
         let ends = self.outer().filter(|(_, token)| is(token, ",")).map(|(index, _)| index).chain([self.0.len()]);
         let mut start = 0;
@@ -83,12 +91,15 @@ impl<'a> Words<'a> {
             rest.eat("=");
             rest.next().map(|name| if name.eq_ignore_ascii_case("DEFAULT") { String::new() } else { charset_of(name) })
         };
+        // `CHARACTER SET` takes precedence over `CHARSET`, and both over the character set of a collation.
         let long = self.after("CHARACTER CHAR").and_then(|mut rest| rest.eat("SET").then_some(rest));
         // MariaDB's UCA collations apply to several character sets.
         let of_collation = || self.after("COLLATE").and_then(value).filter(|name| !name.starts_with("uca"));
         long.or(self.after("CHARSET")).and_then(value).or_else(of_collation)
     }
 
+    /// Whether the clause defines an index, a constraint or a period. PERIOD and VECTOR can also be the names of
+    /// columns.
     fn is_constraint(self) -> bool {
         let second = Words(self.0.get(1..).unwrap_or_default());
         self.peek(CONSTRAINTS)
@@ -104,12 +115,15 @@ enum Placement<'a> {
     After(&'a str),
 }
 
+/// Adds an index or a constraint to `shape`. `None` if the primary key becomes uncertain.
 fn add_constraint(shape: &mut Shape, clause: Words<'_>) -> Option<()> {
+    // These constraints create no unique key.
     if clause.has("FOREIGN CHECK") || clause.peek("PERIOD") {
         return Some(());
     }
     let start = clause.outer().find(|(_, token)| is(token, "("))?.0;
     let parts = Words(&clause.0[start..]).group()?.split();
+    // A part in its own parentheses is an expression.
     shape.has_expression |= parts.iter().any(|part| part.peek("("));
     shape.has_unique |= clause.has("UNIQUE");
     if clause.has("PRIMARY") {
@@ -124,6 +138,7 @@ fn add_constraint(shape: &mut Shape, clause: Words<'_>) -> Option<()> {
 }
 
 impl<'a> Parsed<'a> {
+    /// Splits a statement into tokens. It drops whatever precedes the verb.
     pub(super) fn new(sql: &'a str, is_mariadb: bool) -> Parsed<'a> {
         let all = tokens(sql).skip_while(|token| !is(token, "CREATE ALTER RENAME DROP"));
         let mut tokens = Vec::from_iter(all.filter(|token| !is(token, ";")));
@@ -153,10 +168,13 @@ impl<'a> Parsed<'a> {
     /// The old name of each column that ALTER TABLE changes, with its new name unless it is dropped.
     ///
     /// The binlog also has a clause with IF EXISTS that had no effect. A needless drop does no harm.
+    /// A conditional rename counts only if `exists` confirms the old name.
     pub(super) fn column_changes(&self, exists: impl Fn(&str) -> bool) -> Vec<(String, Option<String>)> {
         let change = |mut clause: Words<'_>| {
             let verb = clause.peek("DROP MODIFY CHANGE RENAME").then(|| clause.next())??.to_ascii_uppercase();
             let has_column = clause.eat("COLUMN");
+            // Without the word COLUMN, RENAME concerns the table or an index, and DROP may concern a constraint or a
+            // partition.
             let is_other = verb == "RENAME" || clause.is_constraint() || clause.peek("PARTITION");
             if is_other && !has_column {
                 return None;
@@ -168,6 +186,7 @@ impl<'a> Parsed<'a> {
                 "DROP" => None,
                 "MODIFY" => Some(old),
                 "RENAME" => Some(clause.after("TO")?.next()?),
+                // CHANGE has the new name right after the old one.
                 _ => Some(clause.next()?),
             };
             Some((old.to_owned(), new.map(str::to_owned)))
@@ -179,12 +198,14 @@ impl<'a> Parsed<'a> {
     /// The old and new names of the columns that ALTER TABLE renames, and the names that it drops and adds again.
     pub(super) fn moved_names(&self) -> BTreeSet<String> {
         let clauses = self.body().map(Words::split).unwrap_or_default();
+        // The spelling of `name` in an ADD clause, if one mentions it.
         let added = |name: &str| {
             let mut tokens = clauses.iter().filter(|clause| clause.peek("ADD")).flat_map(|clause| clause.0);
             tokens.find(|token| token.0.to_lowercase() == name.to_lowercase()).map(|token| token.0.to_string())
         };
 
         let mut moved = BTreeSet::new();
+        // A conditional clause is assumed to have had an effect. A change of case alone moves no name.
         for (old, new) in self.column_changes(|_| true) {
             let new =
                 new.map_or_else(|| added(&old), |new| Some(new).filter(|new| new.to_lowercase() != old.to_lowercase()));
@@ -199,6 +220,7 @@ impl<'a> Parsed<'a> {
         let renames = |mut clause: Words<'_>| clause.eat("RENAME") && clause.peek("COLUMN");
         !clauses.is_empty()
             && clauses.iter().all(|clause| renames(*clause))
+            // Each rename moves two names, unless a name occurs twice.
             && self.moved_names().len() == 2 * clauses.len()
     }
 
@@ -211,7 +233,9 @@ impl<'a> Parsed<'a> {
     fn body(&self) -> Option<Words<'_>> {
         let mut rest = Words(&self.tokens).after("TABLE")?;
         rest.condition();
+        // The name is only skipped, so its database does not matter.
         rest.name("")?;
+        // MariaDB allows NOWAIT or WAIT with a number here.
         if !rest.eat("NOWAIT") && rest.eat("WAIT") {
             rest.next();
         }
@@ -225,7 +249,7 @@ impl<'a> Parsed<'a> {
         body.eat("LIKE").then(|| body.name(database))?
     }
 
-    /// `charset` is the database's default.
+    /// The shape after CREATE TABLE. `charset` is the database's default.
     pub(super) fn create(&self, charset: &str) -> Option<Shape> {
         let mut options = self.body()?;
         let clauses = options.group()?.split();
@@ -245,6 +269,7 @@ impl<'a> Parsed<'a> {
     pub(super) fn alter(&self, old: &Shape) -> Option<Shape> {
         let all = Words(&self.tokens);
         let mut shape = old.clone();
+        // CREATE INDEX or DROP INDEX. After a drop of the primary key, only the catalog shows the new key.
         if !self.starts_with("ALTER") {
             let drops_key =
                 self.starts_with("DROP") && all.0.iter().any(|token| token.0.eq_ignore_ascii_case("PRIMARY"));
@@ -261,6 +286,8 @@ impl<'a> Parsed<'a> {
         }
 
         // Clauses name the columns as they were before the statement, except after AFTER.
+        // `kept` has the old columns at their old positions, with `None` for a dropped one. `placed` has the new and
+        // the moved columns, which are inserted afterwards. `converts` is set by CONVERT TO CHARACTER SET.
         let mut kept = Vec::from_iter(old.columns.iter().cloned().map(Some));
         let mut placed = Vec::new();
         let mut keeps_key = old.has_primary;
@@ -274,10 +301,13 @@ impl<'a> Parsed<'a> {
                     continue;
                 }
                 let is_conditional = clause.condition();
+                // ADD takes one item, or a list in parentheses.
                 for item in clause.group().map_or_else(|| vec![clause], Words::split) {
                     if item.is_constraint() {
                         add_constraint(&mut shape, item)?;
                     } else if let Some(index) = old.position(&item.0.first()?.0).filter(|_| is_conditional) {
+                        // IF NOT EXISTS has no effect on an existing column. The result is uncertain if this statement
+                        // has dropped it.
                         kept[index].as_ref()?;
                     } else {
                         placed.push(self.column(&mut shape, item)?);
@@ -290,13 +320,16 @@ impl<'a> Parsed<'a> {
                     keeps_key &= !clause.0.iter().any(|token| token.0.eq_ignore_ascii_case("PRIMARY"));
                     continue;
                 } else if verb == "RENAME" && !has_column {
+                    // This renames the table or an index.
                     continue;
                 }
                 let is_conditional = clause.condition();
                 let Some(index) = old.position(&clause.0.first()?.0) else {
+                    // An unknown column is expected only with IF EXISTS.
                     is_conditional.then_some(())?;
                     continue;
                 };
+                // Skip the old name. MODIFY has only one name, which starts the new definition.
                 if verb != "MODIFY" {
                     clause.next();
                 }
@@ -312,14 +345,17 @@ impl<'a> Parsed<'a> {
                     }
                 }
             } else if clause.eat("CONVERT") {
+                // Any other CONVERT, such as that of a partition, makes the result uncertain.
                 converts = clause.eat("TO").then_some(true)?;
             }
         }
 
+        // The old primary key continues under the new names of its columns.
         if keeps_key && !shape.has_primary {
             shape.key =
                 old.key.iter().filter_map(|name| Some(kept[old.position(name)?].as_ref()?.name.clone())).collect();
-            // A key column that is dropped and added again stays in the key on some servers.
+            // A key column that is dropped and added again stays in the key on some servers, so the result is
+            // uncertain.
             shape.has_primary = (shape.key.len() == old.key.len()).then_some(true)?;
         }
 
@@ -340,7 +376,7 @@ impl<'a> Parsed<'a> {
         for column in
             shape.columns.iter_mut().filter(|column| converts && column.has_text() && column.charset != "binary")
         {
-            // The server keeps the bytes of labels that it does not convert.
+            // The server keeps the bytes of labels that it does not convert, so only ASCII labels are certain.
             column.labels.iter().all(|label| label.is_ascii()).then(|| column.charset.clone_from(&shape.charset))?;
         }
         finish(shape)
@@ -350,6 +386,7 @@ impl<'a> Parsed<'a> {
     fn column<'b>(&self, shape: &mut Shape, mut clause: Words<'b>) -> Option<(ShapeColumn, Placement<'b>)> {
         let mut column = ShapeColumn { name: clause.next()?.to_owned(), ..ShapeColumn::default() };
         let given = clause.next()?.to_ascii_lowercase();
+        // Map each synonym to a type that the catalog uses.
         column.kind = match &*given {
             "bool" | "boolean" | "int1" => "tinyint",
             "int2" => "smallint",
@@ -363,9 +400,12 @@ impl<'a> Parsed<'a> {
             other => other,
         }
         .to_owned();
+
         let sql = column.sql()?;
         if matches!(sql, SqlType::Enum | SqlType::Set) {
             let label = |words: Words<'_>| match words.0 {
+                // A label is uncertain if it may have had an escape, or a character that became `?`. The server removes
+                // trailing spaces.
                 [(text, Some(_))] if !self.has_backslash && !text.contains('?') => {
                     Some(text.trim_end_matches(' ').to_owned())
                 }
@@ -373,26 +413,32 @@ impl<'a> Parsed<'a> {
             };
             column.labels = clause.group()?.split().into_iter().map(label).collect::<Option<_>>()?;
         }
+
         let placement = match clause.0 {
             [.., after, other] if is(after, "AFTER") => Placement::After(&other.0),
             [.., first] if is(first, "FIRST") => Placement::First,
             _ => Placement::Unchanged,
         };
+        // The column after AFTER must not be taken for an attribute.
         let attributes =
             Words(&clause.0[..clause.0.len() - if matches!(placement, Placement::After(_)) { 2 } else { 0 }]);
+        // SERIAL implies a unique key, and as a type also UNSIGNED.
         let is_serial = given == "serial" || attributes.has("SERIAL");
         column.is_unsigned =
             matches!(sql, SqlType::Integer { .. }) && (given == "serial" || attributes.has("UNSIGNED ZEROFILL"));
+
         column.charset = match (&*given, attributes.charset()) {
             _ if column.has_bytes() => "binary".to_owned(),
             _ if !column.has_text() => String::new(),
             (_, Some(charset)) => charset,
+            // These attributes are shorthands for character sets, which only the catalog resolves.
             _ if attributes.has("ASCII UNICODE BYTE") => return None,
             ("nchar" | "nvarchar", _) => "utf8mb3".to_owned(),
             ("json", _) => "utf8mb4".to_owned(),
             _ => shape.charset.clone(),
         };
         shape.has_unique |= is_serial || attributes.has("UNIQUE");
+        // In a column's definition, KEY alone means PRIMARY KEY.
         if attributes.has("PRIMARY") || (attributes.has("KEY") && !attributes.has("UNIQUE")) {
             shape.key = vec![column.name.clone()];
             shape.has_primary = true;
@@ -401,6 +447,7 @@ impl<'a> Parsed<'a> {
     }
 }
 
+/// Returns the shape if it is certain: it has columns, including those of its key, and a primary key or no unique key.
 /// Without a primary key, the server chooses among the unique keys by rules that only the catalog shows.
 fn finish(shape: Shape) -> Option<Shape> {
     let has_key = shape.key.iter().all(|name| shape.position(name).is_some());

@@ -12,7 +12,9 @@ pub struct ScramClient {
     hash: ScramHash,
     password: String,
     nonce: String,
+    /// The first message without its GS2 header `n,,`. The signatures cover it.
     first_bare: String,
+    /// The signature that the server must send. It is empty until `prove` has run.
     expected: Vec<u8>,
 }
 
@@ -43,19 +45,25 @@ impl ScramClient {
     /// Builds the client-final message from the server-first message.
     pub fn prove(&mut self, server_message: &[u8]) -> Result<Vec<u8>, ScramError> {
         let first = server_first(server_message).ok_or(ScramError::Malformed)?;
+        // The server must append a nonce of its own to the client's.
         if !first.nonce.starts_with(&self.nonce) || first.nonce.len() == self.nonce.len() {
             return Err(ScramError::Nonce);
         }
         if !(MIN_ITERATIONS..=MAX_CLIENT_ITERATIONS).contains(&first.iterations) {
             return Err(ScramError::Iterations(first.iterations));
         }
+
         let salted = self.hash.salted_password(&self.password, &first.salt, first.iterations);
         let client_key = self.hash.hmac(&salted, b"Client Key");
+
+        // `biws` is the Base64 of the GS2 header `n,,`. `signed` is the `AuthMessage` of RFC 5802.
         let without_proof = format!("c=biws,r={}", first.nonce);
         let server_message = String::from_utf8_lossy(server_message);
         let signed = format!("{},{server_message},{without_proof}", self.first_bare);
         let signature = self.hash.hmac(&self.hash.digest(&client_key), signed.as_bytes());
+
         self.expected = self.hash.hmac(&self.hash.hmac(&salted, b"Server Key"), signed.as_bytes());
+        // The proof is the client key, masked with the client's signature.
         Ok(format!("{without_proof},p={}", encode(&xor(&client_key, &signature))).into_bytes())
     }
 

@@ -15,7 +15,9 @@ impl ScramCredential {
         let (length, iterations) =
             like.map_or((SALT_LENGTH, DEFAULT_ITERATIONS), |(salt, iterations)| (salt.len(), iterations));
         let uses_alphabet = like.is_some_and(|(salt, _)| salt.iter().all(|byte| KAFKA_SALT_ALPHABET.contains(byte)));
+
         let mut salt = Vec::with_capacity(length);
+        // A chain of HMACs gives as many bytes as the salt needs, and always the same ones for one name.
         let mut block = hash.hmac(secret, user.as_bytes());
         while salt.len() < length {
             salt.extend(block.iter().take(length - salt.len()));
@@ -25,6 +27,7 @@ impl ScramCredential {
             salt.iter_mut()
                 .for_each(|byte| *byte = KAFKA_SALT_ALPHABET[usize::from(*byte) % KAFKA_SALT_ALPHABET.len()]);
         }
+        // The empty keys mark the decoy. No digest is empty, so no proof matches.
         ScramCredential { salt, stored_key: Vec::new(), server_key: Vec::new(), iterations }
     }
 

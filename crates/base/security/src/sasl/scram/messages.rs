@@ -38,11 +38,13 @@ pub(super) struct ClientFinal<'a> {
     pub without_proof: &'a str,
 }
 
+/// Parses the client-first message. `None` if it is malformed. Its GS2 header (RFC 5801) consists of the first two
+/// fields: the channel binding flag, and the user as whom the client wants to act.
 pub(super) fn client_first(message: &[u8]) -> Option<ClientFirst<'_>> {
     let text = text(message)?;
     let (flag, rest) = text.split_once(',')?;
     let (authorization_id, bare) = rest.split_once(',')?;
-    // `p=` requests channel binding, which none of these mechanisms supports.
+    // `n` and `y` both mean no channel binding. `p=` requests it, which none of these mechanisms supports.
     if !matches!(flag, "n" | "y") {
         return None;
     }
@@ -98,6 +100,7 @@ fn decode(text: &str) -> Option<Vec<u8>> {
     STANDARD.decode(text).ok()
 }
 
+/// The message as text, unless it is too long, is not UTF-8, or contains NUL.
 fn text(message: &[u8]) -> Option<&str> {
     if message.len() > MAX_LENGTH {
         return None;

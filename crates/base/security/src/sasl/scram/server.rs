@@ -103,6 +103,7 @@ impl ScramServer {
         message: &[u8],
         passwords: impl FnOnce(ScramHash, ScramName<'_>) -> Option<ScramPasswords>,
     ) -> Result<Step, Refused> {
+        // The state stays `Over` unless the step succeeds, so an error ends the exchange.
         match std::mem::replace(&mut self.state, State::Over) {
             State::First => {
                 let exchange = self.begin(message, passwords)?;
@@ -123,22 +124,28 @@ impl ScramServer {
         }
     }
 
+    /// Handles the client-first message: looks up the user's passwords, and builds the server-first message.
     fn begin(
         &self,
         message: &[u8],
         passwords: impl FnOnce(ScramHash, ScramName<'_>) -> Option<ScramPasswords>,
     ) -> Result<Exchange, Refused> {
         let first = client_first(message).ok_or(Refused::log_only("the first message is malformed"))?;
+        // The authorization id is the user as whom the client wants to act. Acting as another user is not supported.
         if !first.authorization_id.is_empty() && first.authorization_id != first.user {
             return Err(OTHER_AUTHORIZATION_ID);
         }
+
         let name = if first.by_token { ScramName::Token(&first.user) } else { ScramName::User(&first.user) };
-        let passwords = passwords(self.hash, name)
-            .unwrap_or_else(|| ScramCredential::of_nobody(self.hash, &first.user, &self.decoy_secret, None).into());
+        let credential_to_imitate = None;
+        let passwords = passwords(self.hash, name).unwrap_or_else(|| {
+            ScramCredential::of_nobody(self.hash, &first.user, &self.decoy_secret, credential_to_imitate).into()
+        });
         let credential = &passwords.current;
         if credential.iterations < MIN_ITERATIONS {
             return Err(Refused::log_only("the user's credential has too few iterations"));
         }
+
         let nonce = format!("{}{}", first.nonce, self.nonce);
         Ok(Exchange {
             server_first: format!("r={nonce},s={},i={}", encode(&credential.salt), credential.iterations),
@@ -152,6 +159,7 @@ impl ScramServer {
         })
     }
 
+    /// Handles the client-final message: verifies the proof, and returns the server's own signature.
     fn finish(&mut self, exchange: Exchange, message: &[u8]) -> Result<Step, Refused> {
         let last = client_final(message).ok_or(Refused::log_only("the final message is malformed"))?;
         if !exchange.is_its_nonce(last.nonce) {
@@ -161,7 +169,10 @@ impl ScramServer {
         if last.channel_binding != exchange.gs2_header.as_bytes() && last.channel_binding != b"n,," {
             return Err(Refused::log_only("the GS2 header in the final message does not match"));
         }
+
         let ScramPasswords { current, old } = &exchange.passwords;
+        // `signed` is the `AuthMessage` of RFC 5802. The proof is the client key, masked with a signature of that
+        // message. The unmasked key is right if its digest is the stored key.
         let signed = format!("{},{},{}", exchange.client_first_bare, exchange.server_first, last.without_proof);
         let is_proved = |credential: &ScramCredential| {
             let signature = self.hash.hmac(&credential.stored_key, signed.as_bytes());
