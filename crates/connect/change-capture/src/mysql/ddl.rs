@@ -218,9 +218,9 @@ impl<'a> Parsed<'a> {
     pub(super) fn only_renames_columns(&self) -> bool {
         let clauses = self.body().filter(|_| self.starts_with("ALTER")).map(Words::split).unwrap_or_default();
         let renames = |mut clause: Words<'_>| clause.eat("RENAME") && clause.peek("COLUMN");
+        // Each rename moves two names, unless a name occurs twice.
         !clauses.is_empty()
             && clauses.iter().all(|clause| renames(*clause))
-            // Each rename moves two names, unless a name occurs twice.
             && self.moved_names().len() == 2 * clauses.len()
     }
 
