@@ -82,6 +82,7 @@ pub enum WorkerError {
 }
 
 impl WorkerError {
+    /// One error with a line for each invalid key.
     pub(crate) fn of_keys(errors: Vec<ConfigError>) -> WorkerError {
         WorkerError::Config(errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))
     }

@@ -24,10 +24,12 @@ const KEY_STORE_EXTENSIONS: [&str; 8] = ["jks", "p12", "pfx", "pem", "keystore",
 pub(crate) struct AllowedFiles {
     allowed: Vec<PathBuf>,
     denied: Vec<PathBuf>,
+    /// Files that TLS and SASL keys may name, wherever they are.
     key_files: Vec<PathBuf>,
     /// The files and directories with the code of subprocess connectors.
     code: Vec<PathBuf>,
     logins: AllowedLogins,
+    /// Present with `vltava.identity.dir`, the directory of the certificates that the worker's clients can use.
     identity: Option<ConnectorIdentity>,
     /// The operator has listed the directories. A default one is often a home, with `.ssh` and `.bashrc`.
     allows_hidden: bool,
@@ -42,6 +44,9 @@ impl AllowedFiles {
             Some(list) => list.split(',').map(str::trim).filter(|item| !item.is_empty()).map(PathBuf::from).collect(),
             None => default_directories(properties_file),
         };
+
+        // The worker's own files are denied also within the allowed directories: its properties, the files that they
+        // name, its offsets with their temporary file, its executable and its certificates.
         let mut denied: Vec<PathBuf> =
             denied.iter().map(PathBuf::as_path).chain(properties_file).map(Into::into).collect();
         denied.extend(properties.iter().flat_map(|(key, value)| named_files(key, value)).map(PathBuf::from));
@@ -50,6 +55,7 @@ impl AllowedFiles {
         }
         denied.extend(std::env::current_exe());
         denied.extend(Identity::of(properties).map(|identity| identity.directory().to_owned()));
+
         let allows_hidden = properties.contains_key(ALLOWED_KEY);
         AllowedFiles {
             allowed,
@@ -87,8 +93,9 @@ impl AllowedFiles {
 
 /// The working directory and that of the properties file. The root, where services often start, is left out.
 fn default_directories(properties_file: Option<&Path>) -> Vec<PathBuf> {
-    let beside = properties_file.and_then(|file| Some(std::path::absolute(file).ok()?.parent()?.to_owned()));
-    let mut directories: Vec<PathBuf> = std::env::current_dir().into_iter().chain(beside).collect();
+    let properties_directory =
+        properties_file.and_then(|file| Some(std::path::absolute(file).ok()?.parent()?.to_owned()));
+    let mut directories: Vec<PathBuf> = std::env::current_dir().into_iter().chain(properties_directory).collect();
     directories.retain(|directory| directory.parent().is_some());
     directories.dedup();
     directories
@@ -111,12 +118,14 @@ pub(crate) fn named_files(key: &str, value: &str) -> Vec<String> {
 }
 
 /// A connector with a login of its own must repeat the trust store of the worker's identity provider.
+/// So the trust stores in a value of `sasl.jaas.config` are allowed. Other keys have none.
 fn login_trust_stores(key: &str, value: &str) -> Vec<PathBuf> {
     let modules = key.ends_with("sasl.jaas.config").then(|| LoginModule::parse(value).ok()).flatten();
     let options = modules.into_iter().flatten().flat_map(|module| module.options);
     options.filter(|(name, _)| name.ends_with("ssl.truststore.location")).map(|(_, file)| file.into()).collect()
 }
 
+/// The file that a TLS or SASL key names as a path or as a `file:` URL. Other keys give `None`.
 fn named_file<'a>(key: &str, value: &'a str) -> Option<&'a str> {
     let value = value.trim();
     let file = if key.ends_with(".location") || key.ends_with(".file") {
@@ -131,11 +140,14 @@ fn named_file<'a>(key: &str, value: &'a str) -> Option<&'a str> {
     (is_security_key(key) && !file.is_empty()).then_some(file)
 }
 
+/// Whether this is a key of TLS, of SASL or of Strimzi's OAuth login module.
 fn is_security_key(key: &str) -> bool {
     key.contains("ssl") || key.contains("sasl.") || key.starts_with("oauth.")
 }
 
 impl FileAccess for AllowedFiles {
+    /// The real path of the file that `key` names, if connectors may use it. All rules compare real paths, so that a
+    /// symbolic link cannot bypass them.
     fn resolve(&self, key: &str, path: &str) -> Result<PathBuf, ConfigError> {
         let error = |problem: String| ConfigError::new(key, format!("cannot use {path}: {problem}"));
         let real = real_path(Path::new(path)).map_err(|cause| error(cause.to_string()))?;
@@ -189,6 +201,7 @@ impl FileAccess for AllowedFiles {
         self.logins.check(prefix, client)
     }
 
+    /// The keys that a Schema Registry client with the keys `own` inherits from the worker's identity.
     fn inherited_registry_keys(&self, own: &Properties) -> Properties {
         self.identity.as_ref().map(|identity| identity.for_connector(own)).unwrap_or_default()
     }
@@ -224,10 +237,12 @@ fn is_same_file(one: &Path, other: &Path) -> bool {
 /// The absolute path without `..` and symbolic links. Unlike `canonicalize`, it allows missing files and dangling links.
 fn real_path(path: &Path) -> std::io::Result<PathBuf> {
     let mut real = PathBuf::new();
-    follow(&mut real, &std::path::absolute(path)?, &mut 0)?;
+    let mut links_followed = 0;
+    follow(&mut real, &std::path::absolute(path)?, &mut links_followed)?;
     Ok(real)
 }
 
+/// Appends `path` to `real`, and replaces each symbolic link with its target. `links` counts them, to end a cycle.
 fn follow(real: &mut PathBuf, path: &Path, links: &mut usize) -> std::io::Result<()> {
     for component in path.components() {
         match component {
@@ -243,6 +258,7 @@ fn follow(real: &mut PathBuf, path: &Path, links: &mut usize) -> std::io::Result
                             return Err(std::io::Error::other("it has too many levels of symbolic links"));
                         }
                         let target = std::fs::read_link(&real)?;
+                        // A relative target starts at the link's directory.
                         real.pop();
                         follow(real, &target, links)?;
                     }

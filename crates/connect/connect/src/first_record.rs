@@ -16,6 +16,8 @@ use crate::tasks::TaskSettings;
 /// How long each request to the brokers may delay the warnings.
 const BROKERS_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Checks the transforms that route records and a source's `topic.creation.*` configs, without a request to the
+/// brokers.
 pub(crate) fn check(plugins: &Plugins, direction: ConnectorType, properties: &Properties) -> Vec<ConfigError> {
     let transforms = stages(properties).into_iter().filter(|(_, kind, _)| *kind == PluginType::Transformation);
     let mut errors = Vec::new();
@@ -26,7 +28,8 @@ pub(crate) fn check(plugins: &Plugins, direction: ConnectorType, properties: &Pr
             None
         });
     }
-    // A sink's topic may name a table or a path, and a later transform may change a topic again.
+    // Only the last transform of a source is known to produce the name of a Kafka topic:
+    // a sink's topic may name a table or a path, and a later transform may change a topic again.
     if direction == ConnectorType::Source {
         errors.extend(last_route.and_then(|(key, text)| check_topic_text(key, &text)));
         errors.extend(properties.iter().filter_map(|(key, value)| check_topic_config(key, value)));
@@ -43,6 +46,7 @@ pub(crate) async fn check_replicas(
     let creates_topics = direction == ConnectorType::Source && settings.topic_creation;
     let mut errors = Vec::new();
     for (key, value) in properties {
+        // `topic` is the topic to which the factor applies, if the configuration names it.
         let topic = match key.strip_suffix(".replication.factor") {
             Some("errors.deadletterqueue.topic") => match properties.get("errors.deadletterqueue.topic.name") {
                 Some(name) if !name.trim().is_empty() => Some(name),
@@ -54,8 +58,10 @@ pub(crate) async fn check_replicas(
         let Some(factor) = value.trim().parse::<usize>().ok().filter(|factor| *factor > 1) else { continue };
         // Without a response, the result is unknown. The task reports any failure later.
         let Ok(admin) = settings.admin(properties).map(|admin| admin.within(BROKERS_TIMEOUT)) else { break };
-        let Ok(cluster) = admin.describe_cluster(true).await else { break };
+        let include_fenced = true;
+        let Ok(cluster) = admin.describe_cluster(include_fenced).await else { break };
         let brokers = cluster.nodes.len();
+        // The factor has no effect on a topic that exists. A topic whose name is unknown may have to be created.
         let is_missing = match topic {
             Some(topic) => matches!(partition_count(&admin, topic.trim()).await, Ok(None)),
             None => true,
@@ -69,7 +75,8 @@ pub(crate) async fn check_replicas(
     errors
 }
 
-/// For a transform that routes records, the text that it puts into every topic, behind the key that sets it.
+/// For a transform that routes records, returns one of its keys and the text that this key puts into every topic name.
+/// Other transforms give `None`.
 fn route(plugins: &Plugins, prefix: &str, properties: &Properties) -> Result<Option<(String, String)>, ConfigError> {
     let key = |name: &str| format!("{prefix}.{name}");
     let value = |name: &str| properties.get(&key(name)).map(|value| value.trim());
@@ -81,6 +88,7 @@ fn route(plugins: &Plugins, prefix: &str, properties: &Properties) -> Result<Opt
         "ByLogicalTableRouter" | "ToLogicalTopicRouter" => ("topic.regex", "topic.replacement"),
         "TimestampRouter" => {
             let pattern = value("timestamp.format").and_then(|format| DatePattern::new(format).ok());
+            // Any time shows which separators the pattern prints, so this takes the start of 1970.
             let time = pattern.and_then(|pattern| pattern.format(0, &TimeZone::UTC).ok()).unwrap_or_default();
             let format = value("topic.format").unwrap_or("${timestamp}").replace("${topic}", "");
             let name = if time.contains(is_illegal) { "timestamp.format" } else { "topic.format" };
@@ -90,6 +98,7 @@ fn route(plugins: &Plugins, prefix: &str, properties: &Properties) -> Result<Opt
     };
     // The transform itself reports a missing key or an invalid pattern.
     let (Some(Ok(pattern)), Some(text)) = (value(regex).map(Pattern::new), value(replacement)) else { return Ok(None) };
+    // The replacement without its group references is in every name, whatever the groups match.
     let literal = pattern.literal_text(text).map_err(|error| ConfigError::new(key(replacement), error))?;
     Ok(Some((key(replacement), literal)))
 }
@@ -107,6 +116,7 @@ fn check_topic_text(key: String, text: &str) -> Option<ConfigError> {
 /// Checks `topic.creation.GROUP.KEY`. An unknown key is left to the brokers, which may be another vendor's.
 fn check_topic_config(key: &str, value: &str) -> Option<ConfigError> {
     let (_, name) = key.strip_prefix("topic.creation.")?.split_once('.')?;
+    // `find` returns `None` for an unknown key. `plain` turns a value with a unit into the number that brokers expect.
     config::find(Scope::Topic, name)?;
     let error = config::validate(Scope::Topic, name, &units::plain(name, value)).err()?;
     Some(ConfigError::new(key, error))

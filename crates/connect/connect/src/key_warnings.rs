@@ -31,15 +31,20 @@ impl Catalog {
     pub(crate) async fn key_warnings(&self, given: &Properties) -> Properties {
         let mut secrets = self.masker(given).secrets(given);
         let written = given;
+        // `written` keeps the placeholders of config providers. If they cannot be resolved, the checks use them as they
+        // are.
         let given = &self.resolve(given, &mut secrets).await.unwrap_or_else(|_| given.clone());
         let mut warnings = self.key_warnings_of(given, &|message| secrets.scrub(message));
         let advice = self.line_break_advice(written, given).into_iter().chain(self.advice(given).await);
         let advice = advice.take(MAX_WARNINGS.saturating_sub(warnings.len()));
+        // A message may quote a resolved value, so its secrets are masked.
         warnings.extend(advice.map(|error| (shortened(&error.key), shortened(&secrets.scrub(&error.message)))));
         warnings
     }
 
     /// A config provider returns a file's final line break, as in Apache Kafka, and a password is never trimmed.
+    /// Warns of each secret of one line that has such a break. `written` has the placeholders, and `resolved` their
+    /// values.
     fn line_break_advice(&self, written: &Properties, resolved: &Properties) -> Vec<ConfigError> {
         const MESSAGE: &str = "its file ends with a line break, which becomes part of the secret; write the file with \
             `printf %s`";
@@ -53,6 +58,7 @@ impl Catalog {
     /// Problems that would make a task fail now. They are not errors, because the operator may fix them before a record
     /// arrives.
     async fn advice(&self, given: &Properties) -> Vec<ConfigError> {
+        // The validation reports an unknown class or an invalid key as an error.
         let Ok(connector) = self.connector(given) else { return Vec::new() };
         let direction = connector.connector_type();
         let mut given = given.clone();
@@ -65,6 +71,8 @@ impl Catalog {
         let mut advice = first_record::check(&self.plugins, direction, &given);
         advice.extend(connector.advice(&ConnectorContext::new(&name, config, self.files.clone())).await);
         advice.extend(self.compatibility_advice(&given));
+        // The identity is the certificate that clients inherit with `vltava.identity.dir`, unless their overrides drop
+        // it.
         advice.extend(Client::ALL.into_iter().filter_map(|client| self.settings.lost_identity(client, &given)));
         // The client's overrides are used only after they have passed the check.
         let has_factor = given.keys().any(|key| key.ends_with(".replication.factor"));
@@ -75,6 +83,7 @@ impl Catalog {
     }
 
     /// What a format needs to follow migrations. Only with the level NONE does a registry accept all their schemas.
+    /// It concerns only a database capture with `auto.repair=true`.
     fn compatibility_advice(&self, given: &Properties) -> Option<ConfigError> {
         let uses_registry = |key: &&str| {
             let class = given.get(*key).map_or_else(|| self.settings.converter(key), String::as_str).to_lowercase();
@@ -85,6 +94,7 @@ impl Catalog {
             let message = "a SQL sink follows a column's new type only with `value.converter.schemas.enable=true`";
             return Some(ConfigError::new("auto.repair", message));
         }
+        // Without a converter that uses a Schema Registry, there is no advice.
         ["key.converter", "value.converter"].into_iter().find(uses_registry)?;
         let message = "the subjects of the captured tables need the compatibility level NONE in the Schema Registry; \
             with any other, a migration such as a new NOT NULL column stops the capture";
@@ -96,14 +106,17 @@ impl Catalog {
         let Ok(connector) = self.connector(given) else { return Properties::new() };
         let mut rules = self.stage_rules(given);
         let description = connector.description();
+        // Parsing without definitions only gives access to the raw values.
         self.add_common_rules(&mut rules, &*connector, &Config::parse(&[], given).unwrap_or_default());
         // A source that reads topics uses the consumer's keys, whatever the worker does.
         rules.ineffective.retain(|(pattern, _)| !description.other_keys.contains(pattern));
         let keys = [description.keys, common_keys(connector.connector_type())].concat();
-        let own = Config::parse(&keys, given).map(|config| connector.ineffective_keys(&config)).unwrap_or_default();
-        rules.ineffective.extend(own.into_iter().map(|error| (error.key, scrub(&error.message))));
+        let ineffective_own =
+            Config::parse(&keys, given).map(|config| connector.ineffective_keys(&config)).unwrap_or_default();
+        rules.ineffective.extend(ineffective_own.into_iter().map(|error| (error.key, scrub(&error.message))));
         rules.defined.extend(keys);
         rules.read.extend(description.other_keys);
+        // If the operator restricts the servers, sending the worker's secret to another one is an error instead.
         if !self.settings.restricts_secrets() {
             let secrets = Client::ALL.map(|client| self.settings.check_inherited_secret(client, given).err());
             rules.ineffective.extend(secrets.into_iter().flatten().map(|error| (error.key, scrub(&error.message))));
@@ -123,6 +136,7 @@ impl Catalog {
     fn stage_rules(&self, given: &Properties) -> Rules {
         let defined = self.stage_keys(given).into_iter().map(|(_, key)| key).collect();
         let mut rules = Rules { defined, ..Rules::default() };
+        // Each entry has the type of a plug-in, the key that names its class, and the prefix of its own keys.
         let mut plugins = Vec::from(CONVERTERS.map(|(key, kind)| (kind, key.to_owned(), key.to_owned())));
         for (_, kind, prefix) in stages(given) {
             rules.read.push(format!("{prefix}.type"));
@@ -139,6 +153,7 @@ impl Catalog {
             match self.plugins.description(kind, class) {
                 Ok(plugin) => rules.read.extend(plugin.other_keys.iter().map(|key| format!("{prefix}.{key}"))),
                 Err(_) if class.is_empty() => {
+                    // Without its own class, a connector uses the worker's converter with the worker's keys.
                     rules.needs(&format!("{prefix}.*"), false, &format!("the connector also sets `{class_key}`"));
                 }
                 // An unknown class is an error already.
@@ -148,6 +163,8 @@ impl Catalog {
         rules
     }
 
+    /// Adds the rules for the keys that all connectors have: error handling, client overrides, transactions and topic
+    /// creation.
     fn add_common_rules(&self, rules: &mut Rules, connector: &dyn Connector, given: &Config) {
         let is = |key, value| given.text(key).trim().eq_ignore_ascii_case(value);
         let has_queue = given.get(QUEUE_KEY).is_some();
@@ -159,6 +176,7 @@ impl Catalog {
         }
         rules.needs("errors.log.include.messages", is("errors.log.enable", "true"), "`errors.log.enable` is true");
         if connector.connector_type() == ConnectorType::Sink {
+            // A sink's only producer is that of its dead letter queue. The rules below are for sources.
             return rules.needs("producer.override.*", has_queue, "the sink has a dead letter queue");
         }
 
@@ -182,19 +200,22 @@ impl Rules {
         }
     }
 
+    /// The warnings by key.
     fn check(&self, given: &Properties) -> Properties {
         let warning = |key: &String| Some((shortened(key), shortened(&self.warning(key, given)?)));
         given.keys().filter_map(warning).take(MAX_WARNINGS).collect()
     }
 
+    /// The warning for the key `name`, which must be in `given`, or `None` if the key takes effect.
     fn warning(&self, name: &str, given: &Properties) -> Option<String> {
         let key = self.defined.iter().find(|key| names(key).any(|alias| alias == name));
         let value = given[name].trim();
+        // If several names of one key are set, only the first counts.
         let winner = key.and_then(|key| names(key).find(|name| given.contains_key(*name)));
         if let Some(winner) = winner.filter(|winner| given[*winner].trim() != value) {
             return Some(format!("this key has no effect, because `{winner}` is set too"));
         }
-        // Forms and generated files spell out defaults.
+        // Forms and generated files spell out defaults, so a default value gets no warning.
         if key.is_some_and(|key| key.default.as_deref().unwrap_or_default().eq_ignore_ascii_case(value)) {
             return None;
         }
@@ -213,6 +234,7 @@ impl Rules {
         (!self.read.iter().any(|pattern| matches(pattern, name))).then(|| self.unknown(name))
     }
 
+    /// The message for an unknown key. It suggests a similar key, or the `override.` that a client's key lacks.
     fn unknown(&self, name: &str) -> String {
         let parts = name.split_once('.').and_then(|(list, rest)| Some((list, rest.split_once('.')?.0)));
         if let Some((list @ ("transforms" | "predicates"), alias)) = parts
@@ -238,6 +260,7 @@ fn names(key: &Key) -> impl Iterator<Item = &str> {
     std::iter::once(&key.name).chain(&key.aliases).map(String::as_str)
 }
 
+/// Whether `name` matches `pattern`, in which each `*` stands for any text.
 fn matches(pattern: &str, name: &str) -> bool {
     let mut parts = pattern.split('*');
     let Some((first, last)) = parts.next().zip(parts.next_back()) else { return pattern == name };

@@ -19,6 +19,7 @@ const SESSION_KEY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// Runs a worker until `setup.stop`. It fails only on errors that the operator must fix.
 pub(crate) async fn run(setup: Setup) -> Result<(), WorkerError> {
     let mut probe = Probe::new(&setup.config).map_err(WorkerError::config)?;
+    // The worker reports its conditions, its current problems, to the brokers. This group's ACLs decide who sees them.
     let owner = Owner::Group(setup.config.owner_group().to_owned());
     let reporting = health::conditions::keep_reported(probe.admin.clone(), setup.conditions.clone(), owner);
     let _reporting = AbortOnDropHandle::new(tokio::spawn(reporting));
@@ -30,12 +31,14 @@ pub(crate) async fn run(setup: Setup) -> Result<(), WorkerError> {
 
 /// Runs a herder until `setup.stop`, or until the cluster becomes a standby or has had a loss. The internal topics may
 /// then lack records that this herder has read, so the next one reads them again.
+/// A standby's internal topics are read-only copies that a mirror maintains. A loss is a restore or a failover.
 async fn run_herder(setup: &Setup, probe: &mut Probe) -> Result<(), WorkerError> {
     let Some(herder) = setup.stop.run_until_cancelled(open_with_retries(setup, probe)).await else { return Ok(()) };
     let herder = Arc::new(herder.map_err(|error| {
         setup.health.send_replace(Health::Unhealthy(error.to_string()));
         WorkerError::Failed(error.message)
     })?);
+    // From here on, the REST API can use the herder.
     setup.opened.send_replace(Some(herder.clone()));
 
     if setup.config.mode == Mode::Standalone {
@@ -46,6 +49,7 @@ async fn run_herder(setup: &Setup, probe: &mut Probe) -> Result<(), WorkerError>
                 never = run_alone(&herder) => match never {},
             };
             herder.jobs.stop(&herder.jobs.owned()).await;
+            // Without internal topics, there is no standby, so any other outcome is the request to stop.
             let Some(Replaced::Loss(signal)) = replaced else { return Ok(()) };
             tracing::info!("the cluster has another id; restarting the tasks");
             *herder.environment.loss_signal.lock() = signal;
@@ -55,6 +59,7 @@ async fn run_herder(setup: &Setup, probe: &mut Probe) -> Result<(), WorkerError>
     let member = Member::new(herder.clone()).map_err(WorkerError::config)?;
     let replaced = tokio::select! {
         replaced = until_interrupted(setup, probe, &herder) => replaced,
+        // `keep_writing` never returns.
         () = herder.statuses.keep_writing(&setup.conditions) => None,
         never = renew_session_keys(&herder) => match never {},
         never = member.run() => match never {},
@@ -99,12 +104,14 @@ async fn run_alone(herder: &Arc<Herder>) -> Infallible {
     }
 }
 
+/// On the leader, replaces the key with which workers sign their requests when it has expired.
 async fn renew_session_keys(herder: &Herder) -> Infallible {
     loop {
         sleep(SESSION_KEY_CHECK_INTERVAL).await;
         let is_leader = *herder.leader.borrow() == Leader::Here;
         if is_leader && let Err(error) = herder.renew_session_key().await {
             tracing::warn!(%error, "cannot renew the session key");
+            // Another leader may have fenced this one. A rebalance determines the leader, which then renews the key.
             herder.rejoin.notify_one();
         }
     }

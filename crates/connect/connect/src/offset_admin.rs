@@ -41,7 +41,8 @@ pub(crate) async fn list(environment: &TaskEnvironment, name: &str, properties: 
     let mut offsets = Vec::new();
     if is_sink(environment, properties)? {
         let group = Group::of(environment, name, properties)?;
-        let listed = group.admin.list_group_offsets(&group.id, None).await;
+        let all_partitions = None;
+        let listed = group.admin.list_group_offsets(&group.id, all_partitions).await;
         for (partition, committed) in ignore_missing(listed).map_err(|error| group.error(&error))? {
             if let Some(committed) = committed.map_err(|error| group.error(&error))? {
                 let partition = json!({ "kafka_topic": *partition.topic, "kafka_partition": partition.partition });
@@ -71,6 +72,7 @@ pub(crate) async fn alter(
         check_source_changes(environment, properties, &changes).await?;
         let offsets = source_offsets(environment, name, properties).await?;
         offsets.write(&changes).await?;
+        // Reading the write back lets the next request to this worker see it.
         offsets.refresh().await?;
     }
     Ok(json!({ "message": "The offsets for this connector have been altered successfully" }))
@@ -85,14 +87,18 @@ pub(crate) async fn reset(environment: &TaskEnvironment, name: &str, properties:
         }
     } else {
         let offsets = source_offsets(environment, name, properties).await?;
+        // The offset `None` removes a partition's offset.
         let changes: Vec<Change> = offsets.all().into_iter().map(|(partition, _)| (partition, None)).collect();
         offsets.write(&changes).await?;
         offsets.refresh().await?;
     }
+    // The stored ids of the connector's topics reveal a recreated one, which is irrelevant to a connector that starts
+    // again.
     TopicIds::of(&environment.offsets, name).clear().await?;
     Ok(json!({ "message": "The offsets for this connector have been reset successfully" }))
 }
 
+/// A source's offsets, read to the end of their stores.
 async fn source_offsets(
     environment: &TaskEnvironment,
     name: &str,
@@ -103,9 +109,11 @@ async fn source_offsets(
     Ok(offsets)
 }
 
+/// Parses the body of a PATCH request. A null or missing `offset` removes the partition's offset.
 fn changes(body: &Value) -> Result<Vec<Change>> {
     let expected = r#"the body must be {"offsets":[{"partition":{…},"offset":{…}}]} with at least one entry"#;
     let entries = body["offsets"].as_array().filter(|entries| !entries.is_empty()).ok_or_else(|| invalid(expected))?;
+    // Partitions and offsets are both objects without nested values.
     let flat = |value: &Value| -> Result<SourcePartition> {
         let map = value.as_object().ok_or_else(|| invalid(expected))?;
         match map.iter().find(|(_, value)| value.is_object() || value.is_array()) {
@@ -120,6 +128,7 @@ fn changes(body: &Value) -> Result<Vec<Change>> {
     entries.iter().map(change).collect()
 }
 
+/// Lets the connector reject offsets that it could not start from.
 async fn check_source_changes(
     environment: &TaskEnvironment,
     properties: &Properties,
@@ -131,6 +140,7 @@ async fn check_source_changes(
     catch_panic(async { changes.iter().try_for_each(check) }).await.map_err(invalid)
 }
 
+/// Reads a change in a sink's form: the topic partition, and its new offset or `None` to remove it.
 fn sink_change((partition, offset): &Change) -> Result<(TopicPartition, Option<i64>)> {
     let number = |map: &SourcePartition, name: &str, max: i64| {
         let number = map.get(name).and_then(|value| value.as_i64().or_else(|| value.as_str()?.parse().ok()));
@@ -143,6 +153,7 @@ fn sink_change((partition, offset): &Change) -> Result<(TopicPartition, Option<i
     Ok((partition, offset.as_ref().map(|offset| number(offset, "kafka_offset", i64::MAX)).transpose()?))
 }
 
+/// A group that does not exist has no offsets, which is no error.
 fn ignore_missing<T: Default>(outcome: std::result::Result<T, AdminError>) -> std::result::Result<T, AdminError> {
     match outcome {
         Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok(T::default()),
@@ -162,6 +173,7 @@ impl Group {
         Ok(Group { admin: settings.admin(properties)?, id: settings.sink_group(name, properties) })
     }
 
+    /// Commits the offsets that are `Some`, and deletes the others.
     async fn alter(&self, changes: BTreeMap<TopicPartition, Option<i64>>) -> Result<()> {
         let mut set = Vec::new();
         let mut removed = Vec::new();
@@ -178,6 +190,7 @@ impl Group {
         if !removed.is_empty() {
             outcomes.push(ignore_missing(self.admin.delete_group_offsets(&self.id, removed).await));
         }
+        // A request can fail as a whole, or for single partitions.
         for outcome in outcomes {
             for (partition, outcome) in outcome.map_err(|error| self.error(&error))? {
                 match outcome {

@@ -256,6 +256,7 @@ impl Plugins {
             .filter_map(|(key, value)| Some((key.strip_prefix(prefix)?.strip_prefix('.')?.to_owned(), value.clone())));
         let config = Config::parse(&plugin.description.keys, &own.collect());
         let config = config.map_err(|errors| prefixed(prefix, errors))?;
+        // The plug-in reports its warnings under its own keys, and the user needs them with the prefix.
         if let Some(warnings) = self.warnings.clone() {
             let prefix = prefix.to_owned();
             config.warnings().forward(move |key, message| warnings.warn(&format!("{prefix}.{key}"), message));
@@ -263,6 +264,7 @@ impl Plugins {
         Ok((&plugin.factory, config))
     }
 
+    /// The plug-in of one of these types with this name. The error is a message with the most likely remedy.
     fn find(&self, kinds: &[PluginType], name: &str) -> Result<&Plugin, String> {
         let candidates = self.plugins.iter().filter(|plugin| kinds.contains(&plugin.kind));
         let name = name.trim();
@@ -270,11 +272,13 @@ impl Plugins {
         if let Some(plugin) = lookup(candidates.clone(), name) {
             return Ok(plugin);
         }
+        // The type as a message names it, such as "header converter".
         let noun = suffix.to_lowercase().replace("header", "header ");
         let left_out = self.left_out.iter().find(|(class, _)| class == name || abbreviates(name, class, suffix));
         if let Some((_, feature)) = left_out.filter(|_| noun == "connector") {
             return Err(format!("this build lacks `{name}`; build Vltava with the Cargo feature `{feature}`"));
         }
+        // Most transforms have one class for the key and one for the value.
         if lookup(candidates.clone(), &format!("{name}$Value")).is_some() {
             return Err(format!("`{name}` needs the part of the record: use `{name}$Key` or `{name}$Value`"));
         }

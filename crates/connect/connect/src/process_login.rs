@@ -22,11 +22,13 @@ pub(crate) struct AllowedLogins {
 
 impl AllowedLogins {
     pub(crate) fn new(worker: &Properties) -> AllowedLogins {
+        // `with_java_names` translates librdkafka's keys, so that both spellings count.
         let clients = CLIENTS.map(|prefix| {
             with_java_names(worker.iter().filter_map(|(key, value)| Some((key.strip_prefix(prefix)?, value))))
         });
         let own = clients.iter().flatten().filter(|(key, _)| key == "bootstrap.servers").map(|(_, list)| list);
         let servers = own.chain(worker.get(SERVERS_KEY)).flat_map(|list| addresses(list)).map(str::to_owned).collect();
+        // A client without `sasl.jaas.config` counts only if it uses the default keytab or ticket cache.
         let logins = clients.into_iter().filter_map(|client| {
             let login = client.iter().find(|(key, _)| key == JAAS).map(|(_, text)| text.trim().to_owned());
             (login.is_some() || ProcessLogin::of(client).is_some_and(|inherited| inherited.uses_default_file))
@@ -47,6 +49,7 @@ impl AllowedLogins {
 
     /// Checks all keys of a client, including those that it inherits. An error names its key with `prefix`.
     pub(crate) fn check(&self, prefix: &str, client: &Properties) -> Result<(), ConfigError> {
+        // Without the process's AWS role, keytab or ticket cache, there is nothing to limit.
         let Some(login) = ProcessLogin::of(client) else { return Ok(()) };
         if login.uses_default_file && !self.logins.contains(&client.get(JAAS).map(|text| text.trim().to_owned())) {
             let problem = "a connector can use the default keytab or ticket cache only with the worker's own value of \

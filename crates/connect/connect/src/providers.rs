@@ -39,6 +39,7 @@ impl Providers {
         }
         let providers = self.clone();
         let config = config.clone();
+        // The blocking thread needs its own copy of the secrets, which replaces the caller's also after an error.
         let mut found = secrets.clone();
         let resolving = tokio::task::spawn_blocking(move || (providers.resolve_blocking(config, &mut found), found));
         let (resolved, found) = resolving.await.map_err(|error| vec![ConfigError::new("config.providers", error)])?;
@@ -46,6 +47,7 @@ impl Providers {
         resolved
     }
 
+    /// Does the work of `resolve` on the calling thread, which it blocks while it reads files.
     pub(crate) fn resolve_blocking(
         &self,
         mut config: Properties,
@@ -63,9 +65,11 @@ impl Providers {
 
     /// Checks the providers' own settings.
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
+        // An empty value has no placeholder, so only the settings can cause an error.
         self.look_up("").map(drop).map_err(|message| ConfigError::new("config.providers", message))
     }
 
+    /// Replaces the placeholders one by one, so that the value of each is known and can be added to `secrets`.
     fn resolve_value(&self, value: &str, secrets: &mut Secrets) -> Result<String, String> {
         let mut resolved = String::new();
         for piece in value.split_inclusive('}') {
@@ -82,12 +86,15 @@ impl Providers {
     /// The value of one placeholder. One without a provider stays as it is, as in Apache's worker.
     fn look_up(&self, placeholder: &str) -> Result<String, String> {
         let mut pairs = self.settings.clone();
+        // `resolve_variables` takes the providers' settings and the values in one list, so the placeholder is its last
+        // entry.
         pairs.push(("placeholder".to_owned(), placeholder.to_owned()));
         let outcome = config::resolve_variables(&mut pairs, &|place| self.read(place));
         outcome.map_err(|errors| errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))?;
         Ok(pairs.pop().unwrap_or_default().1)
     }
 
+    /// Serves a provider's query: an environment variable, the real path of a file, or a file's content.
     fn read(&self, place: Elsewhere<'_>) -> Result<Vec<u8>, String> {
         match place {
             Elsewhere::Variable(name) => {
@@ -108,6 +115,7 @@ impl Providers {
     }
 }
 
+/// The path without symbolic links.
 fn target(path: &Path) -> Result<PathBuf, String> {
     path.canonicalize().map_err(|error| format!("cannot read {}: {error}", path.display()))
 }

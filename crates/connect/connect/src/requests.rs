@@ -54,6 +54,7 @@ pub(crate) struct NewConnector {
 
 impl NewConnector {
     /// Reads `{name, config, initial_state}`.
+    /// Without `name`, it takes the name in `config`.
     pub(crate) fn parse(body: &Value) -> ApiResult<NewConnector> {
         if !body["config"].is_object() {
             return Err(ApiError::invalid(r#"Expected {"name": NAME, "config": {"connector.class": CLASS, ...}}"#));
@@ -72,6 +73,7 @@ impl NewConnector {
     }
 
     /// Adds the name to a configuration.
+    /// It fails if the configuration has another name.
     pub(crate) fn named(name: &str, mut config: Properties) -> ApiResult<NewConnector> {
         check_aliases(&config)?;
         let name = name.trim().to_owned();

@@ -51,17 +51,21 @@ impl<T> SchemaCache<T> {
 pub(crate) struct Interned(Vec<Schema>);
 
 impl Interned {
+    /// Returns the known schema that is equal to `schema`, or else `schema`, which becomes known unless it is too
+    /// large.
     pub(crate) fn get(&mut self, schema: Schema) -> Schema {
         if memory_bytes(&schema) > MAX_INTERNED_BYTES {
             return schema;
         }
         let schema = self.0.iter().position(|known| *known == schema).map_or(schema, |index| self.0.remove(index));
+        // The list has the most recently used schema first.
         self.0.insert(0, schema.clone());
         self.0.truncate(MAX_INTERNED);
         schema
     }
 }
 
+/// An estimate of a schema's size.
 fn memory_bytes(schema: &Schema) -> usize {
     let inner = match &schema.kind {
         Type::Array(item) => memory_bytes(item),

@@ -55,6 +55,8 @@ impl Secrets {
         self.0.extend(forms.filter(|form| !form.is_empty()).map(str::to_owned));
     }
 
+    /// The message with each secret masked. Longer ones come first, so that a secret that contains another is masked
+    /// whole.
     pub(crate) fn scrub(&self, message: &str) -> String {
         let mut longest_first: Vec<&String> = self.0.iter().collect();
         longest_first.shared_sort_by_key(|secret| std::cmp::Reverse(secret.len()));

@@ -1,5 +1,6 @@
 //! Notices operations that make no progress: one that does not return, and one that keeps failing.
 //!
+//! They raise a condition: a problem that the cluster's health reports until its `Raiser` is dropped.
 //! Neither raises anything while the operation works, so the record path takes no lock for them.
 
 use std::convert::Infallible;
@@ -33,6 +34,7 @@ pub(crate) async fn watch<T>(
 
 /// Runs beside a call that may wait for data without a limit. Holds a condition while the call has not been idle for
 /// `stall_timeout`.
+/// `was_idle` returns whether the call has waited for data since the last check.
 pub(crate) async fn watch_unless_idle(
     conditions: &Conditions,
     stall_timeout: Duration,
@@ -45,6 +47,7 @@ pub(crate) async fn watch_unless_idle(
         sleep(stall_timeout / 4).await;
         if was_idle() {
             idle_at = Instant::now();
+            // Dropping the raiser clears the condition.
             raiser = None;
         } else if raiser.is_none() && idle_at.elapsed() >= stall_timeout {
             raiser.insert(conditions.raiser()).raise_now(condition().since(ms_before_now(idle_at.elapsed())));

@@ -29,14 +29,21 @@ pub(super) fn new(config: &Config, _role: Role) -> Built<dyn Converter> {
         _ => return Err(ConfigError::new(ENCODING, format!("`{name}` is not supported. {}", keys()[0].doc))),
     };
     let schema = Schema::of(Type::String).with_optional(true);
+    // The wrapper warns when invalid text was replaced. `None`: this converter has no setting about nulls.
     Ok(super::losses::reporting(config, None, StringConverter { encoding, schema }))
 }
 
 #[derive(Clone, Copy, PartialEq)]
 enum Encoding {
     Utf8,
-    SingleByte { max: u8 },
-    Utf16 { is_little_endian: bool, has_mark: bool },
+    SingleByte {
+        max: u8,
+    },
+    /// `has_mark`: the text begins with a byte order mark, U+FEFF, which overrides the byte order when it is read.
+    Utf16 {
+        is_little_endian: bool,
+        has_mark: bool,
+    },
 }
 
 impl Encoding {
@@ -72,6 +79,7 @@ impl Encoding {
                     _ => (is_little_endian, bytes),
                 };
                 let unit = if is_little_endian { u16::from_le_bytes } else { u16::from_be_bytes };
+                // An odd last byte is no code unit.
                 let units = bytes.chunks(2).map(|pair| pair.try_into().map_or(INVALID as u16, unit));
                 char::decode_utf16(units).map(|letter| letter.unwrap_or(INVALID)).collect()
             }
@@ -85,6 +93,7 @@ struct StringConverter {
 }
 
 impl StringConverter {
+    /// Valid UTF-8 shares the buffer of `bytes`. Other text is copied.
     fn read(&self, bytes: &Bytes) -> Text {
         if self.encoding == Encoding::Utf8
             && let Ok(text) = Text::try_from(bytes.clone())
@@ -92,6 +101,7 @@ impl StringConverter {
             return text;
         }
         let text = self.encoding.read(bytes);
+        // The wrapper from `losses::reporting` turns this note into a warning.
         formats::data::Loss::InvalidText.note_if(text.contains(char::REPLACEMENT_CHARACTER));
         text.into()
     }

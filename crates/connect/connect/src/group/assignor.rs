@@ -46,6 +46,8 @@ impl Assignor {
 
     /// Divides `jobs` among `members`. `now` is a monotonic time.
     pub(super) fn assign(&mut self, now: Duration, members: &[Metadata], jobs: &BTreeSet<Job>) -> Round {
+        // All workers of the last round count as lost at first. Those that are members again, whose wait is over or
+        // whose jobs were all deleted are then removed.
         for (url, lost) in std::mem::take(&mut self.previous) {
             self.waiting.insert(url, (lost, now + self.max_delay));
         }
@@ -62,16 +64,20 @@ impl Assignor {
             change.revoked.extend(invalid.into_iter().cloned());
             kept.push(valid);
         }
+        // `free` is left with the jobs that no member runs. Those of a lost worker are not assigned during its wait.
         free.retain(|job| self.waiting.values().all(|(lost, _)| !lost.contains(job)));
 
+        // Revoked jobs do not become free in this round, because their workers must stop them first.
         for is_task in [false, true] {
             let of_kind = |job: &&Job| job.task.is_some() == is_task;
             let mut loads: Vec<Vec<&Job>> =
                 kept.iter().map(|jobs| jobs.iter().copied().filter(of_kind).collect()).collect();
-            let free: Vec<&Job> = free.iter().copied().filter(of_kind).collect();
-            revoke_excess(&mut loads, free.len(), &mut changes);
-            distribute(&mut loads, &free, &mut changes);
+            let free_of_kind: Vec<&Job> = free.iter().copied().filter(of_kind).collect();
+            revoke_excess(&mut loads, free_of_kind.len(), &mut changes);
+            distribute(&mut loads, &free_of_kind, &mut changes);
         }
+
+        // If a member is absent in the next round, these are the jobs that wait for it.
         for (member, change) in members.iter().zip(&changes) {
             self.previous.insert(member.url.clone(), &(&member.owned - &change.revoked) | &change.added);
         }
@@ -85,6 +91,7 @@ impl Assignor {
 }
 
 /// Revokes what each worker has above its quota. The busiest workers get the larger quotas, so that few jobs move.
+/// `loads` and `changes` have one entry for each worker, and `free` is the number of jobs that no worker has.
 fn revoke_excess(loads: &mut [Vec<&Job>], free: usize, changes: &mut [Change]) {
     let total = free + loads.iter().map(Vec::len).sum::<usize>();
     let workers = loads.len();

@@ -49,6 +49,7 @@ enum GroupError {
 
 /// A member of the group.
 pub(crate) struct Member {
+    /// The worker's core, which owns the stores and runs the jobs: the connectors and tasks that are assigned to it.
     herder: Arc<Herder>,
     group: ClassicMember,
     assignor: Mutex<Assignor>,
@@ -56,7 +57,8 @@ pub(crate) struct Member {
     session: watch::Sender<Option<(i32, Instant)>>,
     /// A generation that the coordinator has ended.
     ended: watch::Sender<Option<i32>>,
-    /// Holds a condition from a lost session or a failed join until the next assignment.
+    /// Holds a condition (a problem that the cluster's health reports) from a lost session or a failed join until the
+    /// next assignment.
     raiser: Raiser,
     /// On the leader, holds a condition for each task that waits for a lost worker.
     unassigned: Raiser,
@@ -102,10 +104,13 @@ impl Member {
     pub(crate) async fn leave(&self) {
         self.herder.leader.send_replace(Leader::Unknown);
         let jobs = self.herder.jobs.owned();
+        // Heartbeats keep the session while the jobs commit. If it is lost, other workers run them, so they are
+        // aborted.
         tokio::select! {
             () = self.herder.jobs.stop(&jobs) => {}
             _ = self.send_heartbeats() => self.herder.jobs.abort_all().await,
         }
+        // If LeaveGroup fails, the other workers take over after the session timeout.
         let _ = timeout(LEAVE_TIMEOUT, self.group.leave("the worker is stopping")).await;
     }
 
@@ -115,6 +120,7 @@ impl Member {
 
     /// Clears the state that is valid only while this worker remains the leader.
     fn resign(&self) {
+        // The claim is the transactional producer with which a leader fences other writers of the config topic.
         self.herder.configs.forget_claim();
         self.unassigned.clear();
         *self.assignor.lock() = Assignor::new(self.herder.config.max_rebalance_delay());
@@ -127,10 +133,12 @@ impl Member {
         let mut delay = config.heartbeat_interval();
 
         loop {
+            // The wait ends at the session's expiry at the latest, so that the jobs are aborted in time.
             let elapsed = self.session.borrow().map_or(Duration::ZERO, |(_, confirmed)| confirmed.elapsed());
             sleep(delay.min(config.session_timeout().saturating_sub(elapsed))).await;
             delay = config.heartbeat_interval();
 
+            // There is no session before the first join.
             let Some((generation, confirmed)) = *self.session.borrow() else { continue };
             let sent = Instant::now();
             let expiry = confirmed + config.session_timeout();
@@ -150,6 +158,8 @@ impl Member {
                     problem = error.to_string();
                     delay = delay.min(RETRY_DELAY);
                 }
+                // The session has expired during the request. The check below ends the loop, unless a join has renewed
+                // it.
                 Err(_) => {}
             }
 
@@ -159,6 +169,7 @@ impl Member {
         }
     }
 
+    /// Extends the session, because the coordinator has accepted a heartbeat that was sent `at` this time.
     fn confirm(&self, at: Instant) {
         self.session.send_modify(|session| session.iter_mut().for_each(|(_, last)| *last = at.max(*last)));
     }
@@ -171,12 +182,15 @@ impl Member {
             self.herder.environment.metrics.begin_rebalance();
             let stall_timeout = self.herder.config.rebalance_timeout() + KAFKA_STALL_TIMEOUT;
             let is_slow = || self.stalled("the rebalance of its group does not end");
+            // `stall::watch` holds the condition `is_slow` while the rebalance takes longer than `stall_timeout`.
             match stall::watch(&self.herder.environment.conditions, stall_timeout, is_slow, self.rebalance()).await {
                 Ok((generation, assignment)) => self.stay(generation, &assignment).await,
+                // Another rebalance has begun, so the worker joins again at once.
                 Err(GroupError::Member(MemberError::Rebalance | MemberError::Lost(ErrorCode::IllegalGeneration))) => {}
                 Err(error @ GroupError::Member(MemberError::Lost(_))) => return error.to_string(),
                 Err(error) => {
                     let reason = format!("cannot join the group `{}`: {error}", self.herder.config.group());
+                    // A retry does not help after a rejection, so that condition is announced without a grace period.
                     match error {
                         GroupError::Member(MemberError::Rejected(_)) => self.raiser.raise_now(self.stalled(&reason)),
                         _ => self.raiser.raise(self.stalled(&reason)),
@@ -188,6 +202,7 @@ impl Member {
         }
     }
 
+    /// Joins the group, and starts and stops jobs as assigned. Returns the generation and the assignment.
     async fn rebalance(&self) -> Result<(i32, Assignment), GroupError> {
         let herder = &self.herder;
         let config_offset = herder.configs.read(|state| state.offset);
@@ -198,6 +213,7 @@ impl Member {
         let is_leader = joined.leader == joined.member_id;
         let previous = self.session.send_replace(Some((generation, Instant::now())));
         self.ended.send_replace(None);
+        // In a generation that this worker has missed, another worker may have been the leader.
         if !is_leader || previous.is_none_or(|(previous, _)| previous + 1 != generation) {
             self.resign();
         }
@@ -205,6 +221,7 @@ impl Member {
         let assignments = if is_leader { self.assign(&joined).await? } else { Vec::new() };
         let bytes = self.group.sync(&joined, assignments).await?;
         let assignment = Assignment::decode(&bytes).ok_or(GroupError::Malformed)?;
+        // The assigned jobs must be in this worker's copy of the config topic before they start.
         if herder.configs.read(|state| state.offset) < assignment.config_offset {
             herder.configs.refresh().await?;
         }
@@ -229,12 +246,15 @@ impl Member {
         // The claim comes first: it aborts the open transaction of a former leader, for which the read would wait.
         herder.configs.claim().await?;
         herder.configs.refresh().await?;
+        // Workers sign their requests to the leader with the session key, so it must exist before any job starts.
         herder.renew_session_key().await?;
+
         let (jobs, offset) = herder.configs.read(|state| (state.jobs(), state.offset));
         // A member can be ahead only by records that compaction has removed.
         let config_offset = members.iter().map(|member| member.config_offset).fold(offset, i64::max);
         let round = self.assignor.lock().assign(herder.clock.monotonic(), &members, &jobs);
         self.report_unassigned(&jobs);
+        // The delay is rounded up, so that the wait has ended at the next round. 0 means that no job waits.
         let delay_ms = round.delay.map_or(0, |delay| i32::try_from(delay.as_millis() + 1).unwrap_or(i32::MAX));
         let assignments = joined.members.iter().zip(round.changes).map(|(member, change)| {
             let assignment = Assignment {
@@ -251,7 +271,8 @@ impl Member {
         Ok(assignments.collect())
     }
 
-    /// No worker runs these tasks, so none would report them.
+    /// Raises a condition for each task that waits for a lost worker. No worker runs these tasks, so none would report
+    /// them.
     fn report_unassigned(&self, jobs: &BTreeSet<Job>) {
         let mut conditions = Vec::new();
         for (url, job) in self.assignor.lock().waiting() {
@@ -264,14 +285,18 @@ impl Member {
 
     /// Returns when there is a reason to join again.
     async fn stay(&self, generation: i32, assignment: &Assignment) {
+        // After a revocation, the next round gives the stopped jobs to other workers.
         if assignment.is_config_mismatch || !assignment.revoked.is_empty() {
             return;
         }
         let mut configs = self.herder.configs.subscribe();
         let mut ended = self.ended.subscribe();
+        // Only the leader starts the round in which the jobs of a lost worker are assigned again.
         let is_delayed = assignment.delay_ms > 0 && *self.herder.leader.borrow() == Leader::Here;
         let delay = if is_delayed { Duration::from_millis(assignment.delay_ms as u64) } else { Duration::MAX };
         let event = async {
+            // The reasons: the set of jobs has changed, the coordinator has begun a rebalance, or the herder requests
+            // one.
             tokio::select! {
                 _ = configs.wait_for(|state| state.jobs_offset > assignment.config_offset) => {}
                 _ = ended.wait_for(|ended| *ended == Some(generation)) => {}

@@ -41,13 +41,16 @@ impl Metadata {
         out.put_i16(VERSION);
         put_string(&mut out, &self.url);
         out.put_i64(self.config_offset);
+        // The jobs that the worker runs travel as a nested assignment, with its length in front.
         let current = Assignment { added: self.owned.clone(), ..Assignment::default() }.encode();
         out.put_i32(current.len() as i32);
         out.put_slice(&current);
         out.into()
     }
 
+    /// Returns `None` for malformed bytes.
     pub(super) fn decode(mut bytes: &[u8]) -> Option<Metadata> {
+        // The version is skipped.
         bytes.try_get_i16().ok()?;
         let url = get_string(&mut bytes)?;
         let config_offset = bytes.try_get_i64().ok()?;
@@ -71,7 +74,9 @@ impl Assignment {
         out.into()
     }
 
+    /// Returns `None` for malformed bytes.
     pub(super) fn decode(mut bytes: &[u8]) -> Option<Assignment> {
+        // The version is skipped.
         bytes.try_get_i16().ok()?;
         Some(Assignment {
             is_config_mismatch: bytes.try_get_i16().ok()? != 0,
@@ -116,6 +121,7 @@ fn get_jobs(bytes: &mut &[u8]) -> Option<BTreeSet<Job>> {
     for _ in 0..bytes.try_get_i32().ok()? {
         let connector = get_string(bytes)?;
         for _ in 0..bytes.try_get_i32().ok()? {
+            // `CONNECTOR_TASK` is negative, so it becomes `None`.
             jobs.insert(Job { connector: connector.clone(), task: bytes.try_get_i32().ok()?.try_into().ok() });
         }
     }

@@ -1,4 +1,7 @@
 //! Puts conditions into statuses, so that every worker can show them, and raises the stored differences.
+//!
+//! A condition is a problem that the cluster's health reports while it lasts. A difference is a stored reason why a
+//! connector's copy may differ from its source.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -20,6 +23,7 @@ impl Herder {
     }
 
     /// The worker that runs a connector raises its differences, also while it is stopped.
+    /// Each second, this also copies the other conditions of this worker's jobs into their statuses.
     pub(crate) async fn keep_conditions_published(&self) -> Infallible {
         let conditions = &self.environment.conditions;
         let raiser = conditions.raiser();
@@ -28,6 +32,7 @@ impl Herder {
             let connectors = self.jobs.owned().into_iter().filter(|job| job.task.is_none());
             raiser.set(connectors.flat_map(|job| self.difference_conditions(&job.connector)));
             let mut by_job: BTreeMap<Job, Vec<Value>> = BTreeMap::new();
+            // Differences are left out, because every worker reads them from the offset store.
             for active in conditions.list().conditions.iter().filter(|active| !is_difference(active)) {
                 if let Some(connector) = active.subject.connector.clone() {
                     let job = Job { connector, task: active.subject.task.map(|task| task as u32) };
@@ -40,6 +45,7 @@ impl Herder {
 
     /// What a connector's status shows beyond its stored conditions: its differences, and this worker's own conditions.
     pub(crate) fn further_conditions(&self, connector: &str, of_worker: &[Active]) -> Vec<Active> {
+        // `describe` takes the name of the reporting process and its node id, which a worker lacks.
         let reporter = self.environment.conditions.reporter();
         let differences = self.difference_conditions(connector).into_iter();
         let differences =
@@ -57,6 +63,7 @@ impl Herder {
     fn difference_conditions(&self, connector: &str) -> Vec<Condition> {
         let condition = |(key, difference): (String, Difference)| {
             let cause = format!("{key}: {}", difference.message);
+            // A difference has a table if a snapshot of that table repairs the copy.
             let condition = match difference.table {
                 Some(table) => COPY_DIFFERS.because(cause).with("table", table),
                 None => COPY_UNVERIFIED.because(cause),

@@ -33,23 +33,26 @@ fn version(state: &ConfigState, name: &str) -> Option<(i64, TargetState)> {
 }
 
 /// Runs the connector until `stop`.
+/// It starts again when its configuration or target state changes, and when a user requests a restart.
 pub(super) async fn run(herder: &Arc<Herder>, job: &Job, stop: &CancellationToken) {
     let name = job.connector.as_str();
     let mut configs = herder.configs.subscribe();
     herder.environment.metrics.connector_count.add(1);
     while !stop.is_cancelled() {
-        let (started, since, stored) =
+        // Restart requests before the config offset `since` do not concern this run.
+        let (started_version, since, stored) =
             herder.configs.read(|state| (version(state, name), state.offset, state.connectors.get(name).cloned()));
         let running = async {
-            if let (Some(stored), Some((_, target))) = (stored, started) {
+            if let (Some(stored), Some((_, target))) = (stored, started_version) {
                 supervise(herder, job, &stored.config, target, !stored.tasks.is_empty()).await;
             }
             std::future::pending().await
         };
         let is_outdated = |state: &ConfigState| {
+            // `None` selects the requests for the connector itself, not those for one of its tasks.
             let must_restart =
                 |connector: &StoredConnector| connector.must_restart(None, since, herder.has_failed(job));
-            version(state, name) != started || state.connectors.get(name).is_some_and(must_restart)
+            version(state, name) != started_version || state.connectors.get(name).is_some_and(must_restart)
         };
         tokio::select! {
             biased;
@@ -60,12 +63,14 @@ pub(super) async fn run(herder: &Arc<Herder>, job: &Job, stop: &CancellationToke
     }
     herder.environment.metrics.connector_count.add(-1);
     herder.environment.metrics.remove_connector(name);
+    // This publishes the status UNASSIGNED, or removes the status of a deleted connector.
     herder.release(job);
 }
 
 /// Runs this version of the connector until the future is dropped.
+/// `has_tasks` is whether the config store has task configurations for it.
 async fn supervise(herder: &Arc<Herder>, job: &Job, config: &Properties, target: TargetState, has_tasks: bool) {
-    let healthy = match target {
+    let healthy_state = match target {
         TargetState::Started => state::RUNNING,
         TargetState::Paused => state::PAUSED,
         TargetState::Stopped => state::STOPPED,
@@ -84,14 +89,16 @@ async fn supervise(herder: &Arc<Herder>, job: &Job, config: &Properties, target:
         // The status lists no tasks from now on, so only the connector's state can show that they still run.
         herder.wait_for_end_of_tasks(&job.connector).await;
     }
+    // A stopped connector has no tasks, and a paused one gets its first tasks when it is resumed.
     if target == TargetState::Stopped || (target == TargetState::Paused && !has_tasks) {
-        herder.report(job, healthy, &status);
+        herder.report(job, healthy_state, &status);
         return keep_stored(herder, &job.connector, &[]).await;
     }
 
     let key_warnings = status.details.clone();
     let mut retry = herder.environment.conditions.retry(Backoff::new(MIN_BACKOFF, MAX_BACKOFF));
     loop {
+        // `generate` adds the values of config providers to `secrets`, so that they are masked in messages too.
         let mut secrets = herder.catalog.masker(config).secrets(config);
         let generating = timeout(GENERATE_TIMEOUT, catch_panic(generate(herder, job, config, &mut secrets)));
         match generating.await.unwrap_or_else(|_| Err(Error::failed("timed out while dividing the work into tasks"))) {
@@ -103,8 +110,9 @@ async fn supervise(herder: &Arc<Herder>, job: &Job, config: &Properties, target:
                 status.trace = None;
                 status.next_restart_ms = None;
                 retry.succeeded();
-                herder.report(job, healthy, &status);
+                herder.report(job, healthy_state, &status);
                 submit(herder, &job.connector, &tasks).await;
+                // The timeout is the normal end of this wait: the loop then generates the tasks again.
                 let _ = timeout(refresh_interval.unwrap_or(Duration::MAX), keep_stored(herder, &job.connector, &tasks))
                     .await;
             }
@@ -115,6 +123,8 @@ async fn supervise(herder: &Arc<Herder>, job: &Job, config: &Properties, target:
                 let cause = cause::summary("it cannot divide its work into tasks", &trace);
                 let failed = CONNECTOR_FAILED.because(cause).connector(&job.connector);
                 status.trace = Some(trace);
+                // Both calls raise the condition and return the back-off. `passing` announces it only after a grace
+                // period.
                 let delay = if restarts { retry.passing(failed) } else { retry.lasting(failed) };
                 status.next_restart_ms = restarts.then(|| herder.clock.now_ms() + delay.as_millis() as i64);
                 herder.report(job, state::FAILED, &status);
@@ -137,6 +147,7 @@ struct Generated {
     warnings: Properties,
 }
 
+/// Has the connector divide its work, and adds the connector's configuration to the keys of each task.
 async fn generate(herder: &Herder, job: &Job, config: &Properties, secrets: &mut Secrets) -> Result<Generated> {
     let (connector, context) = herder.catalog.prepare(&job.connector, config, secrets).await?;
     let max_tasks = context.config.count("tasks.max").max(1);
@@ -145,7 +156,9 @@ async fn generate(herder: &Herder, job: &Job, config: &Properties, secrets: &mut
         let count = tasks.len();
         return Err(Error::fatal(format!("the connector has generated {count} tasks; raise `tasks.max` to {count}")));
     }
+    // Each task's record in the config topic repeats the connector's configuration.
     check_task_bytes(tasks.len() * json_bytes(config) + tasks.iter().map(json_bytes).sum::<usize>())?;
+    // `JAVA_TASK_KEY` marks a task of Apache's worker, which this worker does not start.
     let complete =
         |own: Properties| config.clone().into_iter().chain(own).filter(|(key, _)| key != JAVA_TASK_KEY).collect();
     Ok(Generated {
@@ -155,6 +168,7 @@ async fn generate(herder: &Herder, job: &Job, config: &Properties, secrets: &mut
     })
 }
 
+/// Whether `tasks` must be written to the config store. That is never the case for a deleted connector.
 fn differs(state: &ConfigState, name: &str, tasks: &[Properties]) -> bool {
     state.connectors.get(name).is_some_and(|stored| !stored.has_stored(tasks))
 }
@@ -166,6 +180,7 @@ async fn submit(herder: &Arc<Herder>, name: &str, tasks: &[Properties]) {
         let body = tasks.iter().map(|task| task.clone().into_iter().collect::<Value>()).collect();
         if let Err(error) = herder.on_leader(name, super::Internal::Tasks(body)).await {
             let cause = format!("the leader has not stored its task configurations: {error}");
+            // `passing` raises the condition if the failures last, and returns the delay before the next attempt.
             sleep(retry.passing(CONNECTOR_FAILED.because(cause).connector(name))).await;
         }
     }

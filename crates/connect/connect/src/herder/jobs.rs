@@ -34,6 +34,7 @@ impl Jobs {
             self.0.lock().insert(job.clone(), runner.clone());
             let shared = herder.clone();
             herder.spawn(async move {
+                // The guard cancels `stopped` however this task ends, which is what `Jobs::stop` waits for.
                 let _stopped = runner.stopped.drop_guard();
                 match job.task {
                     Some(number) => task::run(&shared, &job, number, &runner.stop, &runner.abort).await,

@@ -42,6 +42,7 @@ impl Herder {
     pub(crate) async fn check_is_leader(&self) -> ApiResult<()> {
         let mut leaders = self.leader.subscribe();
         let known = async { leaders.wait_for(|leader| *leader != Leader::Unknown).await.map(|leader| leader.clone()) };
+        // If no leader is known in time, the worker's health supplies the reason.
         match (timeout(REBALANCE_WAIT, known).await, &*self.health.borrow()) {
             (Ok(Ok(Leader::Here)), _) => Ok(()),
             (Ok(Ok(Leader::At(url))), _) => Err(self.not_leader(url)),
@@ -62,12 +63,17 @@ impl Herder {
         ApiError { leader: Some(leader), ..error }
     }
 
+    /// Returns the permit to write the config topic, which one request has at a time. It fails unless this worker is
+    /// the leader.
     async fn lead(&self) -> ApiResult<SemaphorePermit<'_>> {
         self.check_is_leader().await?;
         let permit = self.writes.acquire().await.map_err(ApiError::internal)?;
+        // The write of a cancelled request may still run, and the caller's checks must see its records.
         self.configs.finish_write().await;
+        // A rebalance may have happened during the waits.
         self.check_is_leader().await?;
-        // A failed write has dropped the claim. The next rebalance renews it.
+        // A failed write has dropped the claim, the transactional producer that fences other leaders. A rebalance
+        // renews it.
         if self.configs.needs_claim() {
             self.rejoin.notify_one();
             return Err(ApiError::rebalancing());
@@ -96,6 +102,7 @@ impl Herder {
         if change.differences().next().is_none() {
             return self.write(records).await;
         }
+        // If the write fails or is cancelled, dropping `pending` reports the change as unconfirmed.
         let pending = self.reporter.begin(change);
         self.write(records).await?;
         pending.done();
@@ -107,6 +114,7 @@ impl Herder {
     }
 
     /// Validates and stores a configuration. Returns whether the connector is new.
+    /// `origin` is the author of the request, for the cluster's history.
     pub(crate) async fn put_connector(
         &self,
         origin: &Origin,
@@ -114,6 +122,7 @@ impl Herder {
         existing: Existing,
     ) -> ApiResult<bool> {
         let NewConnector { name, mut config, initial_state } = new;
+        // `check` applies `existing`, and returns the stored configuration, if there is one.
         let check = || match (self.connector(&name).ok(), existing) {
             (Some(_), Existing::Reject) => Err(ApiError::conflict(format!("Connector {name} already exists"))),
             (stored, Existing::ReplaceVersion(version))
@@ -123,20 +132,28 @@ impl Herder {
             }
             (stored, _) => Ok(stored.map(|stored| stored.config)),
         };
+
         self.check_is_leader().await?;
+        // The validation replaces masked secrets with the stored ones. It may be slow, so it runs without the permit,
+        // and `check` is repeated afterwards.
         self.catalog.validate(&mut config, &check()?.unwrap_or_default()).await?.into_result()?;
+
         let _permit = self.lead().await?;
         let stored = check()?;
         // An operator that compares its configuration with the masked one sends it again and again.
         if stored.as_deref() == Some(&config) && !self.has_failed(&Job::connector(&name)) {
             return Ok(false);
         }
+
         self.check_resource_is_free(&name, &config, stored.as_deref()).await?;
+        // Only a new connector gets a target state. Without `initial_state`, a state that is left over under its name
+        // is reset. The state is written first, so that the connector never runs in another one.
         let is_left_over = self.configs.read(|state| state.target(&name)) != TargetState::Started;
         let target = initial_state.or(is_left_over.then_some(TargetState::Started)).filter(|_| stored.is_none());
 
         let before = stored.clone().unwrap_or_default();
         let mut change = changes::of_config(origin, &self.catalog, &name, &before, &config);
+        // `None`: a new connector had no target state before.
         changes::set_target(&mut change, None, initial_state.filter(|_| stored.is_none()));
         let mut records = Vec::from_iter(target.map(|target| ConfigRecord::Target(name.clone(), Some(target))));
         records.push(ConfigRecord::Connector(name.clone(), Some(config)));
@@ -152,7 +169,9 @@ impl Herder {
         config: &Properties,
         stored: Option<&Properties>,
     ) -> ApiResult<()> {
+        // Such a resource is, for example, a replication slot. `wanted` has the key that names it, and its description.
         let Some(wanted) = self.catalog.exclusive_resource(name, config).await else { return Ok(()) };
+        // A connector may keep the resource that it has.
         if let Some(stored) = stored
             && self.catalog.exclusive_resource(name, stored).await.as_ref() == Some(&wanted)
         {
@@ -175,14 +194,19 @@ impl Herder {
         let _lock = self.locks.lock(name).await;
         let _permit = self.lead().await?;
         let config = self.connector(name)?.config;
+        // Two tombstones remove the configuration and the target state.
         let records = vec![ConfigRecord::Connector(name.into(), None), ConfigRecord::Target(name.into(), None)];
         let change = changes::of_config(origin, &self.catalog, name, &config, &Properties::new());
         self.write_change(records, change).await?;
         self.statuses.reset_topics(name);
         tracing::info!(connector = name, "deleted a connector");
+
+        // The stored ids reveal recreated topics. A new connector of this name must not inherit them.
         if let Err(error) = crate::offsets::topic_ids::TopicIds::of(&self.environment.offsets, name).clear().await {
             tracing::warn!(connector = name, %error, "cannot remove the ids of a deleted connector's topics");
         }
+
+        // The log names what remains in the other system, such as a replication slot, and how to remove it.
         let mut secrets = self.catalog.masker(&config).secrets(&config);
         if let Ok((connector, context)) = self.catalog.prepare(name, &config, &mut secrets).await
             && let Some(remains) = connector.leaves_behind(&context.config)
@@ -198,6 +222,7 @@ impl Herder {
         let has_tasks = !self.connector(name)?.tasks.is_empty();
         let mut records = vec![ConfigRecord::Target(name.into(), Some(target))];
         if target == TargetState::Stopped && has_tasks {
+            // A commit of zero task configurations removes the connector's tasks.
             records.push(ConfigRecord::Commit(name.into(), 0));
         }
         let before = self.configs.read(|state| state.target(name));
@@ -218,6 +243,8 @@ impl Herder {
         self.write(vec![ConfigRecord::Logger(logger.into(), level.into())]).await
     }
 
+    /// Stores the task configurations that a connector has generated. They take effect together, with the commit
+    /// record.
     pub(super) async fn put_tasks(&self, name: &str, tasks: Vec<Properties>) -> ApiResult<()> {
         let _lock = self.locks.lock(name).await;
         let _permit = self.lead().await?;
@@ -236,7 +263,7 @@ impl Herder {
     pub(super) async fn fence_zombies(&self, name: &str) -> ApiResult<()> {
         self.check_is_leader().await?;
         let stored = self.connector(name)?;
-        let (is_needed, previous) =
+        let (is_needed, previous_count) =
             self.configs.read(|state| (state.needs_fencing(name), state.fenced_task_count(name)));
         if !is_needed {
             return Ok(());
@@ -253,15 +280,17 @@ impl Herder {
         check_version()?;
         let count = stored.tasks.len() as u32;
         // A single task fences its single predecessor with its own InitProducerId.
-        if previous > 0 && (previous, count) != (1, 1) {
-            self.fence_producers(name, &stored.config, previous).await?;
+        if previous_count > 0 && (previous_count, count) != (1, 1) {
+            self.fence_producers(name, &stored.config, previous_count).await?;
         }
+        // The permit was not held during the fencing, so that a slow cluster delays no other connector.
         let _permit = self.lead().await?;
         // Another leader may have stored new tasks meanwhile.
         check_version()?;
         self.write(vec![ConfigRecord::TaskCount(name.into(), count)]).await
     }
 
+    /// Fences the transactional ids of the first `tasks` tasks, in the cluster that the connector writes to.
     async fn fence_producers(&self, name: &str, config: &Properties, tasks: u32) -> ApiResult<()> {
         let mut secrets = self.catalog.masker(config).secrets(config);
         let config = self.catalog.resolve_for_client(config, &mut secrets).await?;
@@ -298,11 +327,14 @@ impl Herder {
         let (config, secrets) = self.resolved(name).await?;
         if self.environment.settings.exactly_once && self.catalog.connector_type(&config) == Some(ConnectorType::Source)
         {
+            // The producers of the stopped tasks could otherwise still commit offsets.
             self.fence_zombies(name).await?;
         }
         let _lock = self.reserve(name).await?;
+        // The connector may have been resumed before the lock was taken.
         self.check_is_stopped(name)?;
 
+        // The present offsets are only for the cluster's history, so the change proceeds without them.
         let listed = timeout(LIST_OFFSETS_TIMEOUT, offset_admin::list(&self.environment, name, &config)).await;
         let listed = listed.ok().and_then(Result::ok).unwrap_or_default();
         let pending = self.reporter.begin(changes::of_offsets(origin, name, &listed, request, &secrets));
@@ -312,8 +344,9 @@ impl Herder {
         };
         match &outcome {
             Ok(_) => pending.done(),
+            // Nothing has changed, so the history gets no entry.
             Err(OffsetsError::Invalid(_)) => pending.discard(),
-            // Some of the offsets may have changed.
+            // Some of the offsets may have changed. Dropping `pending` reports the change as unconfirmed.
             Err(OffsetsError::Failed(_)) => drop(pending),
         }
         outcome.map_err(|error| offsets_error(error, &secrets))
@@ -322,6 +355,7 @@ impl Herder {
     /// Waits until the tasks of a stopped connector have ended. The wait has a limit, because the task of a killed
     /// worker keeps its status.
     pub(super) async fn wait_for_end_of_tasks(&self, name: &str) {
+        // A stopping task has this timeout twice: once to commit, and once more to end after it is aborted.
         let deadline = Instant::now() + self.config.values.millis("task.shutdown.graceful.timeout.ms") * 2;
         while self.statuses.has_running_task(name) && Instant::now() < deadline {
             sleep(STOP_POLL_INTERVAL).await;
@@ -340,6 +374,7 @@ impl Herder {
         )))
     }
 
+    /// The connector's configuration with the values of its config providers, and the secrets to mask in messages.
     async fn resolved(&self, name: &str) -> ApiResult<(Properties, Secrets)> {
         let config = self.connector(name)?.config;
         let mut secrets = self.catalog.masker(&config).secrets(&config);
@@ -347,9 +382,12 @@ impl Herder {
     }
 
     /// Writes a session key if there is none, or if it has expired.
+    /// Workers sign their requests to the leader with this key.
     pub(crate) async fn renew_session_key(&self) -> connect_api::Result<()> {
         let now = self.clock.now_ms();
+        // A time to live of 0 means that the key never expires.
         let ttl = self.config.values.integer("inter.worker.key.ttl.ms").filter(|ttl| *ttl > 0).unwrap_or(i64::MAX);
+        // The first key is the current one.
         let created = self.configs.read(|state| state.session_keys[0].as_ref().map(|key| key.created_ms));
         if created.is_some_and(|created| now.saturating_sub(created) < ttl) {
             return Ok(());

@@ -15,6 +15,7 @@ impl ConnectorLocks {
         self.find(name).lock_owned().await
     }
 
+    /// The connector's lock. A new one is made if no request holds it or waits for it.
     fn find(&self, name: &str) -> Arc<Mutex<()>> {
         let mut locks = self.0.lock();
         locks.retain(|_, lock| lock.strong_count() > 0);

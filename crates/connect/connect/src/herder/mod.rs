@@ -1,5 +1,7 @@
 //! The herder: it owns the stores, runs this worker's jobs, and makes the writes while this worker is the leader.
 //!
+//! A job is a connector or one of its tasks. A condition is a problem that the cluster's health reports while it lasts.
+//!
 //! | Question | File |
 //! |---|---|
 //! | How are the stores opened? | `open.rs` |
@@ -93,7 +95,9 @@ pub(crate) struct Herder {
     pub(crate) leader: watch::Sender<Leader>,
     /// Makes the worker join its group again.
     pub(crate) rejoin: Notify,
+    /// Reports changes of connectors to the cluster's history.
     reporter: Arc<Reporter>,
+    /// The generation of the workers' group at the last rebalance.
     generation: AtomicI32,
     /// Has one permit, so that the leader checks and writes for one request at a time.
     writes: Semaphore,
@@ -115,6 +119,8 @@ impl Herder {
         self.leader.send_replace(leader);
     }
 
+    /// A job's status as the status topic has it. The generation lets a worker recognize the late write of a job's
+    /// former worker.
     fn status(&self, state: &str, status: &TaskStatus) -> Value {
         let worker_id = self.url.split_once("://").map_or("", |(_, address)| address);
         let trace = status.trace.as_deref().map(|trace| &trace[..trace.floor_char_boundary(MAX_TRACE_BYTES)]);
@@ -144,6 +150,7 @@ impl Herder {
     fn release(&self, job: &Job) {
         let exists = self.configs.read(|state| state.has_job(job));
         let status = exists.then(|| self.status(state::UNASSIGNED, &TaskStatus::default()));
+        // The default is JSON's null, which removes the status.
         self.statuses.release(job, status.unwrap_or_default());
     }
 

@@ -45,8 +45,11 @@ pub(crate) struct Setup {
 }
 
 /// Waits for the cluster, and on a standby for the switch. It fails only on errors that the operator must fix.
+/// A standby is a cluster whose internal topics are read-only copies that a mirror maintains. The switch is the
+/// promotion or failover that makes them writable.
 pub(crate) async fn open_with_retries(setup: &Setup, probe: &mut Probe) -> Result<Herder> {
     let mut retry = setup.conditions.retry(Backoff::constant(RETRY_DELAY));
+    // This holds the condition that shows the wait on a standby in the cluster's health.
     let standby = setup.conditions.raiser();
     let mut has_checked_identity = false;
 
@@ -64,6 +67,7 @@ pub(crate) async fn open_with_retries(setup: &Setup, probe: &mut Probe) -> Resul
             Ok((_, Some(condition))) => {
                 let reason = format!("{}; the worker starts after the switch", condition.cause);
                 setup.health.send_replace(Health::Starting(reason));
+                // The cluster has responded, so the condition of earlier failures ends.
                 retry.succeeded();
                 standby.set([condition]);
                 sleep(STANDBY_INTERVAL).await;
@@ -79,6 +83,8 @@ pub(crate) async fn open_with_retries(setup: &Setup, probe: &mut Probe) -> Resul
         match outcome {
             Err(error) if error.kind != ErrorKind::Fatal => {
                 let stalled = WORKER_STALLED.because(&error);
+                // Both calls raise the condition and return the delay. `passing` announces it only after a grace
+                // period.
                 let delay =
                     if error.kind == ErrorKind::Retriable { retry.passing(stalled) } else { retry.lasting(stalled) };
                 setup.health.send_if_modified(|health| health.report(error.message));
@@ -89,6 +95,8 @@ pub(crate) async fn open_with_retries(setup: &Setup, probe: &mut Probe) -> Resul
     }
 }
 
+/// Fails if one of the worker's certificates belongs to a super user, whose rights the worker would lend to its
+/// callers.
 async fn require_no_super_user(config: &WorkerConfig) -> Result<()> {
     config.expansion.check_privileges().await.map_err(|error| match error {
         PrivilegeError::SuperUser(_) => Error::fatal(error),
@@ -96,9 +104,10 @@ async fn require_no_super_user(config: &WorkerConfig) -> Result<()> {
     })
 }
 
+/// Opens the config, status and offset stores, and reads them to their ends.
 async fn open(setup: &Setup, probe: &mut Probe, cluster: ClusterDescription) -> Result<Herder> {
     let Setup { config, catalog, conditions, .. } = setup;
-    let log = |key_prefix: &'static str| {
+    let log_settings = |key_prefix: &'static str| {
         let properties: Properties = config.values.properties().clone();
         let topic = config.topic(key_prefix, cluster.nodes.len());
         let single_partition = key_prefix == "config.storage";
@@ -113,6 +122,7 @@ async fn open(setup: &Setup, probe: &mut Probe, cluster: ClusterDescription) -> 
             clients: config.tasks.clients.clone(),
         }
     };
+    // A loss is a restore or a failover that may have lost records, and the signal changes with each one.
     // A loss that comes while the stores are read must still look new afterwards.
     let earlier_signal = probe.loss_signal(&cluster).await;
     let mut settings = config.tasks.clone();
@@ -122,9 +132,9 @@ async fn open(setup: &Setup, probe: &mut Probe, cluster: ClusterDescription) -> 
     } else {
         settings.offset_topic = config.topic("offset.storage", cluster.nodes.len());
         tokio::try_join!(
-            ConfigStore::in_topic(log("config.storage"), config.leader_transactional_id()),
-            StatusStore::in_topic(log("status.storage")),
-            OffsetStore::in_topic(log("offset.storage")),
+            ConfigStore::in_topic(log_settings("config.storage"), config.leader_transactional_id()),
+            StatusStore::in_topic(log_settings("status.storage")),
+            OffsetStore::in_topic(log_settings("offset.storage")),
         )?
     };
     // At the first start, the config topic exists only now.

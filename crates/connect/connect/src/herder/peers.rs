@@ -56,11 +56,13 @@ fn signed_text(key: &SessionKey, path: &str, body: &[u8]) -> (hmac::Key, Vec<u8>
 impl Herder {
     /// Has the leader carry out a request of this worker, and returns when this worker has read the result.
     pub(crate) async fn on_leader(&self, name: &str, request: Internal) -> ApiResult<()> {
+        // A worker that is the leader carries out the request itself. On another one, the error has the leader's URL.
         let leader = match self.execute(name, &request).await {
             Err(ApiError { leader: Some(leader), .. }) => leader,
             outcome => return outcome,
         };
         let (method, path, body) = request.request(name);
+        // The first key is the current one. The leader writes it during a rebalance.
         let key = self.configs.read(|state| state.session_keys[0].clone()).ok_or_else(ApiError::rebalancing)?;
         let (key, text) = signed_text(&key, &path, body.as_bytes());
         let signature = STANDARD.encode(hmac::sign(&key, &text)).parse().map_err(ApiError::internal)?;
@@ -94,6 +96,7 @@ impl Herder {
     /// Checks that a worker of this group has signed a request.
     pub(crate) fn verify(&self, path: &str, headers: &HeaderMap, body: &[u8]) -> ApiResult<()> {
         let signature = headers.get(SIGNATURE_HEADER).and_then(|value| STANDARD.decode(value).ok()).unwrap_or_default();
+        // The previous key is accepted too, because the sender may not have read the new one yet.
         let keys = self.configs.read(|state| state.session_keys.clone());
         let mut signed = keys.iter().flatten().map(|key| signed_text(key, path, body));
         if signed.any(|(key, text)| hmac::verify(&key, &text, &signature).is_ok()) {
@@ -122,6 +125,7 @@ impl Peers {
         Ok(self.client.get_or_init(|| client))
     }
 
+    /// Sends a request to the leader, and returns the status, the headers and the body of any response.
     pub(crate) async fn send(
         &self,
         method: Method,
@@ -131,6 +135,8 @@ impl Peers {
         body: Bytes,
     ) -> ApiResult<(StatusCode, HeaderMap, Bytes)> {
         let failed = |cause: http_client::Error| {
+            // A request that was not sent is safe to repeat, which 409 tells the client. Any other may have taken
+            // effect.
             let is_unsent = matches!(&cause, http_client::Error::Request(error) if error.is_connect());
             let status = if is_unsent { StatusCode::CONFLICT } else { StatusCode::INTERNAL_SERVER_ERROR };
             let remedy =

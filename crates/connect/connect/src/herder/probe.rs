@@ -39,10 +39,12 @@ pub(crate) enum Replaced {
     Loss(LossSignal),
 }
 
+/// The worker's admin client for these checks, with what it has learned about the cluster.
 pub(crate) struct Probe {
     pub admin: Admin,
     /// The internal topics, the config topic first.
     topics: Vec<String>,
+    /// Until then, no mirrors are queried, because the cluster does not support that request.
     unsupported_until: Option<Instant>,
     /// The id of the cluster that has denied DescribeConfigs, and when to try again. Brokers log each denial.
     denied: Option<(String, Instant)>,
@@ -56,14 +58,17 @@ impl Probe {
         Ok(Probe { admin, topics, unsupported_until: None, denied: None })
     }
 
+    /// Describes the cluster. If no bootstrap server accepts a connection, it fails at once with that cause.
     pub async fn cluster(&self) -> Result<ClusterDescription> {
+        let include_fenced = false;
         let cluster = tokio::select! {
-            cluster = self.admin.describe_cluster(false) => cluster.map_err(Error::retriable),
+            cluster = self.admin.describe_cluster(include_fenced) => cluster.map_err(Error::retriable),
             Some(error) = self.admin.bootstrap_failure() => Err(Error::retriable(error)),
         };
         cluster.map_err(|error| error.context("cannot connect or authenticate to the cluster at `bootstrap.servers`"))
     }
 
+    /// A condition is a problem that the cluster's health reports.
     /// The condition of a standby, if a mirror maintains any of the internal topics.
     pub async fn standby(&mut self) -> Result<Option<Condition>> {
         for topic in self.topics.clone() {
@@ -80,6 +85,7 @@ impl Probe {
         Ok(None)
     }
 
+    /// The mirror that maintains `topic`. `None` also stands for a cluster that cannot or may not report it.
     async fn mirror_of(&mut self, topic: &str) -> Result<Option<Mirror>> {
         use ErrorCode::{
             ClusterAuthorizationFailed, InvalidRequest, ResourceNotFound, TopicAuthorizationFailed, UnsupportedVersion,
@@ -98,6 +104,7 @@ impl Probe {
                 self.unsupported_until = Some(Instant::now() + UNSUPPORTED_INTERVAL);
                 Ok(None)
             }
+            // The cluster is the read-only rehearsal of a restore.
             Some(ErrorCode::PolicyViolation) => Err(Error::failed(error).context("the worker runs no connector")),
             // The first write to the topic reports the missing permission.
             Some(TopicAuthorizationFailed) => Ok(None),
@@ -105,9 +112,11 @@ impl Probe {
         }
     }
 
+    /// A value that changes with each restore or failover that may have lost records of this worker's connectors.
     /// The config topic must exist. A failure is never taken for "no loss".
     pub async fn loss_signal(&mut self, cluster: &ClusterDescription) -> Result<LossSignal> {
         let by_cluster = LossSignal::ClusterId(cluster.cluster_id.clone());
+        // A standalone worker has no internal topics.
         let Some(topic) = self.topics.first() else { return Ok(by_cluster) };
         if self.denied.as_ref().is_some_and(|(id, until)| *id == cluster.cluster_id && Instant::now() < *until) {
             return Ok(by_cluster);
@@ -118,16 +127,20 @@ impl Probe {
             Some(Ok(entries)) => {
                 let value =
                     |name| entries.iter().find(|entry| entry.name == name).and_then(|entry| entry.value.clone());
-                let (Some(loss_id), Some(own)) = (value(LOSS_ID), value(OWN_LOSS_ID)) else {
+                // Apache Kafka and earlier brokers lack one of the configs or both.
+                let (Some(loss_id), Some(own_loss_id)) = (value(LOSS_ID), value(OWN_LOSS_ID)) else {
                     return Ok(LossSignal::LossId(value(LOSS_ID)));
                 };
-                // The config topic says nothing about offsets that were mirrored without it.
-                if own == loss_id || (value(FORMER_IDS).is_none() && self.may_have_mirrored_state().await?) {
+                // The last loss counts if it is the config topic's own. It also counts if only the other internal
+                // topics may have been mirrored, because the config topic says nothing about offsets that were mirrored
+                // without it.
+                if own_loss_id == loss_id || (value(FORMER_IDS).is_none() && self.may_have_mirrored_state().await?) {
                     return Ok(LossSignal::LossId(Some(loss_id)));
-                } else if own == NO_LOSS {
+                } else if own_loss_id == NO_LOSS {
                     return Ok(LossSignal::OtherTopics { loss_id, cluster_id: cluster.cluster_id.clone() });
                 }
-                return Ok(LossSignal::LossId(Some(own)));
+                // Unrelated topics have failed over since the last loss of the config topic.
+                return Ok(LossSignal::LossId(Some(own_loss_id)));
             }
             Some(Err(error)) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
                 self.denied = Some((cluster.cluster_id.clone(), Instant::now() + UNSUPPORTED_INTERVAL));
@@ -146,6 +159,7 @@ impl Probe {
             match described {
                 Ok(entries) if entries.iter().any(|entry| entry.name == FORMER_IDS) => return Ok(true),
                 Ok(_) => {}
+                // A topic that the worker may not describe could be a mirrored one.
                 Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => return Ok(true),
                 Err(error) => {
                     return Err(Error::retriable(error).context("cannot read the configs of the internal topics"));
@@ -157,8 +171,9 @@ impl Probe {
 
     /// Reports a cluster or an internal topic that is gone, which an idle worker would not notice.
     /// Tasks start with `signal`, which is kept up to date as long as the running ones may continue.
+    /// Returns when the cluster has had a loss or has become a standby.
     pub async fn until_replaced(&mut self, conditions: &Conditions, signal: &Mutex<LossSignal>) -> Replaced {
-        let known = signal.lock().clone();
+        let at_start = signal.lock().clone();
         let raiser = conditions.raiser();
         loop {
             sleep(INTERVAL).await;
@@ -171,15 +186,17 @@ impl Probe {
             };
             // After a failure, the next round tries again.
             match self.loss_signal(&cluster).await {
-                Ok(current) if current.follows(&known) => return Replaced::Loss(current),
+                // `follows` is true if there has been a loss between the two signals.
+                Ok(current) if current.follows(&at_start) => return Replaced::Loss(current),
                 // An earlier loss of the worker's own topics must still reach a source that has not started since.
                 Ok(current @ LossSignal::OtherTopics { .. })
-                    if matches!(known, LossSignal::LossId(None) | LossSignal::OtherTopics { .. }) =>
+                    if matches!(at_start, LossSignal::LossId(None) | LossSignal::OtherTopics { .. }) =>
                 {
                     *signal.lock() = current;
                 }
                 _ => {}
             }
+            // A standalone worker has no internal topics to check.
             let Some(config_topic) = self.topics.first().cloned() else {
                 raiser.clear();
                 continue;

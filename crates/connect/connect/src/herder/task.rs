@@ -38,12 +38,14 @@ pub(super) async fn run(
     herder.environment.metrics.assigned_tasks.add(1);
 
     while !stop.is_cancelled() {
+        // `started` is the version of this run. Restart requests before the config offset `since` do not concern it.
         let (started, since, paused, properties) = herder.configs.read(|state| {
             let properties =
                 state.connectors.get(name).and_then(|connector| connector.tasks.get(number as usize)).cloned();
             (version(state, job), state.offset, is_paused(state), properties)
         });
 
+        // Without a runnable configuration, there is no handle, and the loop only waits for a change.
         let runnable = started.zip(properties.filter(|properties| !properties.contains_key(JAVA_TASK_KEY)));
         let handle = runnable.map(|(version, properties)| {
             tracing::info!(connector = name, task = number, "starting a task");
@@ -53,10 +55,12 @@ pub(super) async fn run(
             TaskHandle::spawn(herder.environment.clone(), spec, paused, Arc::new(owner))
         });
 
+        // For each new state of the config store, this pauses or resumes the task, and returns whether the run must
+        // end.
         let follow = |state: &ConfigState| {
-            let restarts = state.connectors.get(name);
+            let stored = state.connectors.get(name);
             let must_restart =
-                restarts.is_some_and(|connector| connector.must_restart(job.task, since, herder.has_failed(job)));
+                stored.is_some_and(|connector| connector.must_restart(job.task, since, herder.has_failed(job)));
             let is_outdated = must_restart || version(state, job) != started;
             match &handle {
                 Some(handle) if is_paused(state) => handle.pause(),
@@ -71,6 +75,7 @@ pub(super) async fn run(
         }
 
         if let Some(handle) = handle {
+            // The task is still assigned here and still exists, so the next round starts it again.
             if !stop.is_cancelled() && herder.configs.read(|state| version(state, job).is_some()) {
                 herder.report(job, state::RESTARTING, &TaskStatus::default());
             }
@@ -81,6 +86,7 @@ pub(super) async fn run(
                 () = abort.cancelled() => {}
             }
             tracing::info!(connector = name, task = number, "stopped a task");
+            // This publishes the status UNASSIGNED, or removes the status of a task that was deleted.
             herder.release(job);
         }
     }
@@ -91,6 +97,7 @@ pub(super) async fn run(
 struct Owner {
     herder: Arc<Herder>,
     job: Job,
+    /// The offset at which this run's configuration was committed to the config topic.
     version: i64,
     stop: CancellationToken,
     secrets: Mutex<Secrets>,
@@ -149,6 +156,7 @@ impl TaskOwner for Owner {
         message
     }
 
+    /// Has the leader fence the producers of the connector's previous tasks, before this one sends InitProducerId.
     async fn before_init_transactions(&self) -> Result<()> {
         if self.needs_fencing() {
             let fenced = self.herder.on_leader(&self.job.connector, Internal::Fence).await;
@@ -157,6 +165,7 @@ impl TaskOwner for Owner {
         self.check_is_current().await
     }
 
+    /// A newer task may have started meanwhile, and this task's InitProducerId would then have fenced it.
     async fn after_init_transactions(&self) -> Result<()> {
         self.check_is_current().await
     }

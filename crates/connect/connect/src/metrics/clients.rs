@@ -54,6 +54,7 @@ struct Series {
 impl Series {
     /// Forgets the clients that have ended. Returns whether any is left.
     fn prune(&mut self) -> bool {
+        // A client has ended when this list has the only reference to its counters.
         for client in self.clients.extract_if(.., |client| Arc::strong_count(client) == 1) {
             for (ended, (_, count)) in self.ended.iter_mut().zip(METERS) {
                 *ended += count(&client);
@@ -70,6 +71,7 @@ impl Series {
         for (index, (name, count)) in METERS.into_iter().enumerate() {
             let total = self.ended[index] + self.clients.iter().map(|client| count(client)).sum::<u64>();
             page.counter(&format!("{prefix}_{name}_total"), &labels, total);
+            // This is the recent increase of the total per second.
             let rate = self.rates[index].ratio(age, total as f64, age.as_secs_f64());
             page.gauge(&format!("{prefix}_{name}_rate"), &labels, rate);
         }

@@ -111,6 +111,7 @@ impl Metrics {
         let mut connectors = self.connectors.lock();
         let Some(connector) = connectors.get_mut(name) else { return };
         let previous = std::mem::replace(&mut connector.status, state.to_ascii_lowercase());
+        // The first state after a start or a failure is the outcome of a startup attempt.
         if matches!(previous.as_str(), "unassigned" | "failed") {
             let has_failed = connector.status == "failed";
             let outcomes =
@@ -169,11 +170,13 @@ impl Metrics {
                 ("connector_type", connector.direction),
                 ("connector_version", env!("CARGO_PKG_VERSION")),
             ] {
+                // A text is exported as a label of a gauge whose value is always 1.
                 page.gauge(&format!("kafka_connect_connector_{label}"), &[("connector", name), (label, value)], 1.0);
             }
         }
     }
 
+    /// Prints the metrics of each task, and the number of each connector's tasks in each state.
     fn print_tasks(&self, page: &mut Page) {
         let tasks = self.tasks.lock().clone();
         let mut states: BTreeMap<&str, Vec<TaskState>> = BTreeMap::new();

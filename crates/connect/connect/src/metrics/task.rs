@@ -17,6 +17,7 @@ pub(crate) struct TaskMetrics {
     states: Mutex<StateTimes>,
     /// The task has failed repeatedly, and its current run has not shown yet that it works.
     pub is_recovering: AtomicBool,
+    /// `None` until the task's connector is known.
     pub is_source: Mutex<Option<bool>>,
     /// Records that a source has returned, or that were read from Kafka for a sink.
     pub read: Counter,
@@ -157,6 +158,7 @@ impl TaskMetrics {
         self.batch_sizes.print("kafka_connect_connector_task_batch_size_*", labels, page);
         self.commit_times.print("kafka_connect_connector_task_offset_commit_*_time_ms", labels, page);
 
+        // The times are a copy, which is brought up to now without changing the task's own.
         let mut times = *self.states.lock();
         times.advance();
         self.print_ratios(&times, labels, page);
@@ -177,8 +179,10 @@ impl TaskMetrics {
     }
 
     /// Prints the metrics that differ between sources and sinks.
+    /// `age` is the time since these metrics were created.
     fn print_records(&self, age: Duration, labels: &[(&str, &str)], page: &mut Page) {
         let Some(is_source) = *self.is_source.lock() else { return };
+        // A meter is a total, and its recent increase per second.
         let mut meter = |name: &str, counter: &Counter, rate: &Recent| {
             let count = counter.value();
             page.counter(&format!("{name}_total"), labels, count);

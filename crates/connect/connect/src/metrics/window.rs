@@ -22,6 +22,7 @@ struct Sample {
 pub(crate) struct Window(Mutex<[Option<Sample>; 2]>);
 
 impl Window {
+    /// Adds a value to the newer sample. One that has lasted for `SAMPLE_TIME` first becomes the older sample.
     pub fn record(&self, value: f64) {
         let now = Instant::now();
         let [older, newer] = &mut *self.0.lock();

@@ -42,6 +42,7 @@ pub(crate) struct Updates {
 
 /// Adds a difference. One that is there already keeps its message and its start.
 pub(crate) fn add(all: &mut BTreeMap<String, Difference>, mut key: String, mut new: Difference) {
+    // At the limit, the difference joins a shared entry. No snapshot of one table can repair all of such an entry.
     if all.len() >= MAX_DIFFERENCES && !all.contains_key(&key) {
         new.message = format!("{key}: {}", new.message);
         new.table = None;
@@ -54,7 +55,8 @@ pub(crate) fn add(all: &mut BTreeMap<String, Difference>, mut key: String, mut n
     let is_repairable = new.table.is_some();
     let known = all.entry(key).or_insert(new);
     known.last_ms = known.last_ms.max(last_ms);
-    // For example, the table has been dropped since the first event.
+    // Once an event cannot be repaired by a snapshot, the entry stays so. For example, the table has been dropped since
+    // the first event.
     known.table.take_if(|_| !is_repairable);
 }
 
@@ -75,6 +77,7 @@ impl Differences {
         entries.collect()
     }
 
+    /// Applies a task's updates, and writes the entries that have changed.
     pub async fn update(&self, updates: Updates) -> Result<()> {
         // A removal must see the latest events. An addition need not wait for the open transactions of other sources.
         if !updates.copied.is_empty() || !updates.resolved.is_empty() {
@@ -86,6 +89,7 @@ impl Differences {
         for (key, new) in updates.added {
             add(&mut after, key, new);
         }
+        // A snapshot repairs a difference only if it was requested at or after the last event.
         after.retain(|_, difference| {
             let requested_ms = difference.table.as_ref().and_then(|table| updates.copied.get(table));
             requested_ms.is_none_or(|requested_ms| difference.last_ms > *requested_ms)
@@ -112,6 +116,7 @@ impl Differences {
     }
 }
 
+/// The source offset that stores a difference. `None` removes it.
 fn change(key: &str, difference: Option<&Difference>) -> Change {
     let offset = difference.and_then(|difference| serde_json::to_value(difference).ok()?.as_object().cloned());
     (SourcePartition::from_iter([("key".to_owned(), key.into())]), offset)

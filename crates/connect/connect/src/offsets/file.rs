@@ -62,6 +62,7 @@ impl OffsetFile {
         .await
     }
 
+    /// Writes a temporary file and renames it, so that a crash leaves either the old or the new offsets.
     fn replace(&self, table: &Table) -> io::Result<()> {
         let path = std::path::absolute(&self.path)?;
         let directory = path.parent().unwrap_or(&path);
@@ -74,6 +75,7 @@ impl OffsetFile {
         file.write_all(&java::write(&table.records()))?;
         file.sync_data()?;
         std::fs::rename(&temporary, &path)?;
+        // The fsync of the directory makes the rename durable.
         File::open(directory)?.sync_all()
     }
 }

@@ -25,6 +25,7 @@ pub(super) struct Table(BTreeMap<(String, String), Stored>);
 
 impl Table {
     /// Applies a record of the store.
+    /// A tombstone or the value `null` removes only this spelling of the key.
     pub fn apply(&mut self, key: &[u8], value: Option<&[u8]>) {
         let Some((connector, partition)) = parse_key(key) else {
             tracing::warn!(bytes = key.len(), "ignoring a source offset whose key is not [connector, partition]");
@@ -45,6 +46,7 @@ impl Table {
         }
     }
 
+    /// `None` if the partition has no offset, and an error if the stored one is malformed.
     pub fn get(&self, connector: &str, partition: &SourcePartition) -> Option<Result<SourceOffset>> {
         self.0.get(&(connector.to_owned(), canonical(partition))).map(Stored::offset)
     }
@@ -65,6 +67,7 @@ impl Table {
         for (partition, offset) in changes {
             let value = offset.as_ref().map(|offset| in_java_order(offset).into_bytes());
             match self.0.get(&(connector.to_owned(), canonical(partition))) {
+                // Every spelling of the key is written, so that none keeps the old offset.
                 Some(stored) => entries.extend(stored.records.iter().map(|(key, _)| (key.clone(), value.clone()))),
                 None => {
                     entries.push((format!("[{},{}]", Value::from(connector), in_java_order(partition)).into(), value))
@@ -99,6 +102,7 @@ fn parse(bytes: &[u8]) -> Option<Value> {
     }
 }
 
+/// The connector and the source partition. A null partition is read as an empty one.
 fn parse_key(key: &[u8]) -> Option<(String, SourcePartition)> {
     let (connector, partition): (String, Option<SourcePartition>) = serde_json::from_value(parse(key)?).ok()?;
     Some((connector, partition.unwrap_or_default()))
@@ -109,11 +113,14 @@ pub(crate) fn canonical(partition: &SourcePartition) -> String {
     object(partition.iter().collect::<BTreeMap<_, _>>())
 }
 
+/// The map as JSON, with its fields in the order of the buckets of a Java `HashMap`.
 fn in_java_order(map: &SourcePartition) -> String {
+    // A `HashMap` starts with 16 buckets, and doubles them when it is more than 3/4 full.
     let buckets = (map.len() * 4).div_ceil(3).next_power_of_two().max(16) as u32;
     let mut fields: Vec<_> = map.iter().collect();
     fields.sort_by_key(|(name, _)| {
         let hash = types::java_hash(name).cast_unsigned();
+        // `HashMap` mixes the high half of the hash into the low one.
         (hash ^ (hash >> 16)) % buckets
     });
     object(fields)

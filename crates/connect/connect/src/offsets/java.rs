@@ -9,6 +9,7 @@ const MAP_CLASS: &[u8] = b"\xac\xed\x00\x05\x73\x72\x00\x11java.util.HashMap\x05
 const ARRAY_CLASS: &[u8] = b"\x72\x00\x02[B\xac\xf3\x17\xf8\x06\x08\x54\xe0\x02\x00\x00\x78\x70";
 /// A reference to that descriptor, which has the third handle of the stream.
 const ARRAY_CLASS_AGAIN: &[u8] = b"\x71\x00\x7e\x00\x02";
+/// Each object of the stream gets the next handle, by which later parts refer to it. This is that of the first array.
 const FIRST_ARRAY_HANDLE: usize = 0x7e_0003;
 /// The header of the block with the numbers of buckets and entries.
 const SIZES: &[u8] = b"\x77\x08";
@@ -17,8 +18,10 @@ const REFERENCE: u8 = 0x71;
 const ARRAY: u8 = 0x75;
 const END: u8 = 0x78;
 
+/// Serializes the keys with their values.
 pub(super) fn write(entries: &[&(Vec<u8>, Vec<u8>)]) -> Vec<u8> {
     let number = |number: usize| (number as u32).to_be_bytes();
+    // As in any `HashMap`, the number of buckets is a power of two, and the threshold is 3/4 of it.
     let buckets = (entries.len() * 2).next_power_of_two().max(16);
     let load_factor = 0.75f32.to_be_bytes();
     let mut out =
@@ -35,12 +38,14 @@ pub(super) fn write(entries: &[&(Vec<u8>, Vec<u8>)]) -> Vec<u8> {
 
 /// The entries, or `None` if the bytes are not such a map.
 pub(super) fn read(bytes: &[u8]) -> Option<Vec<Entry>> {
+    // This skips the load factor and the threshold, with 8 bytes, and the number of buckets, with 4.
     let rest = bytes.strip_prefix(MAP_CLASS)?.get(8..)?.strip_prefix(SIZES)?.get(4..)?;
     let mut reader = Reader { rest, arrays: Vec::new() };
     let mut entries = Vec::new();
     for _ in 0..reader.number()? {
         let key = reader.array()?;
         let value = reader.array()?;
+        // An entry with a null key is left out.
         entries.extend(key.map(|key| (key.to_vec(), value.map(<[u8]>::to_vec))));
     }
     (reader.rest == [END]).then_some(entries)
@@ -48,6 +53,7 @@ pub(super) fn read(bytes: &[u8]) -> Option<Vec<Entry>> {
 
 struct Reader<'a> {
     rest: &'a [u8],
+    /// The arrays so far, in the order of their handles.
     arrays: Vec<&'a [u8]>,
 }
 
@@ -56,6 +62,7 @@ impl<'a> Reader<'a> {
         Some(u32::from_be_bytes(self.rest.split_off(..4)?.try_into().ok()?) as usize)
     }
 
+    /// Reads a `byte[]`. Returns `Some(None)` for Java's null, and `None` for malformed bytes.
     fn array(&mut self) -> Option<Option<&'a [u8]>> {
         match *self.rest.split_off_first()? {
             NULL => Some(None),
@@ -64,6 +71,7 @@ impl<'a> Reader<'a> {
                 self.arrays.get(index).copied().map(Some)
             }
             ARRAY => {
+                // Only the first array has the whole class descriptor.
                 self.rest =
                     self.rest.strip_prefix(if self.arrays.is_empty() { ARRAY_CLASS } else { ARRAY_CLASS_AGAIN })?;
                 let length = self.number()?;

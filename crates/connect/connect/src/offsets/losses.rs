@@ -41,33 +41,40 @@ impl LossSignal {
         connector: &str,
         offsets: &ConnectorOffsets,
     ) -> Result<Option<String>> {
-        let current = match self {
+        let current_cluster = match self {
             LossSignal::LossId(id) => return Ok(id.clone()),
             LossSignal::OtherTopics { loss_id, cluster_id } => {
                 offsets.refresh().await?;
+                // A source that has offsets, and whose topics' ids were all recorded in this cluster, has been writing
+                // here.
                 let written = TopicIds::of(store, connector).all();
-                let is_at_home = !written.is_empty() && written.values().all(|id| id.cluster == *cluster_id);
-                return Ok((!is_at_home || offsets.all().is_empty()).then(|| loss_id.clone()));
+                let has_written_here = !written.is_empty() && written.values().all(|id| id.cluster == *cluster_id);
+                return Ok((!has_written_here || offsets.all().is_empty()).then(|| loss_id.clone()));
             }
             LossSignal::ClusterId(id) => id,
         };
+
+        // Without the brokers' loss id, the worker counts the changes of the cluster id. The count in the result makes
+        // a return to an earlier cluster a new loss. `None`: the entry is in the worker's store only.
         let stored = ConnectorOffsets::new(LAST_CLUSTER, None, store.clone());
         stored.refresh().await?;
         let last = stored.get(&SourcePartition::new())?;
-        let is_same = last.as_ref().is_some_and(|last| last.get("cluster_id").is_some_and(|id| id == current));
+        let is_same = last.as_ref().is_some_and(|last| last.get("cluster_id").is_some_and(|id| id == current_cluster));
         let known_changes = last.as_ref().and_then(|last| last.get("changes")?.as_u64());
         let changes = known_changes.map_or(0, |known| known.saturating_add(u64::from(!is_same)));
 
         // Tasks that start together write the same value.
         if !is_same {
-            let fields = [("cluster_id".to_owned(), current.as_str().into()), ("changes".to_owned(), changes.into())];
+            let fields =
+                [("cluster_id".to_owned(), current_cluster.as_str().into()), ("changes".to_owned(), changes.into())];
             stored.write(&[(SourcePartition::new(), Some(SourceOffset::from_iter(fields)))]).await?;
         }
-        Ok((changes > 0).then(|| format!("{changes}-{current}")))
+        Ok((changes > 0).then(|| format!("{changes}-{current_cluster}")))
     }
 }
 
 /// The losses that the worker has acted on for one connector.
+/// They are stored as the source offsets of a connector that does not exist, with one partition for each loss.
 pub(crate) struct KnownLosses(ConnectorOffsets);
 
 fn partition(loss_id: &str) -> SourcePartition {

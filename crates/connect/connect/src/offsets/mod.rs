@@ -108,6 +108,7 @@ impl ConnectorOffsets {
         self.own.as_ref().and_then(get).or_else(|| get(&self.shared)).transpose()
     }
 
+    /// Each partition with its offset. The connector's own topic comes last, so its offsets replace the worker's.
     pub fn all(&self) -> Vec<(SourcePartition, Result<SourceOffset>)> {
         let stores = std::iter::once(&self.shared).chain(&self.own);
         let offsets = stores.flat_map(|store| store.table.lock().of_connector(&self.connector));
@@ -129,6 +130,7 @@ impl ConnectorOffsets {
     }
 
     /// Removes offsets from the worker's store first. Otherwise its old offset could show through the removed one.
+    /// The primary store is the connector's own topic if it has one, and otherwise the worker's store.
     pub async fn before_primary_write(&self, changes: &[Change]) -> Result<()> {
         let removed: Vec<Change> = changes.iter().filter(|(_, offset)| offset.is_none()).cloned().collect();
         if self.own.is_none() || removed.is_empty() {
@@ -138,6 +140,7 @@ impl ConnectorOffsets {
     }
 
     /// Copies offsets from the connector's own topic to the worker's store.
+    /// A failure is only logged, because the own topic takes precedence.
     pub async fn after_primary_write(&self, changes: &[Change]) {
         if self.own.is_some()
             && let Err(error) = self.shared.write(&self.connector, changes).await

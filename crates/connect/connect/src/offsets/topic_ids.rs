@@ -11,6 +11,7 @@ const NAME_PREFIX: &str = "__vltava.topic-ids.";
 /// Further topics of a connector get no entry.
 pub(crate) const MAX_TOPICS: usize = 10_000;
 
+/// A topic's id, with the id of its cluster. A mirror of the topic in another cluster has another id.
 #[derive(PartialEq)]
 pub(crate) struct TopicId {
     pub cluster: String,
@@ -40,6 +41,7 @@ impl TopicIds {
         entries.collect()
     }
 
+    /// Stores ids by the topic's name. A known topic is always updated, and new ones are added up to `MAX_TOPICS`.
     pub async fn set(&self, ids: Vec<(String, TopicId)>) -> Result<()> {
         let known = self.all();
         let (replaced, mut added): (Vec<_>, Vec<_>) = ids.into_iter().partition(|(name, _)| known.contains_key(name));

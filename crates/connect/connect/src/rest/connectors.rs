@@ -18,6 +18,7 @@ fn masked(herder: &Herder, config: &Properties) -> Properties {
     herder.catalog.masker(config).mask(config)
 }
 
+/// A connector as `GET /connectors/NAME` returns it, with its secrets masked.
 fn info(herder: &Herder, name: &str) -> ApiResult<Value> {
     let stored = herder.connector(name)?;
     let tasks: Vec<Value> = (0..stored.tasks.len()).map(|task| json!({"connector": name, "task": task})).collect();
@@ -26,6 +27,7 @@ fn info(herder: &Herder, name: &str) -> ApiResult<Value> {
     Ok(json!({"name": name, "config": config, "tasks": tasks, "type": kind}))
 }
 
+/// Lists the connectors that the caller may describe. With `expand`, each has its status, its info or both.
 pub(super) async fn list(call: &Call) -> Reply {
     let herder = call.herder().await?;
     let mut names: Vec<String> = herder.configs.read(|state| state.connectors.keys().cloned().collect());
@@ -33,6 +35,7 @@ pub(super) async fn list(call: &Call) -> Reply {
     if call.query.get("expand").is_none() {
         return ok(&names.into());
     }
+    // The worker's own problems appear in the status of every connector.
     let of_worker = herder.worker_conditions();
     let expanded = |name: String| {
         let mut parts = Map::new();
@@ -49,6 +52,8 @@ pub(super) async fn list(call: &Call) -> Reply {
     ok(&names.into_iter().filter_map(expanded).collect())
 }
 
+/// Stores a configuration. `existing` decides what happens to a connector of that name. The status is 201 for a new
+/// one.
 async fn put(call: &Call, new: NewConnector, existing: Existing) -> Reply {
     let herder = call.herder().await?;
     let name = new.name.clone();
@@ -69,9 +74,11 @@ pub(super) async fn put_config(call: &Call, name: &str) -> Reply {
     put(call, NewConnector::named(name, requests::properties(&call.json()?)?)?, Existing::Replace).await
 }
 
+/// Merges the body into the stored configuration. A null removes a key.
 pub(super) async fn patch_config(call: &Call, name: &str) -> Reply {
     let patch = call.json()?;
     let herder = call.herder().await?;
+    // Only the leader is sure to have the latest configuration. On another worker, the error forwards the request.
     herder.check_is_leader().await?;
     let stored = herder.connector(name)?;
     let mut config = Properties::clone(&stored.config);
@@ -81,6 +88,7 @@ pub(super) async fn patch_config(call: &Call, name: &str) -> Reply {
             None => config.remove(key),
         };
     }
+    // With the version, the write fails if another request has changed the connector meanwhile.
     put(call, NewConnector::named(name, config)?, Existing::ReplaceVersion(stored.version)).await
 }
 
@@ -117,14 +125,17 @@ pub(super) async fn set_target(call: &Call, name: &str, target: TargetState) -> 
     empty(if target == TargetState::Stopped { StatusCode::NO_CONTENT } else { StatusCode::ACCEPTED })
 }
 
+/// Passes a signal, such as Debezium's `execute-snapshot`, to a connector. It travels through the other system, so any
+/// worker can send it.
 pub(super) async fn signal(call: &Call, name: &str) -> Reply {
     let body = call.json()?;
     let herder = call.herder().await?;
     let expected = r#"The body must look like {"type":"execute-snapshot","data":{"data-collections":["public.a"]}}"#;
     let kind = body["type"].as_str().ok_or_else(|| ApiError::invalid(expected))?;
-    let random = || format!("{:032x}", u128::from_be_bytes(runtime::random_bytes()));
-    let id = body["id"].as_str().map_or_else(random, str::to_owned);
+    let random_id = || format!("{:032x}", u128::from_be_bytes(runtime::random_bytes()));
+    let id = body["id"].as_str().map_or_else(random_id, str::to_owned);
     let data = body.get("data").filter(|data| !data.is_null()).cloned().unwrap_or_else(|| json!({}));
+
     let stored = herder.connector(name)?;
     let mut secrets = herder.catalog.masker(&stored.config).secrets(&stored.config);
     let sent = match herder.catalog.prepare(name, &stored.config, &mut secrets).await {
@@ -136,8 +147,10 @@ pub(super) async fn signal(call: &Call, name: &str) -> Reply {
         }
         Err(error) => Err(error),
     };
+
     match sent {
         Ok(()) => Ok(json_response(StatusCode::ACCEPTED, &json!({"id": id}))),
+        // An error of the kind `Data` means that the signal is invalid.
         Err(error) if error.kind == ErrorKind::Data => Err(ApiError::invalid(secrets.scrub(&error.message))),
         Err(error) => Err(ApiError::internal(secrets.scrub(&error.message))),
     }

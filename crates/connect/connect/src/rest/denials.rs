@@ -20,8 +20,11 @@ pub(super) fn report(call: &Call, method: &str, path: &[&str]) {
     }
 }
 
+/// The entry for the cluster's history that describes a denied request, or `None` if the history does not record its
+/// route.
 fn attempt(call: &Call, method: &str, path: &[&str]) -> Option<Change> {
     let origin = call.origin();
+    // Nothing has changed, so the entries have no earlier target state and no earlier offsets.
     let target = |name, target| changes::of_target(&origin, name, None, target);
     let offsets =
         |name, request: Option<&Value>| changes::of_offsets(&origin, name, &Value::Null, request, &Secrets::default());
@@ -47,10 +50,13 @@ fn attempt(call: &Call, method: &str, path: &[&str]) -> Option<Change> {
     })
 }
 
+/// The body as JSON, or null if it is too large or malformed.
 fn body(call: &Call) -> Value {
     if call.body.bytes().len() > MAX_BODY_BYTES { Value::Null } else { call.body.json().unwrap_or_default() }
 }
 
+/// The attempt to create a connector, or to alter the `stored` one. It has only the keys that were sent, with secrets
+/// masked.
 fn of_config(call: &Call, name: &str, sent: &Value, stored: Option<&Properties>) -> Change {
     let mut change = call.origin().change(if stored.is_some() { "alter" } else { "create" }, kind::CONNECTOR, name);
     let sent = requests::properties(sent).unwrap_or_default();

@@ -31,6 +31,7 @@ impl Levels {
         Levels { loggers, modified_ms: Mutex::default() }
     }
 
+    /// The level of each logger and the time of its last change, as the REST API shows them.
     fn all(&self) -> BTreeMap<String, Value> {
         let mut levels = self.loggers.levels();
         let modified = self.modified_ms.lock();
@@ -50,6 +51,7 @@ impl Levels {
         let mut names: Vec<String> = self.all().into_keys().filter(is_below).chain([name.to_owned()]).collect();
         names.sort();
         names.dedup();
+        // The number of loggers with a level of their own is limited.
         names.retain(|name| self.loggers.has_room_for([name.as_str()].into_iter()));
         for name in &names {
             self.loggers.set(name, Some(level));
@@ -60,6 +62,7 @@ impl Levels {
 
     /// Applies the levels that are set for all workers from now on. As in Apache's worker, a restart forgets them.
     pub(super) async fn follow_cluster(self: Arc<Levels>, mut herders: watch::Receiver<Option<Arc<Herder>>>) {
+        // The herder, which owns the config store, is replaced after a restore or a failover, and absent meanwhile.
         loop {
             let configs = herders.borrow_and_update().as_ref().map(|herder| herder.configs.subscribe());
             let following = async {
@@ -72,12 +75,14 @@ impl Levels {
                 changed = herders.changed() => changed,
                 never = following => never,
             };
+            // The sender is gone, so the worker has ended.
             if changed.is_err() {
                 return;
             }
         }
     }
 
+    /// Applies the levels that are written to the config topic after this call, in the order of their offsets.
     async fn follow(&self, mut configs: watch::Receiver<crate::stores::config_state::ConfigState>) {
         let mut since = configs.borrow().offset;
         while configs.changed().await.is_ok() {
@@ -102,6 +107,7 @@ pub(super) async fn get(call: &Call, name: &str) -> Reply {
     ok(call.service.loggers.all().get(name).ok_or_else(|| ApiError::not_found(format!("Logger {name} not found.")))?)
 }
 
+/// Sets a level on this worker, or with `scope=cluster` on all workers through the config topic.
 pub(super) async fn set(call: &Call, name: &str) -> Reply {
     let body = call.json()?;
     let levels = &call.service.loggers;

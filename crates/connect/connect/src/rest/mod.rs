@@ -60,12 +60,15 @@ impl Service {
         self.herder.borrow().clone()
     }
 
+    /// The herder, the part of the worker that owns the stores and runs the connectors. It fails with 503 if that does
+    /// not start in time.
     async fn herder(&self) -> ApiResult<Arc<Herder>> {
         let _ = timeout(STARTUP_WAIT, self.herder.clone().wait_for(Option::is_some)).await;
         let herder = self.herder.borrow().clone();
         herder.ok_or_else(|| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, self.health().2))
     }
 
+    /// The status code, the state and the message of `/health`.
     fn health(&self) -> (StatusCode, &'static str, String) {
         match self.health.borrow().clone() {
             Health::Healthy => {
@@ -129,6 +132,7 @@ fn segments(uri: &Uri) -> ApiResult<Vec<String>> {
     Ok(segments)
 }
 
+/// Handles a request. `routes` are those that the listener serves.
 async fn respond(service: Arc<Service>, routes: Routes, request: Request) -> Reply {
     let segments = segments(request.uri())?;
     let needed =
@@ -141,6 +145,8 @@ async fn respond(service: Arc<Service>, routes: Routes, request: Request) -> Rep
     let method = request.method().clone();
     let uri = request.uri().clone();
     let headers = request.headers().clone();
+    // These routes need no authenticated caller: `/health` is public, and workers sign their requests with the session
+    // key.
     match (method.as_str(), &path[..]) {
         ("GET" | "HEAD", ["health"]) => {
             let (code, status, message) = service.health();
@@ -178,12 +184,15 @@ impl Call {
         let path: Vec<&str> = segments.iter().map(String::as_str).collect();
         let method = if self.method == Method::HEAD { "GET" } else { self.method.as_str() };
         let Some((permission, handler)) = routes::find(self, method, &path) else {
+            // A path that has a route for another method gets 405.
             let exists = ["GET", "POST", "PUT"].iter().any(|method| routes::find(self, method, &path).is_some());
             let status = if exists { StatusCode::METHOD_NOT_ALLOWED } else { StatusCode::NOT_FOUND };
             return Err(ApiError::new(status, format!("HTTP {status}")));
         };
+        // A denied attempt to change a connector is reported to the cluster's history.
         permission.check(&self.caller).inspect_err(|_| denials::report(self, method, &path))?;
         match handler.await {
+            // The handler needs the leader, whose URL is in the error.
             Err(ApiError { leader: Some(leader), message, .. }) => self.forward(&leader, segments, &message).await,
             reply => reply,
         }
@@ -192,22 +201,26 @@ impl Call {
     /// Sends the request to the leader. It takes at most two hops, which the parameter `forward` counts.
     /// After them, it fails with 409 and `conflict`.
     async fn forward(&self, leader: &str, segments: &[String], conflict: &str) -> Reply {
+        // The first hop sets `forward=true`, and the second `forward=false`.
         let forward = match self.query.get("forward") {
             None => "forward=true",
             Some(_) if self.query.flag("forward") => "forward=false",
             Some(_) => return Err(ApiError::conflict(conflict)),
         };
+
         let parameters = self.uri.query().unwrap_or_default().split('&');
         let kept = parameters.filter(|parameter| !parameter.is_empty() && !parameter.starts_with("forward="));
         // The segments are encoded again, because the client's URL parser reads a backslash as a slash.
         let path: Vec<String> = segments.iter().map(|segment| http_server::encode_segment(segment)).collect();
         let target = format!("/{}?{}", path.join("/"), kept.chain([forward]).collect::<Vec<_>>().join("&"));
+
         let mut headers = copied(&self.headers, &[header::CONTENT_TYPE]);
         headers.extend(self.caller.authorization().map(|value| (header::AUTHORIZATION, value.clone())));
         headers.extend(self.origin().headers());
         let herder = self.service.herder().await?;
         let body = self.body.bytes().clone();
         let (status, headers, body) = herder.peers.send(self.method.clone(), leader, &target, headers, body).await?;
+
         if status.is_success() {
             // The caller's next request to this worker should see the write. It has succeeded in any case.
             let _ = herder.configs.refresh().await;
@@ -220,11 +233,13 @@ impl Call {
         self.service.herder().await
     }
 
+    /// The author of the request, for the cluster's history. A forwarded request carries it in headers.
     fn origin(&self) -> Origin {
         let config_topic = self.service.config.topic_names().first().copied().unwrap_or_default();
         Origin::of(&self.caller, &self.headers, config_topic)
     }
 
+    /// The body as JSON. A request without a content type is accepted.
     fn json(&self) -> ApiResult<Value> {
         let media_type = self.headers.get(header::CONTENT_TYPE).map(|value| value.to_str().unwrap_or_default());
         let is_json = |text: &str| {

@@ -33,16 +33,19 @@ pub(super) async fn keys(call: &Call, name: &str) -> Reply {
     ok(&call.service.catalog.definitions(name).ok_or_else(unknown)?.into())
 }
 
-/// The stored configuration of the connector that `config` names, for its secrets.
+/// The stored configuration of the connector that `config` names, whose secrets replace the masked ones in `config`.
+/// It is empty if there is no such connector, or while the worker starts.
 fn stored(call: &Call, config: &Properties) -> Arc<Properties> {
     let herder = call.service.herder.borrow().clone();
     herder.and_then(|herder| herder.connector(config.get("name")?).ok()).unwrap_or_default().config
 }
 
+/// Validates a configuration for the connector class `name`, which is that of the URL.
 pub(super) async fn validate(call: &Call, name: &str) -> Reply {
     let mut config = requests::properties(&call.json()?)?;
     let catalog = &call.service.catalog;
     let included = config.entry(CLASS_KEY.to_owned()).or_insert_with(|| name.to_owned());
+    // Both names may be aliases, so their classes are compared.
     let class_of = |name: &str| {
         catalog.plugins.connector(name).map(|connector| connector.description().class).map_err(ApiError::invalid)
     };
@@ -65,6 +68,7 @@ pub(super) async fn with_warnings(call: &Call, mut body: Value, config: &Propert
     body
 }
 
+/// Runs a trial, which writes and commits nothing. The response has sample records after each stage.
 pub(super) async fn try_connector(call: &Call) -> Reply {
     let records = call.query.number("records")?.unwrap_or(DEFAULT_TRIAL_RECORDS);
     if !(1..=MAX_TRIAL_RECORDS).contains(&records) {
@@ -74,12 +78,14 @@ pub(super) async fn try_connector(call: &Call) -> Reply {
     let catalog = &call.service.catalog;
     let stored = stored(call, &config);
     catalog.validate(&mut config, &stored).await?.into_result()?;
+
     let mut secrets = catalog.masker(&config).secrets(&config);
-    // The trial resolves the placeholders too. Here that only collects their values.
+    // The trial resolves the placeholders too. Here that only collects their values, to mask them in error messages.
     catalog.resolve(&config, &mut secrets).await?;
     let plugins = Plugins::clone(&catalog.plugins);
     let samples = trial::try_connector(&call.service.config, plugins, &config, records, TRIAL_WAIT).await;
     let samples = samples.map_err(|error| ApiError::invalid(secrets.scrub(&error.message)))?;
+
     let step = |step: trial::TrialStep| match step.outcome {
         Ok(record) => json!({"stage": step.stage, "record": record}),
         Err(error) => json!({"stage": step.stage, "error": secrets.scrub(&error.message)}),

@@ -54,7 +54,7 @@ pub(super) fn find<'a>(
         ("POST", ["connectors", "try"]) => (configure, plugins::try_connector(call).boxed()),
         ("PUT", &["connectors", name, "config"]) => (configure, connectors::put_config(call, name).boxed()),
         ("PATCH", &["connectors", name, "config"]) => (configure, connectors::patch_config(call, name).boxed()),
-        // It confirms a guess of a secret.
+        // It confirms a guess of a secret, so Describe on the connector is not enough.
         ("POST", &["connectors", name, "config", "compare"]) => (configure, connectors::compare(call, name).boxed()),
         // A signal can contain SQL, which runs with the connector's credentials.
         ("POST", &["connectors", name, "signals"]) => (configure, connectors::signal(call, name).boxed()),
@@ -74,6 +74,7 @@ pub(super) fn find<'a>(
     })
 }
 
+/// The routes below `/connectors/NAME`, each with the operation that it needs on the group `connect-NAME`.
 fn of_connector<'a>(
     call: &'a Call,
     method: &str,

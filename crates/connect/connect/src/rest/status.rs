@@ -23,6 +23,7 @@ const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 fn of_job(herder: &Herder, job: &Job) -> Value {
     let mut status = herder.statuses.get(job).unwrap_or_else(|| json!({"state": state::UNASSIGNED, "worker_id": ""}));
     if let Some(fields) = status.as_object_mut() {
+        // The stored status becomes that of the REST API, which has no generation, and a trace only after a failure.
         fields.retain(|name, value| name != "generation" && !(name == "trace" && value.is_null()));
         fields.entry("version").or_insert(Value::Null);
         fields.extend(job.task.map(|task| ("id".to_owned(), task.into())));
@@ -31,6 +32,7 @@ fn of_job(herder: &Herder, job: &Job) -> Value {
 }
 
 /// Stored differences appear among the warnings of the task that found them, or of the last one.
+/// A difference is a reason why the connector's copy may differ from its source.
 fn of_tasks(herder: &Herder, name: &str, count: usize) -> Vec<Value> {
     let mut tasks: Vec<Value> = (0..count as u32).map(|task| of_job(herder, &Job::task(name, task))).collect();
     for (key, difference) in herder.differences(name).all() {
@@ -43,7 +45,7 @@ fn of_tasks(herder: &Herder, name: &str, count: usize) -> Vec<Value> {
     tasks
 }
 
-/// `of_worker` are this worker's own conditions.
+/// The status of a connector and its tasks. `of_worker` are this worker's own conditions, the problems that it reports.
 pub(super) fn of_connector(herder: &Herder, name: &str, of_worker: &[Active]) -> ApiResult<Value> {
     let stored =
         herder.connector(name).map_err(|_| ApiError::not_found(format!("No status found for connector {name}")))?;
@@ -59,6 +61,7 @@ pub(super) fn of_connector(herder: &Herder, name: &str, of_worker: &[Active]) ->
 }
 
 /// Fails with the remedy if a connector's first task waits for an operator, and so cannot take a signal.
+/// A status can lag behind a resume or a restart, so this fails only after `STATUS_DELAY`.
 pub(super) async fn require_running(herder: &Herder, name: &str) -> ApiResult<()> {
     let deadline = Instant::now() + STATUS_DELAY;
     loop {
@@ -84,9 +87,11 @@ pub(super) async fn get(call: &Call, name: &str) -> Reply {
     ok(&of_connector(&herder, name, &herder.worker_conditions())?)
 }
 
+/// Removes the stored difference with the parameter `key`, or all of the connector's.
 pub(super) async fn dismiss(call: &Call, name: &str) -> Reply {
     let herder = call.herder().await?;
     let key = call.query.get("key");
+    // An unknown connector fails with 404.
     herder.connector(name)?;
     let dismissed = herder.differences(name).dismiss(key).await?;
     if let Some(key) = key.filter(|_| dismissed.is_empty()) {
@@ -103,11 +108,14 @@ pub(super) async fn get_task(call: &Call, name: &str, task: &str) -> Reply {
     ok(&status.ok_or_else(|| ApiError::not_found(format!("No status found for task {name}-{task}")))?)
 }
 
+/// Restarts a connector. With `includeTasks` or `onlyFailed`, the response has its status, with RESTARTING for each
+/// affected job.
 pub(super) async fn restart(call: &Call, name: &str) -> Reply {
     let include_tasks = call.query.flag("includeTasks");
     let only_failed = call.query.flag("onlyFailed");
     let herder = call.herder().await?;
     herder.check_is_leader().await?;
+    // The status from before the restart shows which jobs had failed.
     let before = of_connector(&herder, name, &[]);
     herder.restart(name, Restart { include_tasks, only_failed, task: None }).await?;
     if !include_tasks && !only_failed {

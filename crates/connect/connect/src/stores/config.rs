@@ -25,14 +25,17 @@ struct Topic {
     log: TopicLog,
     /// With it, the leader writes in transactions and fences its predecessor.
     transactional_id: Option<String>,
+    /// This worker has initialized a producer with that id, and no write has failed since.
     is_claimed: AtomicBool,
 }
 
 impl Topic {
+    /// The transactional id, if the leader must still initialize its producer before it can write.
     fn missing_claim(&self) -> Option<&str> {
         self.transactional_id.as_deref().filter(|_| !self.is_claimed.load(Ordering::SeqCst))
     }
 
+    /// Writes the entries and reads them back, so that the state has them.
     async fn write(self: Arc<Topic>, entries: Vec<Entry>) -> Result<()> {
         if self.transactional_id.is_some() {
             self.log.write_claimed(&entries).await.inspect_err(|_| self.is_claimed.store(false, Ordering::SeqCst))?;
@@ -48,6 +51,7 @@ impl ConfigStore {
         ConfigStore { state: watch::Sender::default(), topic: None, write: Mutex::default() }
     }
 
+    /// Opens the config topic and follows it. With a `transactional_id`, the leader writes in transactions.
     pub(crate) async fn in_topic(settings: LogSettings, transactional_id: Option<String>) -> Result<ConfigStore> {
         let store = ConfigStore::in_memory();
         let state = store.state.clone();
@@ -55,6 +59,7 @@ impl ConfigStore {
             let key = String::from_utf8_lossy(record.key.as_deref().unwrap_or_default());
             match ConfigRecord::decode(&key, record.value.as_deref()) {
                 Some(decoded) => state.send_modify(|state| state.apply(record.offset, decoded)),
+                // Tombstones of other kinds of records change nothing.
                 None if record.value.is_none() => {}
                 None => tracing::warn!(%key, offset = record.offset, "skipping an unknown record of the config topic"),
             }
@@ -81,6 +86,7 @@ impl ConfigStore {
     }
 
     /// Prepares a leader's writes.
+    /// With a transactional id, this fences the previous leader, unless this worker has the claim already.
     pub(crate) async fn claim(&self) -> Result<()> {
         if let Some(topic) = &self.topic
             && let Some(id) = topic.missing_claim()
@@ -110,6 +116,7 @@ impl ConfigStore {
     /// Writes records, and returns when the state has them. A write that has begun continues if this is cancelled.
     pub(crate) async fn write(&self, records: Vec<ConfigRecord>) -> Result<()> {
         let Some(topic) = &self.topic else {
+            // A standalone worker has no topic, so each record gets the state's next offset.
             self.state.send_modify(|state| records.into_iter().for_each(|record| state.apply(state.offset, record)));
             return Ok(());
         };

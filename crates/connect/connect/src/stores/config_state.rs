@@ -63,6 +63,7 @@ impl ConfigRecord {
                 let value = state.map(|state| match state {
                     TargetState::Started => json!({"state": "STARTED", "state.v2": "STARTED"}),
                     TargetState::Paused => json!({"state": "PAUSED", "state.v2": "PAUSED"}),
+                    // Workers that predate STOPPED read only `state`, so they see a paused connector.
                     TargetState::Stopped => json!({"state": "PAUSED", "state.v2": "STOPPED"}),
                 });
                 (format!("target-state-{name}"), value)
@@ -147,6 +148,7 @@ impl StoredConnector {
     }
 
     /// Whether a request at or after the offset `since` restarts the connector or this task.
+    /// `task` is `None` for the connector. A request with `only_failed` applies only if the job `has_failed`.
     pub(crate) fn must_restart(&self, task: Option<u32>, since: i64, has_failed: bool) -> bool {
         let is_requested = |only_failed| self.restarts.get(&(task, only_failed)).is_some_and(|at| *at >= since);
         is_requested(false) || (has_failed && is_requested(true))
@@ -167,13 +169,17 @@ pub(crate) struct ConfigState {
     pub(crate) loggers: BTreeMap<String, (String, i64)>,
     /// A target state may precede its connector.
     targets: BTreeMap<String, TargetState>,
+    /// The task configurations that wait for their commit record, by connector and task.
     uncommitted: BTreeMap<String, BTreeMap<u32, Properties>>,
     /// A task count outlives its connector, because a new connector of that name must fence the old tasks.
     task_counts: BTreeMap<String, u32>,
+    /// The connectors whose last commit of tasks has no `TaskCount` record after it.
     unfenced: BTreeSet<String>,
 }
 
 impl ConfigState {
+    /// Applies the record at this offset of the topic. A job is a connector or a task, and `jobs_offset` triggers a
+    /// rebalance.
     pub(crate) fn apply(&mut self, offset: i64, record: ConfigRecord) {
         self.offset = offset + 1;
         match record {
@@ -199,6 +205,8 @@ impl ConfigState {
             ConfigRecord::Restart(name, restart) => {
                 let Some(connector) = self.connectors.get_mut(&name) else { return };
                 let tasks = if restart.include_tasks { connector.tasks.len() as u32 } else { 0 };
+                // The request is for the connector (`None`) or its one task, and with `include_tasks` for all tasks
+                // too.
                 let chosen = (0..tasks).map(Some).chain([restart.task]);
                 connector.restarts.extend(chosen.map(|task| ((task, restart.only_failed), offset)));
             }
@@ -211,6 +219,7 @@ impl ConfigState {
         }
     }
 
+    /// Makes the `count` task configurations that were written before this record take effect.
     /// Compaction can leave an incomplete set. The connector then has no tasks until its worker generates them again.
     fn commit(&mut self, offset: i64, name: String, count: u32) {
         let mut written = self.uncommitted.remove(&name).unwrap_or_default();
@@ -223,6 +232,7 @@ impl ConfigState {
             connector.tasks = Arc::new(tasks);
             connector.tasks_version = offset;
         }
+        // With exactly-once, the producers of the previous tasks must be fenced before these start.
         self.unfenced.insert(name);
     }
 

@@ -115,14 +115,18 @@ impl TopicLog {
         self.read_to(IsolationLevel::ReadUncommitted).await
     }
 
+    /// Waits until the reader has reached the present ends: the last stable offsets with `ReadCommitted`, or else the
+    /// high watermarks.
     async fn read_to(&self, isolation: IsolationLevel) -> Result<()> {
         let latest = self.partitions.iter().map(|partition| (partition.clone(), OffsetSpec::Latest));
         let mut ends = BTreeMap::new();
         for (partition, end) in self.producer.admin().list_offsets(latest, isolation).await {
             let end =
                 end.map_err(|error| admin_error(&error).context(format!("cannot find the end of {partition}")))?;
+            // An empty partition has nothing to wait for.
             ends.extend(end.offset.filter(|end| *end > 0).map(|end| (partition, end)));
         }
+
         let (done, outcome) = oneshot::channel();
         let ended = || Error::failed(format!("the reader of the topic {} has ended", self.topic));
         self.reads.send(Read { ends, done }).await.map_err(|_| ended())?;
@@ -137,6 +141,7 @@ impl TopicLog {
     /// Becomes the only writer with this transactional id, and fences the previous one.
     pub async fn claim(&self, transactional_id: &str) -> Result<()> {
         let mut exclusive = self.exclusive.lock().await;
+        // If this call fails, no earlier producer remains in use.
         *exclusive = None;
         let config = self.producer_config.clone().transactional_id(transactional_id.to_owned());
         let producer = Producer::new(config).map_err(Error::fatal)?;
@@ -150,6 +155,7 @@ impl TopicLog {
     pub async fn write_claimed(&self, entries: &[Entry]) -> Result<()> {
         let mut exclusive = self.exclusive.lock().await;
         let unclaimed = || Error::failed(format!("this worker is not the writer of the topic {}", self.topic));
+        // The producer is put back only after the commit, so any other outcome drops the claim.
         let producer = exclusive.take().ok_or_else(unclaimed)?;
         producer.begin_transaction().map_err(|error| transaction_error(&error))?;
         if let Err(error) = write_entries(&producer, &self.topic, entries).await {
@@ -207,6 +213,7 @@ pub(crate) fn transaction_error(error: &TransactionError) -> Error {
     }
 }
 
+/// The properties of one of the log's clients. The `fixed` ones replace those that are `given`.
 fn client_properties(settings: &LogSettings, given: &Properties, fixed: &[(&str, &str)]) -> Properties {
     let mut properties = given.clone();
     // In a worker's properties, these keys configure the workers' group.
@@ -239,6 +246,7 @@ fn consumer_config(settings: &LogSettings) -> Result<ConsumerConfig> {
     Ok(ConsumerConfig::from_properties(properties).map_err(Error::fatal)?.0)
 }
 
+/// Repeats `attempt` while its error is retriable. Meanwhile, a condition shows the stall in the cluster's health.
 async fn until_available<T, F: Future<Output = Result<T>>>(
     settings: &LogSettings,
     attempt: impl Fn() -> F,
@@ -249,6 +257,7 @@ async fn until_available<T, F: Future<Output = Result<T>>>(
         let is_slow = || stalled("the topic has not been opened and read to its end yet".to_owned());
         match stall::watch(&settings.conditions, OPEN_STALL_TIMEOUT, is_slow, attempt()).await {
             Err(error) if error.kind == ErrorKind::Retriable => {
+                // `passing` raises the condition if the failures last, and returns the delay before the next attempt.
                 tokio::time::sleep(retry.passing(stalled(format!("the topic is unavailable: {error}")))).await;
             }
             outcome => return outcome,
@@ -298,6 +307,7 @@ async fn prepare(admin: &Admin, settings: &LogSettings) -> Result<i32> {
         {
             return Ok(count);
         }
+        // Another worker has created the topic first, or the response lacks the number of partitions.
         count = partition_count(admin, topic).await?;
     }
     let count = count.ok_or_else(|| Error::retriable("the broker does not have its metadata yet"))?;
@@ -321,6 +331,7 @@ pub(crate) async fn cleanup_policy(admin: &Admin, topic: &str) -> Option<String>
     described.into_values().flatten().flatten().find(|entry| entry.name == "cleanup.policy")?.value
 }
 
+/// The reader: passes each record to `apply`, and completes each of the `requests` when it has reached its offsets.
 async fn follow(
     topic: String,
     mut consumer: Consumer,
@@ -340,12 +351,16 @@ async fn follow(
             polled = consumer.poll(timeout) => match polled {
                 Ok(records) => {
                     records.iter().for_each(&mut apply);
+                    // An empty poll shows a recovery only if it has lasted for the whole `RECOVERY_POLL`.
                     if !records.is_empty() || timeout == RECOVERY_POLL {
                         retry.succeeded();
                     }
                 }
                 Err(error) => {
                     let stalled = WORKER_STALLED.because(format_args!("cannot read the topic: {error}")).topic(&topic);
+                    // An error that needs an operator fails the waiting callers, and `lasting` announces its condition
+                    // at once. After any other, they keep waiting, and `passing` announces it only after a grace
+                    // period.
                     let delay = if error.code().is_some_and(|code| !code.is_retriable()) {
                         for read in waiting.drain(..) {
                             let _ = read.done.send(Err(Error::failed(&error)));
@@ -364,6 +379,7 @@ async fn follow(
             let reached = |(partition, end): (&TopicPartition, &i64)| {
                 positions.get(partition).is_some_and(|at| at.offset >= *end)
             };
+            // The requests of cancelled callers are removed too.
             for read in waiting.extract_if(.., |read| read.done.is_closed() || read.ends.iter().all(reached)) {
                 let _ = read.done.send(Ok(()));
             }

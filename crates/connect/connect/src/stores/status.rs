@@ -20,7 +20,7 @@ use crate::stall::{self, KAFKA_STALL_TIMEOUT};
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const TOPIC_PREFIX: &str = "status-topic-";
-/// The field of a status with the conditions of its job. It is absent if there are none.
+/// The field of a status with the conditions of its job, the problems that it has now. It is absent if there are none.
 pub(crate) const CONDITIONS: &str = "conditions";
 
 /// The states in a status.
@@ -58,6 +58,7 @@ impl Tables {
 
     /// Applies a record. A job's former worker may write after this one, so the status is then written again.
     fn apply(&mut self, key: String, value: Value) {
+        // Such a late write is another worker's UNASSIGNED, or has an earlier generation of the workers' group.
         if let Some(own) = self.own.get(&key)
             && value["worker_id"] != own["worker_id"]
             && (value["state"] == state::UNASSIGNED || value["generation"].as_i64() < own["generation"].as_i64())
@@ -88,7 +89,9 @@ impl StatusStore {
         let apply = move |record: &ConsumerRecord| {
             let key = String::from_utf8_lossy(record.key.as_deref().unwrap_or_default()).into_owned();
             let value = record.value.as_deref().and_then(|bytes| serde_json::from_slice(bytes).ok());
+            // A value that is no JSON object counts as a tombstone.
             reader.tables.lock().apply(key, value.filter(Value::is_object).unwrap_or_default());
+            // `apply` may have queued a write.
             reader.changed.notify_one();
         };
         Ok(StatusStore { shared, log: Some(TopicLog::open(settings, Box::new(apply)).await?) })
@@ -105,6 +108,7 @@ impl StatusStore {
         if let Some(conditions) = tables.own.get(&key).and_then(|own| own.get(CONDITIONS)) {
             status[CONDITIONS] = conditions.clone();
         }
+        // An unchanged status is not written again.
         if tables.own.insert(key.clone(), status.clone()).as_ref() != Some(&status) {
             self.write(&mut tables, key, status);
         }
@@ -142,6 +146,8 @@ impl StatusStore {
         let prefix = format!("status-task-{connector}-");
         let tables = self.shared.tables.lock();
         let keys = tables.stored.keys().chain(tables.pending.keys());
+        // The rest of the key must be a number, because another connector's name may begin with this one's and a
+        // hyphen.
         let mut tasks = keys.filter(|key| key.strip_prefix(&prefix).is_some_and(|task| task.parse::<u32>().is_ok()));
         tasks.any(|key| tables.get(key).is_some_and(|status| status["state"] != state::UNASSIGNED))
     }
@@ -157,6 +163,7 @@ impl StatusStore {
         topics
     }
 
+    /// Records that a task uses a topic, unless its connector has that topic already.
     pub(crate) fn add_topic(&self, task: &Job, topic: &str, now_ms: i64) {
         let key = topic_key(&task.connector, topic);
         let mut tables = self.shared.tables.lock();
@@ -173,6 +180,7 @@ impl StatusStore {
         }
     }
 
+    /// Queues a value for `keep_writing`. Without a topic, it is stored at once.
     fn write(&self, tables: &mut Tables, key: String, value: Value) {
         if self.log.is_some() {
             tables.pending.insert(key, value);
@@ -191,6 +199,8 @@ impl StatusStore {
         loop {
             self.shared.changed.notified().await;
             while let Err(error) = stall::watch(conditions, KAFKA_STALL_TIMEOUT, is_slow, self.flush()).await {
+                // Both calls raise the condition and return the delay. `passing` announces it only after a grace
+                // period.
                 let delay = match error.kind {
                     ErrorKind::Retriable => retry.passing(stalled(&error.message)),
                     _ => retry.lasting(stalled(&error.message)),
@@ -211,8 +221,10 @@ impl StatusStore {
         log.write(&pending.iter().map(entry).collect::<Vec<_>>()).await?;
         log.read_to_end().await?;
         let mut tables = self.shared.tables.lock();
+        // A key that has received another value meanwhile stays pending.
         tables.pending.retain(|key, value| pending.get(key) != Some(value));
-        // Another worker may have written one of these keys in the meantime.
+        // Another worker may have written one of these keys in the meantime. `apply` then queues this worker's status
+        // again.
         for key in pending.into_keys() {
             if !tables.pending.contains_key(&key) {
                 let latest = tables.stored.get(&key).cloned().unwrap_or_default();

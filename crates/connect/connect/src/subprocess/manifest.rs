@@ -17,8 +17,10 @@ pub(super) struct Manifest {
     /// The absolute directory of the manifest, which is the process's working directory.
     pub(super) directory: PathBuf,
     pub(super) timeout: Duration,
+    /// The connector may have more than one task.
     pub(super) is_parallel: bool,
     pub(super) supports_exactly_once: bool,
+    /// A sink's process gets each record's schemas.
     pub(super) sends_schemas: bool,
 }
 
@@ -77,6 +79,7 @@ impl KeyEntry {
     }
 }
 
+/// Reads the text of a manifest that is in `directory`. The error is a message.
 fn parse(text: &[u8], directory: &Path) -> Result<Manifest, String> {
     let file: File = serde_json::from_slice(text).map_err(|error| error.to_string())?;
     let (program, arguments) = file.command.split_first().ok_or("`command` is empty")?;
@@ -86,6 +89,7 @@ fn parse(text: &[u8], directory: &Path) -> Result<Manifest, String> {
     Ok(Manifest {
         description: Description::new(&file.class, &aliases, keys),
         connector_type: if is_sink { ConnectorType::Sink } else { ConnectorType::Source },
+        // A bare name is looked up in `PATH`.
         program: if program.contains('/') { directory.join(program) } else { program.into() },
         arguments: arguments.to_vec(),
         directory: directory.to_owned(),
@@ -105,6 +109,7 @@ pub(super) async fn read_all(directory: &Path) -> Result<Vec<Manifest>, String> 
     while let Some(entry) = entries.next_entry().await.map_err(unreadable)? {
         paths.extend(Some(entry.path()).filter(|path| path.extension().is_some_and(|extension| extension == "json")));
     }
+    // The order of a directory's entries is arbitrary.
     paths.sort();
 
     let mut manifests: Vec<Manifest> = Vec::new();

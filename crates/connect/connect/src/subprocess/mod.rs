@@ -38,8 +38,10 @@ pub(crate) struct Subprocess(Manifest);
 
 impl Subprocess {
     /// The files that the command names, and the directory of its script, where an interpreter looks for modules.
+    /// Connectors may not use these paths, because one that could write to them could run any command.
     pub(crate) async fn code_paths(&self) -> Vec<PathBuf> {
         let Manifest { program, arguments, directory, .. } = &self.0;
+        // A bare name may be found in any directory of `PATH`.
         let mut paths: Vec<PathBuf> = match program.is_absolute() {
             true => vec![program.clone()],
             false => std::env::var_os("PATH")
@@ -50,13 +52,15 @@ impl Subprocess {
         };
         let mut files = Vec::new();
         for argument in arguments {
+            // An option such as `--script=FILE` names a file too.
             let value = argument.strip_prefix('-').and_then(|option| option.split_once('=')).map(|(_, value)| value);
             files.extend(existing_file(&directory.join(value.unwrap_or(argument))).await);
         }
         // The script is the first file among the arguments, or the program itself.
         let program = if program.is_absolute() { existing_file(program).await } else { None };
-        let beside = files.first().into_iter().chain(&program).filter_map(|script| script.parent());
-        paths.extend(beside.filter(|directory| directory.parent().is_some()).map(Path::to_owned));
+        let script_directories = files.first().into_iter().chain(&program).filter_map(|script| script.parent());
+        // The root directory is left out, because it contains all files.
+        paths.extend(script_directories.filter(|directory| directory.parent().is_some()).map(Path::to_owned));
         [paths, files].concat()
     }
 }
@@ -86,10 +90,12 @@ impl Connector for Subprocess {
         self.0.supports_exactly_once
     }
 
+    /// Starts the process, sends it the request `start`, and checks the version of the protocol in its response.
     async fn start(&self, context: TaskContext) -> Result<Task> {
         let mut process = Process::spawn(&self.0, &context)?;
         let ConnectorContext { name, config, .. } = &context.connector;
-        // The other keys may hold the credentials of the worker's Kafka clients.
+        // The process gets only the keys of its manifest. The others may hold the credentials of the worker's Kafka
+        // clients.
         let own = self.0.description.keys.iter().filter_map(|key| config.properties().get_key_value(&key.name));
         let request = json!({
             "op": "start",

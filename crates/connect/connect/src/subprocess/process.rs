@@ -67,6 +67,7 @@ pub(super) struct Process {
 impl Process {
     pub(super) fn spawn(manifest: &Manifest, context: &TaskContext) -> Result<Process> {
         let mut command = Command::new(&manifest.program);
+        // The id 0 gives the process a group of its own, so that `kill` also reaches the processes that it starts.
         command.args(&manifest.arguments).current_dir(&manifest.directory).process_group(0).kill_on_drop(true);
         let spawned = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
         let program = manifest.program.display();
@@ -92,6 +93,7 @@ impl Process {
     }
 
     /// Sends a line and returns the response. Before it responds, the process may ask for stored offsets.
+    /// A response with the member `error` becomes an error of the kind that its member `kind` names.
     pub(super) async fn call(&mut self, request: &[u8]) -> Result<Object> {
         let mut response = self.exchange(request).await?;
         while response.raw("get_offset").is_some() {
@@ -108,6 +110,8 @@ impl Process {
         })
     }
 
+    /// Writes one line and reads one. Any failure ends the process, because later responses could not be matched to
+    /// requests.
     async fn exchange(&mut self, request: &[u8]) -> Result<Object> {
         let stdin = self.stdin.as_mut().ok_or_else(|| Error::failed("the connector's process has ended"))?;
         let exchange = async {
@@ -122,6 +126,7 @@ impl Process {
             Ok(Ok(line)) if line.len() as u64 == MAX_LINE_BYTES => {
                 violation(format_args!("a line is longer than {MAX_LINE_BYTES} bytes; send smaller batches"))
             }
+            // A broken pipe or an incomplete line means that the process has closed its streams.
             Ok(_) => return Err(Error::failed(format!("the connector's process ended: {}", self.end().await))),
             Err(_) => Error::failed(format!(
                 "the connector's process did not respond within {} ms; it must flush standard output after each line, \
@@ -169,6 +174,7 @@ async fn read_line(reader: &mut BufReader<impl AsyncRead + Unpin>, limit: u64) -
     Ok(line)
 }
 
+/// Logs each line of standard error. When that closes, it returns the last line that was not blank.
 async fn log_lines(stderr: ChildStderr, connector: String, task: u32) -> String {
     let mut stderr = BufReader::new(stderr);
     let mut last = String::new();

@@ -22,6 +22,7 @@ struct Sink {
     sends_schemas: bool,
 }
 
+/// A record that the process has rejected, by its position in the request.
 #[derive(Deserialize)]
 struct Rejection {
     index: usize,
@@ -40,6 +41,7 @@ impl Sink {
         Ok(())
     }
 
+    /// Appends a record as a JSON object. `origin` is the record as it was in Kafka, before converters and transforms.
     fn write_record(&self, out: &mut Vec<u8>, SinkRecord { record, origin }: &SinkRecord) -> Result<()> {
         out.extend_from_slice(br#"{"topic":"#);
         json::write_string(out, &record.topic);
@@ -69,6 +71,7 @@ impl Sink {
 impl SinkTask for Sink {
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
         let mut request = br#"{"op":"put","records":["#.to_vec();
+        // The indexes in the response refer to `sent`, which lacks the records that cannot be written as JSON.
         let mut sent = Vec::new();
         let mut rejected = Vec::new();
         for record in records {
@@ -92,12 +95,14 @@ impl SinkTask for Sink {
             rejected.push((record, Error::data(error)));
         }
 
+        // The worker applies `errors.tolerance` to each one, and fails the task unless it is tolerated.
         for (record, error) in rejected {
             self.host.reject(record, error).await?;
         }
         Ok(())
     }
 
+    /// After a successful `flush`, all `consumed` offsets are safe to commit.
     async fn flush(&mut self, consumed: SinkOffsets) -> Result<SinkOffsets> {
         self.process.call_json(&json!({ "op": "flush" })).await.map(|_| consumed)
     }

@@ -33,15 +33,18 @@ struct OffsetEntry {
     offset: Option<SourceOffset>,
 }
 
+/// The JSON text of each item of an array. A missing or null member has none.
 fn list(object: &Object, name: &str) -> Result<Vec<Bytes>> {
     let Some(text) = object.raw(name) else { return Ok(Vec::new()) };
     json::items(text)?.ok_or_else(|| Error::data(format!("`{name}` must be an array")))
 }
 
+/// A member's value, read without a schema.
 fn plain(object: &Object, name: &str) -> Result<Value> {
     object.raw(name).map_or(Ok(Value::Null), json::parse)
 }
 
+/// A member that must be a number from 0 that fits `T`. It is `None` if it is missing or null.
 fn integer<T: TryFrom<i64>>(object: &Object, name: &str) -> Result<Option<T>> {
     let value = plain(object, name)?;
     let number = value.as_i64().filter(|number| *number >= 0).and_then(|number| number.try_into().ok());
@@ -52,6 +55,7 @@ fn integer<T: TryFrom<i64>>(object: &Object, name: &str) -> Result<Option<T>> {
 }
 
 impl Source {
+    /// Reads the member `name` with the schema in the member `schema_name`, if there is one.
     fn data(&mut self, object: &Object, name: &str, schema_name: &str) -> Result<Data> {
         let schema =
             object.raw(schema_name).map(|text| self.schemas.get(text)).transpose()?.and_then(|(_, schema)| schema);
@@ -84,6 +88,7 @@ impl Source {
     }
 }
 
+/// The source offsets of a response to `poll`. A null offset removes the partition's.
 fn offsets(response: &Object) -> Result<Vec<(SourcePartition, Option<SourceOffset>)>> {
     let entries = response.get::<Option<Vec<OffsetEntry>>>("offsets")?.unwrap_or_default();
     let is_nested = |map: &SourceOffset| map.values().any(|value| value.is_array() || value.is_object());
@@ -104,6 +109,7 @@ impl SourceTask for Source {
         if is_empty {
             tokio::time::sleep(IDLE_INTERVAL).await;
         }
+        // The worker passes the ticket to `stored` when the batch is in Kafka and its offsets are stored.
         Ok(SourceBatch { records, offsets, ticket: (!is_empty).then_some(self.batch), ends_transaction: false })
     }
 

@@ -24,7 +24,9 @@ const BATCH_OVERHEAD_BYTES: usize = 1024;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 enum Job {
+    /// The permit stands for the batch's bytes in flight, until the batch is acknowledged.
     Batch(Sent, Option<OwnedSemaphorePermit>),
+    /// A request to store the offsets. Dropping the sender signals its end.
     Flush(oneshot::Sender<()>),
 }
 
@@ -40,10 +42,12 @@ pub(super) struct AtLeastOnce {
 }
 
 impl AtLeastOnce {
+    /// `interval` is how long the offsets of delivered records may wait before they are stored.
     pub fn new(interval: Duration, shared: Shared) -> AtLeastOnce {
         let (jobs, queue) = mpsc::unbounded_channel();
         let metrics = shared.control.metrics.clone();
         let producer = shared.producer.clone();
+        // A semaphore grants at most `u32::MAX` permits at once.
         let max_bytes = shared.max_bytes_in_flight.clamp(1, u32::MAX as usize);
         let acknowledger = Acknowledger {
             shared,
@@ -69,9 +73,11 @@ impl AtLeastOnce {
     pub async fn add(&self, sent: Sent) {
         self.metrics.active.add(sent.count() as i64);
         self.metrics.sample_active();
+        // A batch above the limit takes all permits, because it could never get more.
         let weight =
             (sent.bytes + sent.deliveries.len() * RECORD_OVERHEAD_BYTES + BATCH_OVERHEAD_BYTES).min(self.max_bytes);
         let permit = self.in_flight.clone().acquire_many_owned(weight as u32).await.ok();
+        // The acknowledger reports its failures as notices, so a failed send needs no handling here.
         let _ = self.jobs.send(Job::Batch(sent, permit));
     }
 
@@ -88,8 +94,11 @@ struct Acknowledger {
     shared: Shared,
     interval: Duration,
     /// The offsets and the last ticket of the batches that are delivered but not stored.
+    /// A ticket is the source's number for a batch, which it gets back when the batch is delivered and when it is
+    /// stored.
     offsets: PendingOffsets,
     ticket: Option<u64>,
+    /// When the offsets are stored next.
     due: Option<Instant>,
     /// No batch has arrived yet.
     is_new: bool,
@@ -97,9 +106,11 @@ struct Acknowledger {
 }
 
 impl Acknowledger {
+    /// Handles the jobs in order, and stores the offsets when they are due.
     async fn run(mut self, mut jobs: mpsc::UnboundedReceiver<Job>) {
         let outputs = self.shared.outputs.clone();
         loop {
+            // `outputs.watch` reports the task as stalled while the acknowledgements take too long.
             let (outcome, flushed) = tokio::select! {
                 biased;
                 () = until(self.due) => (self.store().await, None),
@@ -113,6 +124,7 @@ impl Acknowledger {
                 // The batches before the failed one are delivered. The first error is the one to report.
                 let _ = self.store().await;
                 self.shared.notify(Notice::Failed(error));
+                // The caller of `flush` continues only now, so it finds the notice.
                 drop(flushed);
                 return self.watch_later_batches(jobs).await;
             }
@@ -131,11 +143,13 @@ impl Acknowledger {
         }
     }
 
+    /// Waits for the acknowledgements of a batch, and adds its offsets to those that wait to be stored.
     async fn acknowledge(&mut self, sent: Sent) -> Result<()> {
         let count = sent.count();
         let mut written = 0;
         let mut outcome = Ok(());
-        let mut records = Vec::with_capacity(if sent.ticket.is_some() { sent.deliveries.len() } else { 0 });
+        // For a batch with a ticket, the source learns where each record was written.
+        let mut positions = Vec::with_capacity(if sent.ticket.is_some() { sent.deliveries.len() } else { 0 });
         for (index, delivery) in sent.deliveries.into_iter().enumerate() {
             let mut position = None;
             if let Some(delivery) = delivery {
@@ -149,18 +163,22 @@ impl Acknowledger {
                     Err(error) => {
                         let record = sent.originals.get(index).map_or(BadRecord::Sent, BadRecord::Polled);
                         let failure = located(send_failure(&error), &sent.offsets);
+                        // A bad record that is not tolerated is fatal, because each restart would write the records
+                        // before it again.
                         outcome = self.shared.errors.tolerate(failure, record).await.map_err(without_restart);
                     }
                 }
             }
             if sent.ticket.is_some() {
-                records.push(position);
+                positions.push(position);
             }
         }
 
         if outcome.is_ok() {
+            // The dead letters of this batch must be in Kafka before its offsets are stored.
             outcome = self.shared.errors.flush().await;
         }
+        // The offsets of this batch are not stored, so a restart writes these records again.
         if outcome.is_err() && written > 0 {
             self.shared.control.note_records_to_repeat();
         }
@@ -173,7 +191,7 @@ impl Acknowledger {
 
         if let Some(ticket) = sent.ticket {
             self.ticket = Some(ticket);
-            self.shared.notify(Notice::Delivered(ticket, records));
+            self.shared.notify(Notice::Delivered(ticket, positions));
         }
 
         if std::mem::take(&mut self.is_new) && count == 0 && self.ticket.is_some() {
@@ -185,6 +203,8 @@ impl Acknowledger {
         Ok(())
     }
 
+    /// Stores the pending offsets, and passes the last ticket to the source. After a retriable error, it returns `Ok`
+    /// and schedules another attempt.
     async fn store(&mut self) -> Result<()> {
         let changes = self.offsets.take();
         let metrics = &self.shared.control.metrics;
@@ -192,6 +212,8 @@ impl Acknowledger {
             let began = Instant::now();
             let monitor = &self.shared.control.monitor;
             let writing = async {
+                // A restart would not find the differences between the copy and its source that precede the stored
+                // offsets.
                 monitor.store_differences().await?;
                 self.shared.offsets.store.write(&changes).await
             };
@@ -209,6 +231,7 @@ impl Acknowledger {
                 self.due = Some(Instant::now() + RETRY_DELAY);
                 return Ok(());
             }
+            // This makes the task's next lookup of an offset read the store first.
             self.shared.offsets.written();
             self.failed_stores.succeeded();
             metrics.add_commit(began);

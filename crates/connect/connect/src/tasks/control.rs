@@ -61,6 +61,7 @@ impl Control {
         *self.targets.borrow()
     }
 
+    /// Waits for a target that meets `condition`. If the task's handle is gone, the result is `Stop`.
     async fn wait_for(&self, condition: impl Fn(&Target) -> bool) -> Target {
         self.targets.clone().wait_for(condition).await.unwrap_or(Target::Stop)
     }
@@ -102,6 +103,7 @@ impl Control {
         self.report(Some(status));
     }
 
+    /// Passes a status to the owner. A stopping task reports nothing, because the owner then publishes UNASSIGNED.
     fn report(&self, status: Option<TaskStatus>) {
         if let Some(status) = status.filter(|_| self.target() != Target::Stop) {
             self.owner.status_changed(status);
@@ -134,6 +136,7 @@ impl Control {
     pub fn remove_warning(&self, key: &str) {
         let details = &mut self.status.lock().details;
         let Some(serde_json::Value::Object(warnings)) = details.get_mut("warnings") else { return };
+        // The key was truncated in the same way when the warning was added.
         if warnings.remove(&key[..key.floor_char_boundary(super::MAX_WARNING_BYTES)]).is_some() {
             if warnings.is_empty() {
                 details.remove("warnings");
@@ -142,6 +145,7 @@ impl Control {
         }
     }
 
+    /// Masks the task's secrets in all strings of a value.
     fn scrub(&self, value: &mut serde_json::Value) {
         match value {
             serde_json::Value::String(text) => *text = self.owner.scrub(text),
@@ -156,6 +160,7 @@ impl Control {
         loop {
             self.details_changed.notified().await;
             let status = self.status.lock().clone();
+            // The details of a task that has not started yet go out with its first state.
             self.report(Some(status).filter(|status| status.state != TaskState::Unassigned));
             tokio::time::sleep(DETAILS_INTERVAL).await;
         }

@@ -46,6 +46,7 @@ pub(super) async fn explain_transactions(error: Error, id: &str, admin: &Admin, 
 }
 
 /// Adds the grant to an error in which the Schema Registry has denied a converter. The registry names the principal.
+/// The monitor keeps the grant for the condition, the problem that the task's failure raises in the cluster's health.
 pub(super) fn explain_registry(mut error: Error, monitor: &Monitor) -> Error {
     let Some((principal, denial)) = Denial::in_service_error(&error.message) else { return error };
     let grant = grant(&denial, Some(&principal));
@@ -54,11 +55,14 @@ pub(super) fn explain_registry(mut error: Error, monitor: &Monitor) -> Error {
     error
 }
 
+/// The advice with the command that grants the denied operations to `principal`.
 fn grant(denial: &Denial, principal: Option<&str>) -> String {
     format!("grant {denial} with `{}`", denial.grant(principal))
 }
 
+/// Appends the grant to `error`, and leaves it in `monitor` for the condition that the task's failure raises.
 async fn with_grant(mut error: Error, denial: &Denial, client: &str, admin: &Admin, monitor: &Monitor) -> Error {
+    // The brokers report which principal the client has.
     let principal = Box::pin(activity::principal(admin)).await;
     let grant = grant(denial, principal.as_deref());
     // A source's dead letter queue and the source itself both explain the errors of their shared producer.

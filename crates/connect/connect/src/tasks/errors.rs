@@ -69,6 +69,7 @@ pub(super) enum Remedy {
 struct DeadLetterQueue {
     topic: String,
     producer: Producer,
+    /// Its records get the headers that describe the failure.
     has_context: bool,
     unacknowledged: Mutex<Vec<Delivery>>,
 }
@@ -83,7 +84,9 @@ pub(super) struct ErrorHandler {
     /// `None` retries for ever.
     retry_timeout: Option<Duration>,
     max_retry_delay: Duration,
+    /// `errors.log.enable`: each bad record is logged, without a limit per minute.
     logs_all: bool,
+    /// That log line has the record's key and value.
     logs_records: bool,
     limited_log: RateLimitedLog,
     skip_log: RateLimitedLog,
@@ -106,6 +109,7 @@ impl ErrorHandler {
             Some(topic) => Some(DeadLetterQueue::open(start, topic, producer).await?),
             None => None,
         };
+        // The timeout -1 does not convert, and so becomes `None`: no limit.
         let retry_timeout = config.integer("errors.retry.timeout").and_then(|ms| ms.try_into().ok());
         Ok(Arc::new(ErrorHandler {
             connector: start.spec.connector.clone(),
@@ -131,6 +135,7 @@ impl ErrorHandler {
 
     /// Whether a source must copy each record before the transforms change it.
     pub fn needs_originals(&self) -> bool {
+        // A retry must begin with the record as it was before the transforms.
         self.reports_records() || self.retry_timeout != Some(Duration::ZERO)
     }
 
@@ -148,7 +153,9 @@ impl ErrorHandler {
             self.control.metrics.retries.add(1);
             self.warn(&failure.to_string(), "retrying a record");
             let what = format!("it keeps retrying a record in the stage {}", failure.stage.name());
+            // If the failures last, this reports the task as stalled.
             self.control.monitor.failed(&mut attempts.stall, &what, &failure.error.message);
+            // A request to stop ends the wait, and the failure is then handled as a final one.
             if self.control.sleep(attempts.next_delay(self.max_retry_delay).min(left)).await {
                 return Ok(Remedy::Retry);
             }
@@ -184,6 +191,7 @@ impl ErrorHandler {
             );
         }
 
+        // The report of the task's failure names the record's position, but none of its content.
         if failure.error.kind == ErrorKind::Data && !self.tolerates {
             let position = match record {
                 BadRecord::Consumed(record) => format!("{} at offset {}", record.partition, record.offset),
@@ -213,6 +221,7 @@ impl ErrorHandler {
             }
         }
 
+        // The worker samples these to notice a task that skips nearly all records.
         self.control.monitor.tolerated.lock().add(message);
         metrics.skipped.add(1);
         self.control.set_detail("skipped_records", metrics.skipped.value().into());
@@ -223,6 +232,7 @@ impl ErrorHandler {
     pub fn skipped(&self, position: &dyn Display, count: u64, reason: &str) {
         self.control.metrics.skipped.add(count);
         self.control.set_detail("skipped_records", self.control.metrics.skipped.value().into());
+        // `left_out` is the number of lines that the rate limit has suppressed.
         self.skip_log.log_up_to(MAX_DROP_LINES, self.clock.monotonic(), |left_out| {
             let reason = self.control.owner.scrub(&format!("{position}: {reason}"));
             tracing::warn!(connector = self.connector, task = self.task, count, reason, left_out, "skipping records");
@@ -267,10 +277,11 @@ impl ErrorHandler {
     /// Waits until the dead letter queue has all records that were skipped. This must precede each commit of offsets.
     pub async fn flush(&self) -> Result<()> {
         let Some(queue) = &self.queue else { return Ok(()) };
-        // They stay listed while this call waits, because a source may flush from two tasks at once.
+        // The deliveries stay listed while this call waits, because a source may flush from two tasks at once.
         loop {
             let Some(delivery) = queue.unacknowledged.lock().last().cloned() else { return Ok(()) };
             let cause = "Kafka has not acknowledged a record for the dead letter queue";
+            // The last delivery is only awaited here. `forget_acknowledged` finds the outcomes of all.
             let _ = self.control.monitor.watch(KAFKA_STALL_TIMEOUT, cause, delivery).await;
             if let Some(error) = queue.forget_acknowledged() {
                 return Err(Box::pin(self.queue_error(queue, &error)).await);
@@ -278,12 +289,15 @@ impl ErrorHandler {
         }
     }
 
+    /// The error that fails the task when a dead letter cannot be written. After a denial, it names the missing ACL.
     async fn queue_error(&self, queue: &DeadLetterQueue, error: &SendError) -> Error {
         self.control.metrics.dead_letter_failures.add(1);
         let error = Error::failed(send_error(error).context("cannot write to the dead letter queue"));
         denial::explain(error, "producer", &queue.producer.admin(), &self.control.monitor).await
     }
 
+    /// Sends a bad record to the queue, and leaves its acknowledgement to `flush`. If it is too large, only the context
+    /// is sent.
     async fn dead_letter(
         &self,
         queue: &DeadLetterQueue,
@@ -337,9 +351,11 @@ impl ErrorHandler {
 }
 
 impl DeadLetterQueue {
-    /// Returns the first error of the other deliveries.
+    /// Removes the deliveries that have succeeded. Returns the first error of the others.
     fn forget_acknowledged(&self) -> Option<SendError> {
         let mut unacknowledged = self.unacknowledged.lock();
+        // This polls a delivery once. Without `unconstrained`, tokio's task budget could make a complete one look
+        // pending.
         let outcome =
             |delivery: &Delivery| futures_util::FutureExt::now_or_never(tokio::task::unconstrained(delivery.clone()));
         unacknowledged.retain(|delivery| !matches!(outcome(delivery), Some(Ok(_))));
@@ -354,11 +370,13 @@ impl DeadLetterQueue {
             if !start.spec.properties.contains_key(&key) {
                 factor = admin.nodes().await.map_or(factor, |nodes| factor.min(nodes.len() as i64));
             }
-            create_topic(admin, NewTopic::new(topic, 1, factor as i16), QUEUE_PREFIX).await?;
+            let partitions = 1;
+            create_topic(admin, NewTopic::new(topic, partitions, factor as i16), QUEUE_PREFIX).await?;
         }
         Ok(())
     }
 
+    /// Creates the topic if necessary. Without a `producer` to share, the queue gets one of its own.
     async fn open(start: &Start, topic: &str, producer: Option<&Producer>) -> Result<DeadLetterQueue> {
         let settings = &start.environment.settings;
         let admin = settings.admin(&start.spec.properties)?;
@@ -399,6 +417,7 @@ impl<'a> Letter<'a> {
             Value::Bytes(bytes) => Some(Cow::Borrowed(&bytes[..])),
             value => Some(Cow::Owned(to_json(value).to_string().into_bytes())),
         };
+        // A negative timestamp means that the record has none.
         match record {
             BadRecord::Consumed(record) => Letter {
                 key: raw(&record.key),
@@ -425,6 +444,7 @@ impl<'a> Letter<'a> {
     }
 }
 
+/// The start of a key or a value, as text for the log.
 fn excerpt(part: Part<'_>) -> String {
     part.map_or("null".into(), |bytes| String::from_utf8_lossy(&bytes[..bytes.len().min(MAX_LOGGED_BYTES)]).into())
 }

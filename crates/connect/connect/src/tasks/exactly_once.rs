@@ -45,6 +45,7 @@ pub(super) async fn producer(start: &Start, mut config: ProducerConfig) -> Resul
     config.idempotence = true;
     config.acks = Acks::All;
 
+    // A transaction stays open for the whole interval, so the default timeout is extended by it.
     let has_timeout =
         settings.client_properties(Client::Producer, &spec.properties).contains_key("transaction.timeout.ms");
     if let (Boundary::Interval(interval), false) = (Boundary::of(start), has_timeout) {
@@ -52,6 +53,8 @@ pub(super) async fn producer(start: &Start, mut config: ProducerConfig) -> Resul
     }
 
     let producer = Producer::new(config).map_err(Error::fatal)?;
+    // The owner has the producers of the connector's previous tasks fenced. Before and after InitProducerId, it checks
+    // that no newer task has this transactional id.
     owner.before_init_transactions().await?;
     if let Err(error) = producer.init_transactions().await {
         let error = transaction_error(&error);
@@ -66,7 +69,10 @@ struct Transaction {
     began: Instant,
     offsets: PendingOffsets,
     /// The batches that have a ticket, each with the number of its records and their deliveries, if those are kept.
+    /// A ticket is the source's number for a batch, which it gets back when the batch is delivered and when it is
+    /// stored.
     tickets: Vec<(u64, usize, Vec<Option<Delivery>>)>,
+    /// The number of records in the batches with a ticket.
     tracked: usize,
     records: usize,
     /// The bytes that were sent since the producer was last flushed.
@@ -114,6 +120,7 @@ impl ExactlyOnce {
 
     /// Adds a batch to the open transaction, and commits if that is due.
     pub async fn add(&mut self, sent: Sent) -> Result<()> {
+        // An empty batch begins no transaction.
         let Some(open) = &mut self.open else { return Ok(()) };
         open.records += sent.count();
         self.shared.control.metrics.active.set(open.records as i64);
@@ -142,11 +149,13 @@ impl ExactlyOnce {
             return self.commit().await;
         }
 
+        // Flushing the producer bounds the memory of a long transaction.
         open.unflushed_bytes += sent.bytes;
         if open.unflushed_bytes > self.shared.max_bytes_in_flight {
             open.unflushed_bytes = 0;
             self.shared.producer.flush().await;
         }
+        // This waits for the dead letters of the batch.
         self.shared.errors.flush().await
     }
 
@@ -160,7 +169,9 @@ impl ExactlyOnce {
         metrics.written.add(open.records as u64);
         metrics.active.set(0);
         metrics.sample_active();
-        let last = open.tickets.last().map(|(ticket, ..)| *ticket);
+
+        // The source learns where the records of each batch were written, and then that all batches are stored.
+        let last_ticket = open.tickets.last().map(|(ticket, ..)| *ticket);
         for (ticket, count, deliveries) in open.tickets {
             let mut records = Vec::with_capacity(deliveries.len());
             for delivery in deliveries {
@@ -174,22 +185,28 @@ impl ExactlyOnce {
                 false => Notice::DeliveredUntracked(ticket, count),
             });
         }
-        if let Some(ticket) = last {
+        if let Some(ticket) = last_ticket {
             self.shared.notify(Notice::Stored(ticket));
         }
         Ok(())
     }
 
+    /// Adds the source offsets to the transaction, and commits it.
     async fn write_offsets_and_commit(&mut self, open: &mut Transaction) -> Result<()> {
         let changes = open.offsets.take();
         let store = &self.shared.offsets.store;
         let unsupported = || Error::fatal("exactly-once sources need a distributed worker");
+        // A standalone worker keeps its offsets in a file, which no transaction can cover.
         let (topic, entries) = store.records(&changes).ok_or_else(unsupported)?;
+        // A restart would not find the differences between the copy and its source that precede the committed offsets.
         self.shared.control.monitor.store_differences().await?;
+        // For a connector with an offsets topic of its own, this removes deleted offsets from the worker's store, and
+        // `after_primary_write` copies the new ones there.
         store.before_primary_write(&changes).await?;
         write_entries(&self.shared.producer, topic, &entries).await?;
         self.shared.producer.commit_transaction().await.map_err(|error| transaction_error(&error))?;
         self.needs_abort = false;
+        // This makes the task's next lookup of an offset read the store first.
         self.shared.offsets.written();
         store.after_primary_write(&changes).await;
         self.shared.errors.flush().await

@@ -32,6 +32,7 @@ pub(super) struct Start {
 }
 
 impl Start {
+    /// Makes the task's transforms and converters. Their warnings join those of the connector.
     pub fn pipeline(&self) -> Result<Pipeline> {
         let plugins = self.environment.plugins.reporting_to(self.context.config.warnings());
         Pipeline::new(&self.environment.settings, &plugins, &self.spec.properties).map_err(super::keys::joined)
@@ -86,7 +87,9 @@ pub(super) type CommitRequest = (SinkOffsets, oneshot::Sender<Result<()>>);
 pub(super) enum Services {
     Source {
         offsets: Arc<StoredOffsets>,
+        /// True while the worker wants the task's `poll` to return.
         interrupt: watch::Receiver<bool>,
+        /// Identifies the cluster's last restore or failover, which may have lost records before the stored offsets.
         loss_id: Option<String>,
         outputs: Arc<OutputTopics>,
     },
@@ -130,17 +133,22 @@ impl TaskHost for Host {
         outputs.take_recreated()
     }
 
+    /// A source reports that it waits for a partition of `topic` that has no leader, or with `None` that this has
+    /// ended.
     fn set_offline_input(&self, topic: Option<&str>) {
         self.control.monitor.set_offline_input(topic);
     }
 
+    /// A client with which a source reads topics, with the permissions of a consumer.
     fn reader(&self) -> Result<vltava_client::Admin> {
         self.environment.settings.reader(&self.spec.connector, self.spec.task, &self.spec.properties)
     }
 
+    /// Completes when a source's `poll` should return, or when a sink is asked to stop.
     async fn interrupted(&self) {
         match &self.services {
             Services::Source { interrupt, .. } => {
+                // A source that waits here is idle, so its long `poll` is no stall.
                 self.control.monitor.has_waited.store(true, Ordering::Relaxed);
                 // An error means that the worker has dropped the task, which interrupts it too.
                 let _ = interrupt.clone().wait_for(|is_set| *is_set).await;
@@ -149,6 +157,7 @@ impl TaskHost for Host {
         }
     }
 
+    /// Applies `errors.tolerance` to a record that a sink cannot write. An error means that the task must fail.
     async fn reject(&self, record: &SinkRecord, error: Error) -> Result<()> {
         let Services::Sink { .. } = &self.services else { return Err(error) };
         let failure = Failure { stage: Stage::Put, class: self.errors.connector_class(), error };
@@ -163,10 +172,12 @@ impl TaskHost for Host {
         self.errors.skipped(position, count, reason);
     }
 
+    /// Has the sink's loop, which owns the consumer, commit these offsets, and waits for the outcome.
     async fn commit(&self, offsets: SinkOffsets) -> Result<()> {
         let Services::Sink { commits, .. } = &self.services else {
             return Err(Error::fatal("a source has no consumer group"));
         };
+        // The dead letters of skipped records must be in Kafka before a commit passes them.
         self.errors.flush().await?;
         let (done, outcome) = oneshot::channel();
         let stopped = || Error::failed("the task has stopped");
@@ -174,6 +185,7 @@ impl TaskHost for Host {
         outcome.await.map_err(|_| stopped())?
     }
 
+    /// The group's committed offset for each partition of `topic`, in the order of the partitions.
     async fn committed(&self, topic: &str) -> Result<Vec<Option<connect_api::CommittedOffset>>> {
         let Services::Sink { admin, group, .. } = &self.services else { return Ok(Vec::new()) };
         let count = crate::stores::log::partition_count(admin, topic).await?.unwrap_or(0);
@@ -188,10 +200,12 @@ impl TaskHost for Host {
         offsets_of(admin, group).await
     }
 
+    /// The committed offsets of the other groups whose names begin with `connect-`.
     async fn committed_by_other_sinks(&self) -> Result<Vec<(String, SinkOffsets)>> {
         let Services::Sink { admin, group, .. } = &self.services else { return Ok(Vec::new()) };
         let failed = |error| Error::retriable(error).context("cannot list the groups");
         let listed = admin.list_groups(&Default::default()).await.map_err(failed)?;
+        // The list is incomplete if a broker has failed to return its groups.
         if let Some(error) = listed.failed.into_values().next() {
             return Err(failed(error));
         }
@@ -199,7 +213,7 @@ impl TaskHost for Host {
         let mut others = Vec::new();
         let names = listed.found.into_iter().map(|listing| listing.group_id);
         for name in names.filter(|name| name.starts_with("connect-") && name != group) {
-            // Describe on the cluster lists groups whose offsets the sink may not read.
+            // Describe on the cluster lists groups whose offsets the sink may not read, so a failure skips the group.
             others.extend(offsets_of(admin, &name).await.ok().map(|offsets| (name, offsets)));
         }
         Ok(others)
@@ -210,6 +224,7 @@ impl TaskHost for Host {
         crate::stores::log::cleanup_policy(admin, topic).await.is_some_and(|policy| policy.contains("compact"))
     }
 
+    /// Whether a partition of `topic` has lost its oldest records, as to retention.
     async fn is_trimmed(&self, topic: &str) -> Result<bool> {
         let Services::Sink { admin, .. } = &self.services else { return Ok(false) };
         let count = crate::stores::log::partition_count(admin, topic).await?.unwrap_or(0);
@@ -235,7 +250,8 @@ impl TaskHost for Host {
 async fn offsets_of(admin: &vltava_client::Admin, group: &str) -> Result<SinkOffsets> {
     let failed = |error| Error::retriable(error).context("cannot read the committed offsets");
     let mut all = SinkOffsets::new();
-    for (partition, offset) in admin.list_group_offsets(group, None).await.map_err(failed)? {
+    let all_partitions = None;
+    for (partition, offset) in admin.list_group_offsets(group, all_partitions).await.map_err(failed)? {
         all.extend(offset.map_err(failed)?.map(|offset| (partition, offset)));
     }
     Ok(all)

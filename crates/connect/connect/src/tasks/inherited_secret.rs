@@ -22,9 +22,11 @@ impl TaskSettings {
 
     /// Names the override that would take a secret of the worker to an unlisted server.
     pub fn check_inherited_secret(&self, client: Client, connector: &Properties) -> Result<(), ConfigError> {
+        // `with_java_names` translates librdkafka's keys, so that both spellings count.
         let overrides: Properties = with_java_names(self.overrides(client, connector)).into_iter().collect();
         let effective: Properties = with_java_names(self.client_properties(client, connector)).into_iter().collect();
         let is_overridden = |key: &str| overrides.get(key) == effective.get(key);
+        // A connector that brings its own secret may send it anywhere.
         let Some(secret) = secret_key(&effective).filter(|key| !is_overridden(key)) else { return Ok(()) };
         let allowed = AllowedLogins::new(&self.worker);
         for key in ["bootstrap.servers", "bootstrap.controllers"].into_iter().filter(|key| is_overridden(key)) {
@@ -49,6 +51,7 @@ fn secret_key(client: &Properties) -> Option<&'static str> {
     }
     let keys = if value("sasl.mechanism") == "oauthbearer" { BEARER_KEYS } else { PASSWORD_KEYS };
     let key = *keys.iter().find(|key| !value(key).is_empty())?;
+    // A login module without an option for a password or a secret has nothing to leak.
     (key != JAAS || ["password", "secret"].iter().any(|option| value(JAAS).contains(option))).then_some(key)
 }
 

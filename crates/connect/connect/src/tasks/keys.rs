@@ -114,8 +114,10 @@ pub(crate) fn check_pipeline(
     connector: &dyn Connector,
     properties: &Properties,
 ) -> Vec<ConfigError> {
+    // Parsing without definitions only gives access to the raw values.
     let config = Config::parse(&[], properties).unwrap_or_default();
-    // A converter reads its files when it is made.
+    // A converter reads its files when it is made, so none is made if a file is not allowed. `check_overrides` reports
+    // that.
     let may_convert = check_converter_files(files, properties).is_empty();
     let mut errors =
         may_convert.then(|| Pipeline::new(settings, plugins, properties).err()).flatten().unwrap_or_default();
@@ -146,10 +148,12 @@ fn check_converter_files(files: &dyn FileAccess, properties: &Properties) -> Vec
     own.flat_map(|(key, value)| check_files(files, key, value)).collect()
 }
 
+/// An error for each file that this key names and that connectors may not use.
 fn check_files(files: &dyn FileAccess, key: &str, value: &str) -> Vec<ConfigError> {
     named_files(key, value).iter().filter_map(|file| files.resolve(key, file).err()).collect()
 }
 
+/// The error for `key` if `topic` is not a valid topic name.
 pub(super) fn check_topic(key: &str, topic: &str) -> Option<ConfigError> {
     let is_legal = topic.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
     (!is_legal || topic.len() > MAX_TOPIC_NAME_LENGTH || topic == "." || topic == "..").then(|| {
@@ -157,6 +161,7 @@ pub(super) fn check_topic(key: &str, topic: &str) -> Option<ConfigError> {
     })
 }
 
+/// Checks that a sink has either `topics` or `topics.regex`, and does not read its own dead letter queue.
 fn check_subscription(config: &Config) -> Result<(), ConfigError> {
     let topics = config.list("topics");
     let pattern = config.text("topics.regex").trim();
@@ -176,6 +181,7 @@ fn check_subscription(config: &Config) -> Result<(), ConfigError> {
     topics.iter().find_map(|topic| check_topic("topics", topic)).map_or(Ok(()), Err)
 }
 
+/// Checks that the worker and the connector support the guarantee and the transaction boundary that a source requests.
 fn check_exactly_once(settings: &TaskSettings, connector: &dyn Connector, properties: &Properties) -> Vec<ConfigError> {
     // The errors of the connector's own keys are reported elsewhere.
     let Ok(config) = Config::parse(&connector.description().keys, properties) else { return Vec::new() };
@@ -204,6 +210,7 @@ fn check_login(
     properties: &Properties,
 ) -> Result<(), ConfigError> {
     files.check_login(&format!("{}override.", client.prefix()), &settings.client_properties(client, properties))?;
+    // Unless the operator lists the allowed servers, an inherited password or token is only a warning.
     if settings.restricts_secrets() { settings.check_inherited_secret(client, properties) } else { Ok(()) }
 }
 
@@ -247,7 +254,7 @@ pub(super) fn check_overrides(
         if !overrides.is_empty() {
             errors.extend(check_login(settings, files, client, properties).err());
         }
-        // The check of a client may read its files.
+        // The check of a client may read its files, so it runs only if the overrides have passed.
         if !overrides.is_empty() && errors.len() == known_errors {
             errors.extend(settings.check_client(client, properties, &prefix).err());
         }

@@ -23,6 +23,8 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 const UNREACHABLE_ADVICE: &str = "check that the broker runs, and for a firewall between it and the worker";
 
 /// The stall of a task that needs partitions of these topics, if one has no leader or its leader is silent.
+/// The result is a condition, a problem for the cluster's health. `is_wanted` selects the partitions that the task
+/// needs.
 pub(super) async fn find_obstacle(
     admin: &Admin,
     monitor: &Monitor,
@@ -53,6 +55,7 @@ pub(super) async fn find_obstacle(
     Some(monitor.condition(&TASK_STALLED, &cause))
 }
 
+/// Whether the partition's leader cannot be reached, or does not respond to ListOffsets in time.
 async fn is_silent(admin: &Admin, partition: TopicPartition) -> bool {
     let listed = admin.list_offsets([(partition, OffsetSpec::Latest)], IsolationLevel::ReadUncommitted).await;
     // A rejection is a response.
@@ -69,14 +72,15 @@ pub(super) async fn watch_sink(admin: Admin, control: Arc<Control>, partitions: 
     let mut had_obstacle = false;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
+        // A paused task needs no leader.
         let wanted = if control.target() == Target::Run { partitions.lock().clone() } else { BTreeSet::new() };
         let names = BTreeSet::from_iter(wanted.iter().map(|partition| partition.topic.to_string()));
         let described = admin.describe_topics(names).await;
         let topics = Vec::from_iter(described.values().flatten());
         let obstacle = find_obstacle(&admin, &control.monitor, &topics, |partition| wanted.contains(partition)).await;
 
-        // A failover ends before the second check.
-        let lasts = std::mem::replace(&mut had_obstacle, obstacle.is_some());
-        raiser.set(obstacle.filter(|_| lasts));
+        // A failover ends before the second check, so only an obstacle in two checks in a row is reported.
+        let was_found_before = std::mem::replace(&mut had_obstacle, obstacle.is_some());
+        raiser.set(obstacle.filter(|_| was_found_before));
     }
 }

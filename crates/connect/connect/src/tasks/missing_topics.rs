@@ -30,6 +30,7 @@ pub(super) struct MissingTopics<'a> {
     control: &'a Control,
     is_pattern: bool,
     raiser: Raiser,
+    /// Since when topics have been missing without a break.
     since: Option<Instant>,
     probed_at: Option<Instant>,
     /// The command that the last probe has found necessary.
@@ -44,6 +45,7 @@ impl<'a> MissingTopics<'a> {
     }
 
     /// `missing` has the names of the topics that were not found, or the pattern if it matches none.
+    /// This raises or clears the condition, the problem that the cluster's health reports.
     pub async fn update(&mut self, missing: &[&str]) {
         if missing.is_empty() || self.control.target() != Target::Run {
             self.since = None;
@@ -58,6 +60,7 @@ impl<'a> MissingTopics<'a> {
         self.raiser.set(self.condition(missing, waited));
     }
 
+    /// A missing permission stalls the task. Any other missing topic only degrades it, and only after `MISSING_AFTER`.
     fn condition(&self, missing: &[&str], waited: Duration) -> Option<Condition> {
         let monitor = &self.control.monitor;
         if let Some(grant) = self.grant.as_ref().filter(|_| waited >= DENIED_AFTER) {
@@ -74,6 +77,7 @@ impl<'a> MissingTopics<'a> {
             ),
             false => format!("no topic exists for {missing}; create it, or correct the name"),
         };
+        // The key tells this condition from the task's others of the same kind.
         (waited >= MISSING_AFTER).then(|| monitor.condition(&TASK_DEGRADED, &cause).key("find its topics"))
     }
 }
@@ -97,12 +101,14 @@ async fn missing_grant(admin: &Admin, pattern: &str) -> Option<String> {
 
     // A prefix needs no quotes, but it may start with a hyphen.
     let topics = prefixes.iter().map(|prefix| format!("--topic={prefix} ")).collect::<String>() + "--prefixed";
+    // The brokers report which principal the client has.
     let principal = activity::principal(admin).await;
     let principal = shell_word(principal.as_deref().unwrap_or("PRINCIPAL"));
     Some(format!("vltava acls add --principal {principal} --operation read {topics}"))
 }
 
 /// The names whose denial shows that the sink lacks a grant, each with the prefix to grant.
+/// `source` is the text of the pattern.
 fn probes(source: &str) -> BTreeMap<String, String> {
     let Ok(pattern) = Pattern::new(source) else { return BTreeMap::new() };
     let mut probes = BTreeMap::new();
@@ -123,6 +129,7 @@ fn literal_prefixes(pattern: &str) -> Vec<String> {
     let mut start = 0;
     let mut depth = 0;
     let mut is_escaped = false;
+    // The pattern is split at each `|` outside groups and character classes.
     for (index, character) in pattern.char_indices() {
         match character {
             _ if is_escaped => is_escaped = false,

@@ -71,10 +71,11 @@ pub(crate) struct TaskEnvironment {
     /// The worker's store of source offsets.
     pub offsets: OffsetStore,
     /// What the running tasks have started with.
+    /// The signal changes with each restore or failover of the cluster that may have lost records.
     pub loss_signal: parking_lot::Mutex<LossSignal>,
     /// From [`Metrics::new`], which takes an `observe::Registry`.
     pub metrics: Arc<Metrics>,
-    /// The worker's conditions.
+    /// The worker's conditions: the problems that the cluster's health reports while they last.
     pub conditions: Conditions,
 }
 

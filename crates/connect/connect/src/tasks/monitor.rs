@@ -1,4 +1,7 @@
 //! The conditions of one task, and the differences that it has reported and not stored yet.
+//!
+//! A condition is a problem that the cluster's health reports while it lasts. A difference is a stored reason why a
+//! connector's copy may differ from its source.
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -93,6 +96,7 @@ impl Monitor {
 
     /// A condition about this task.
     pub fn condition(&self, kind: &'static Kind, cause: &str) -> Condition {
+        // This wakes `keep_following_stalls`, which measures how long the stall lasts.
         if kind.name == TASK_STALLED.name {
             self.stall_raised.notify_one();
         }
@@ -125,6 +129,7 @@ impl Monitor {
         }
     }
 
+    /// Whether any operation of this task holds the condition `TASK_STALLED`.
     pub fn is_stalled(&self) -> bool {
         self.conditions.list().conditions.iter().any(|active| {
             active.name == TASK_STALLED.name
@@ -159,6 +164,7 @@ impl Monitor {
     }
 
     /// Counts a failure of an operation that holds up the records. Returns whether the task is stalled.
+    /// `stall` has the failures of that operation so far, and `what` begins the condition's cause.
     pub fn failed(&self, stall: &mut Stall, what: &str, error: &str) -> bool {
         // The failures that follow from an offline input are no further problem.
         if self.offline_input.lock().is_some() {
@@ -183,10 +189,12 @@ impl Monitor {
         }
         let stored = Box::pin(self.differences.update(updates.clone())).await;
         stored.map_err(|error| error.context("cannot store that the copy differs"))?;
-        let mut left = self.updates.lock();
-        left.added.retain(|key, difference| updates.added.get(key) != Some(difference));
-        left.resolved.retain(|key| !updates.resolved.contains(key));
-        left.copied.retain(|table, copied| updates.copied.get(table) != Some(copied));
+
+        // Only what was written is removed. Updates that have arrived meanwhile wait for the next call.
+        let mut remaining = self.updates.lock();
+        remaining.added.retain(|key, difference| updates.added.get(key) != Some(difference));
+        remaining.resolved.retain(|key| !updates.resolved.contains(key));
+        remaining.copied.retain(|table, copied| updates.copied.get(table) != Some(copied));
         Ok(())
     }
 

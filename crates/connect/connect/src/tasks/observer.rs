@@ -17,10 +17,13 @@ struct Series {
     control: Arc<Control>,
     operation: &'static str,
     stall: Stall,
+    /// The status has the detail `retrying`, which is removed when the series ends.
     has_detail: bool,
 }
 
 impl Series {
+    /// Counts a failure that holds up the records. It reaches the log and the status only once the task counts as
+    /// stalled.
     fn failed(&mut self, error: &str) {
         let monitor = &self.control.monitor;
         if !monitor.failed(&mut self.stall, &format!("it cannot {}", self.operation), error) {
@@ -40,9 +43,11 @@ impl Series {
         self.control.set_detail("retrying", error.into());
     }
 
+    /// Counts a failure of background work. If the failures last, the task is degraded, but not stalled.
     fn failed_in_background(&mut self, error: &str) {
         let monitor = &self.control.monitor;
         let cause = || match error {
+            // The plug-in reports an operation that works, but too slowly. That text is shown unchanged.
             _ if error.starts_with(Retrying::BEHIND) => error.to_owned(),
             _ => cause::summary("its attempts keep failing", error),
         };
@@ -59,11 +64,14 @@ impl Drop for Series {
 }
 
 impl Observer for Control {
+    /// Begins a series. The plug-in calls the listener with each error, and drops it when the series ends.
     fn retrying(self: Arc<Self>, operation: &'static str, is_background: bool) -> RetryListener {
         let mut series = Series { control: self, operation, stall: Stall::default(), has_detail: false };
         Box::new(move |error| if is_background { series.failed_in_background(error) } else { series.failed(error) })
     }
 
+    /// Logs a reason why the copy differs from its source, and queues it for the offset store. A snapshot of `table`
+    /// repairs it.
     fn copy_differs(&self, key: &str, table: Option<&str>, message: &str) {
         let shorten = |text: &str| text[..text.floor_char_boundary(MAX_WARNING_BYTES)].to_owned();
         let key = shorten(key);
@@ -76,11 +84,13 @@ impl Observer for Control {
         });
         let new = Difference { table: table.map(shorten), message, task, since_ms: now_ms, last_ms: now_ms };
         self.monitor.update_differences(|updates| {
+            // The new event supersedes a repair that has not been stored yet.
             updates.resolved.remove(&key);
             differences::add(&mut updates.added, key, new);
         });
     }
 
+    /// Ends the difference with this key, because the copy has been repaired.
     fn resolve(&self, key: &str) {
         self.monitor.update_differences(|updates| {
             updates.added.remove(key);
@@ -88,6 +98,7 @@ impl Observer for Control {
         });
     }
 
+    /// Logs and counts a repair that the task has made automatically.
     fn repaired(&self, what: &str) {
         self.monitor.conditions.repaired(&COPY_DIFFERS, format_args!("connector {} {what}", self.monitor.connector));
     }
@@ -96,6 +107,7 @@ impl Observer for Control {
         self.remove_warning(key);
     }
 
+    /// A snapshot has read all of `table`, which ends its differences from before the snapshot was requested.
     fn copied_again(&self, table: &str, requested_ms: i64) {
         self.monitor.update_differences(|updates| _ = updates.copied.insert(table.to_owned(), requested_ms));
     }

@@ -14,6 +14,8 @@ const LOSS_KEY: &str = "cluster (loss)";
 impl Start {
     /// Stores a difference once for each loss, unless the source is newer than the loss or acts on it itself. Returns the
     /// loss id for the plug-in.
+    /// A loss is a restore or a failover of the cluster, and a difference is a reason why the copy may differ from its
+    /// source.
     pub(super) async fn review_loss(&self, offsets: &ConnectorOffsets) -> Result<Option<String>> {
         let store = &self.environment.offsets;
         let signal = self.environment.loss_signal.lock().clone();
@@ -33,9 +35,11 @@ impl Start {
         if has_offsets {
             let message = "a restore or a failover of the cluster may have lost the last records before its offsets; to \
                 write them again, stop the connector, and move its offsets back or reset them";
-            self.control.copy_differs(LOSS_KEY, None, message);
+            let table_to_read_again = None;
+            self.control.copy_differs(LOSS_KEY, table_to_read_again, message);
             self.control.monitor.store_differences().await?;
         }
+        // The loss becomes known last, so that a crash before this point cannot lose the difference.
         known.add(&loss_id).await?;
         Ok(Some(loss_id))
     }
@@ -52,6 +56,7 @@ impl TaskEnvironment {
         let named = properties.get("offsets.storage.topic").map(|topic| topic.trim()).filter(|topic| !topic.is_empty());
         // A transaction cannot span clusters, so an exactly-once source keeps its offsets where its records are.
         let topic = named.or(shared_topic.filter(|_| settings.exactly_once));
+        // The worker's store serves for its own topic in its own cluster.
         let own = match topic.filter(|topic| is_other_cluster || Some(*topic) != shared_topic) {
             Some(topic) => {
                 let topic = NewTopic { name: topic.to_owned(), ..settings.offset_topic.clone() };

@@ -76,6 +76,7 @@ impl OutputTopics {
             *used_at = Instant::now();
         } else if used.len() < MAX_TOPICS {
             used.insert(topic.to_owned(), Instant::now());
+            // The id of a new topic is recorded soon, without a wait for `CHECK_INTERVAL`.
             self.needs_check.notify_one();
         }
     }
@@ -108,8 +109,10 @@ impl OutputTopics {
         }
     }
 
+    /// Holds the condition of a stall, the problem that the cluster's health reports, and keeps its cause up to date.
     async fn keep_reporting_stall(&self) -> Infallible {
         let raiser = self.control.monitor.conditions.raiser();
+        // The sleep keeps a quick diagnosis from reporting the stall before `stall_timeout` is over.
         let (first, ()) = tokio::join!(biased; timeout(DIAGNOSIS_TIMEOUT, self.diagnose()), sleep(DIAGNOSIS_TIMEOUT));
         let mut found = first.unwrap_or(None);
         let since_ms = clock().now_ms() - self.stall_timeout.as_millis() as i64;
@@ -160,9 +163,10 @@ impl OutputTopics {
             let mut current = BTreeMap::new();
             for (name, topic) in self.admin.describe_topics(names).await {
                 match topic.map_err(|error| error.code()) {
+                    // A broker that predates topic ids returns the id zero.
                     Ok(topic) if !topic.id.is_zero() => _ = current.insert(name, topic.id.to_string()),
                     Err(Some(ErrorCode::UnknownTopicOrPartition)) => self.note_missing(&name),
-                    // Brokers log each denial.
+                    // Brokers log each denial, so a denied topic of an earlier run is not requested again.
                     Err(Some(ErrorCode::TopicAuthorizationFailed)) => _ = denied.insert(name),
                     _ => {}
                 }
@@ -175,6 +179,7 @@ impl OutputTopics {
         }
     }
 
+    /// Forgets a missing topic that the source has stopped using, or else schedules another check soon.
     fn note_missing(&self, topic: &str) {
         let is_stalled = self.control.monitor.is_stalled();
         let mut used = self.used.lock();
@@ -187,7 +192,8 @@ impl OutputTopics {
         }
     }
 
-    /// `current` has the id of each topic by its name.
+    /// Reports each topic whose id has changed as recreated, and stores the new ids. `current` has each id by the
+    /// topic's name.
     async fn compare_ids(&self, ids: &TopicIds, mut current: BTreeMap<String, String>) -> Result<()> {
         let known = ids.all();
         current.retain(|name, id| known.get(name).is_none_or(|old| old.topic != *id));
@@ -195,13 +201,16 @@ impl OutputTopics {
             return Ok(());
         }
 
-        let cluster = self.admin.describe_cluster(false).await.map_err(Error::failed)?.cluster_id;
+        let include_fenced = false;
+        let cluster = self.admin.describe_cluster(include_fenced).await.map_err(Error::failed)?.cluster_id;
         // A mirror on another cluster has another id, but the same records.
         for name in current.keys().filter(|name| known.get(*name).is_some_and(|old| old.cluster == cluster)) {
+            // This stores a reason why the copy differs from its source. `None`: it names no table whose snapshot would
+            // repair it.
             self.control.copy_differs(&difference_key(name), None, RECREATED);
             self.recreated.lock().insert(name.clone());
         }
-        // With the new ids, no later run would find the difference.
+        // The difference is stored first. With the new ids, no later run would find it.
         self.control.monitor.store_differences().await?;
         let changed = current.into_iter().map(|(name, topic)| (name, TopicId { cluster: cluster.clone(), topic }));
         ids.set(changed.collect()).await

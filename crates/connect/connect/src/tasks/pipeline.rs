@@ -122,6 +122,7 @@ impl Codec {
         let key = converter_key(role);
         let is_own = connector.get(key).is_some_and(|class| !class.trim().is_empty());
         let mut properties = if is_own { connector } else { &settings.worker }.clone();
+        // With `vltava.identity.dir`, a converter's Schema Registry client can inherit TLS keys from the worker.
         if let Some(identity) = &settings.identity {
             let own = with_prefix(&properties, &format!("{key}."));
             let inherited = if is_own { identity.for_connector(&own) } else { identity.for_worker(&own) };
@@ -137,6 +138,7 @@ impl Codec {
         Failure { stage: Stage::Converter(self.role), class: self.class.clone(), error }
     }
 
+    /// Lets the converter get what it lacks, such as a schema. `fetches` counts the calls for one conversion.
     async fn fetch(&mut self, fetches: &mut usize) -> Result<(), Failure> {
         *fetches += 1;
         if *fetches > MAX_FETCHES {
@@ -145,6 +147,7 @@ impl Codec {
         self.converter.fetch().await.map_err(|error| self.failure(error))
     }
 
+    /// Encodes `data`, and repeats that after each fetch that the converter requests. `bytes` returns the result.
     async fn encode<'a>(
         &mut self,
         topic: &str,
@@ -160,6 +163,7 @@ impl Codec {
             self.buffer.clear();
             match self.converter.encode(topic, data, &mut self.buffer, headers) {
                 Ok(Step::Done(encoded)) => return Ok(encoded),
+                // The next attempt adds its headers again.
                 Ok(Step::Fetch) => headers.truncate(header_count),
                 Err(error) => return Err(self.failure(error)),
             }
@@ -167,9 +171,10 @@ impl Codec {
         }
     }
 
-    /// The end of a read and a filler key are no rows, so their schemas must not be registered under the topic's
-    /// subjects. If the converter cannot write a string, the text is written unconverted: a compacted topic rejects a
-    /// null key, and removes a null value.
+    /// Encodes a marker: the record that ends a new read of a captured table, or a key that only fills in for a missing
+    /// one. Markers are no rows, so their schemas must not be registered under the topic's subjects, and `END_KEY`
+    /// stands in for the topic. If the converter cannot write a string, the text is written unconverted: a compacted
+    /// topic rejects a null key, and removes a null value.
     #[cold]
     async fn encode_marker<'a>(
         &mut self,
@@ -216,6 +221,7 @@ pub(crate) struct Transformer {
 }
 
 impl Transformer {
+    /// Makes the transform `transforms.ALIAS`, with the predicate that it names.
     fn new(plugins: &Plugins, alias: &str, config: &Config) -> Result<Transformer, Vec<ConfigError>> {
         let prefix = format!("transforms.{alias}");
         let properties = config.properties();
@@ -292,10 +298,12 @@ impl Pipeline {
         for alias in config.list("transforms") {
             transformers.extend(Transformer::new(plugins, alias, &config).map_err(|found| errors.extend(found)));
         }
+        // This also checks the predicates that no transform uses.
         for alias in config.list("predicates") {
             errors.extend(plugins.predicate(&format!("predicates.{alias}"), properties).err().unwrap_or_default());
         }
 
+        // The errors of a predicate that a transform uses were found twice.
         errors.sort_by(|one, other| one.key.cmp(&other.key));
         errors.dedup();
         match codecs {
@@ -330,6 +338,7 @@ impl Pipeline {
     pub async fn encode<'a>(&mut self, record: &'a Record) -> Result<EncodedRecord<'a>, Failure> {
         self.headers.clear();
         for Header { key, data } in &record.headers {
+            // The headers that a header converter might add are discarded.
             let encoded = self.header.encode(&record.topic, data, &mut Vec::new()).await?;
             let value = self.header.bytes(encoded).map(Bytes::copy_from_slice);
             self.headers.push(RawHeader { key: key.clone().into_bytes(), value });
@@ -353,7 +362,9 @@ impl Pipeline {
         (self.key.bytes(record.0), self.value.bytes(record.1), &self.headers)
     }
 
+    /// Converts a consumed record, without its transforms. A key that only fills in for a missing one is read as null.
     pub async fn decode(&mut self, origin: &ConsumerRecord) -> Result<Record, Failure> {
+        // Consecutive records of one topic share its name, which saves an allocation for each.
         if *self.topic != *origin.partition.topic {
             self.topic = Text::from(&*origin.partition.topic);
         }
@@ -381,6 +392,7 @@ impl Pipeline {
 const FILLER_KEY_HEADER: &str = "__vltava.filler.key";
 
 /// Gives a broadcast without a key, such as a truncate event, one that a compacted topic accepts. Each has its own,
+/// A broadcast is a record that is written to every partition of its topic.
 /// because compaction must not replace one table's truncate with another's.
 pub(crate) fn add_filler_key(record: &mut Record, broadcast_id: i64) {
     let text = |text: String| Data::new(connect_api::Schema::of(connect_api::Type::String), text);

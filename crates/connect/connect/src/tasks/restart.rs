@@ -67,11 +67,14 @@ pub(super) async fn supervise(
 ) {
     let metrics = environment.metrics.task(&spec.connector, spec.task);
     let control = Arc::new(Control::new(owner, metrics, Monitor::new(&environment, &spec), targets));
+    // The differences are the reasons why the copy may differ from its source. The last ones are stored after the task
+    // has ended.
     let running = async {
         run_with_restarts(&environment, &spec, &control).await;
         // The log has them if this fails.
         let _ = tokio::time::timeout(STORE_TIMEOUT, control.monitor.store_differences()).await;
     };
+    // The other branches never end. `keep_judging` reports a task that skips nearly all of its records.
     tokio::select! {
         // A busy task uses up the budget of its poll, so it comes last.
         biased;
@@ -85,10 +88,15 @@ pub(super) async fn supervise(
 
 /// Runs the task, and restarts it after each failure that a restart may cure.
 async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, control: &Arc<Control>) {
+    // The number of restarts in a row.
     let mut attempts = 0;
+    // How a restarted sink limits the records that a further failure would repeat.
     let mut caution = Caution::None;
+    // A failure of this series has left records that a restart writes again.
     let mut has_repeated = false;
+    // This holds the task's failure as a condition, a problem that the cluster's health reports.
     let failure = environment.conditions.raiser();
+    // The condition outlasts the next start, until that run shows that it works.
     let mut needs_progress = false;
     // How long the last run worked before it stalled or failed.
     let mut worked = Duration::ZERO;
@@ -121,6 +129,7 @@ async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, 
             outcome = catch_panic(Box::pin(run_once(environment, spec, control, caution))) => outcome,
         };
         let Err(error) = outcome else { return };
+        // If the Schema Registry has denied a converter, this adds the missing grant to the message.
         let mut error = super::denial::explain_registry(error, &control.monitor);
 
         let stalled_since = control.monitor.recently_stalled_since();
@@ -142,11 +151,14 @@ async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, 
         needs_progress = (attempts > 0 || has_only_stalled) && control.metrics.state() == TaskState::Running;
         raise_failure(control, &failure, &error, delay.is_some());
         report_failure(spec, control, &error, delay);
+        // A request to stop ends the sleep, and the next round returns. Without a delay, the task stays failed until it
+        // is stopped.
         match delay {
             Some(delay) => control.sleep(delay).await,
             None => return control.stopped().await,
         };
 
+        // A bad record or a second failure is likely to recur, so a sink then passes its first records one at a time.
         let may_last = error.kind == ErrorKind::Data || is_restart;
         caution = if may_last { Caution::SingleRecords } else { Caution::Batches };
         attempts = attempts.saturating_add(1);
@@ -170,8 +182,8 @@ async fn clear_after_recovery(
     }
     let started = Instant::now();
     let has_progressed = || metrics.written.value() > written && metrics.commits.value() > commits;
-    let proof = (2 * worked).clamp(RECOVERED_AFTER, HEALTHY_AFTER);
-    let keeps_running = || started.elapsed() >= proof && control.monitor.recently_stalled_since().is_none();
+    let required_run_time = (2 * worked).clamp(RECOVERED_AFTER, HEALTHY_AFTER);
+    let keeps_running = || started.elapsed() >= required_run_time && control.monitor.recently_stalled_since().is_none();
     while needs_progress && !has_progressed() && !keeps_running() {
         tokio::time::sleep(RECOVERY_CHECK_INTERVAL).await;
     }
@@ -180,6 +192,7 @@ async fn clear_after_recovery(
     std::future::pending().await
 }
 
+/// Raises the condition of a failed task. If the task `restarts`, it is announced only after a grace period.
 fn raise_failure(control: &Control, failure: &Raiser, error: &Error, restarts: bool) {
     if control.target() == Target::Stop {
         return;
@@ -199,6 +212,7 @@ fn raise_failure(control: &Control, failure: &Raiser, error: &Error, restarts: b
     if restarts { failure.raise(condition) } else { failure.raise_now(condition) }
 }
 
+/// Logs a failure and puts it into the status. `delay` is the wait before the restart, if there is one.
 fn report_failure(spec: &TaskSpec, control: &Control, error: &Error, delay: Option<Duration>) {
     let TaskSpec { connector, task, .. } = spec;
     let error = control.owner.scrub(&error.message);
@@ -213,6 +227,7 @@ fn report_failure(spec: &TaskSpec, control: &Control, error: &Error, delay: Opti
         status.state = TaskState::Failed;
         status.trace = Some(error.clone());
         status.next_restart_ms = delay.map(|delay| clock().now_ms() + delay.as_millis() as i64);
+        // The other details describe the run that has ended.
         status.details.retain(|name, _| matches!(&**name, "warnings" | "skipped_records" | "filtered_records"));
         // This remains when the task runs again.
         status.details.extend(delay.map(|_| ("last_failure".to_owned(), error.clone().into())));
@@ -228,6 +243,7 @@ async fn run_once(
 ) -> Result<()> {
     environment.metrics.task_startup_attempts.add(1);
     let is_slow = || {
+        // A task that has not started has no status yet, and the condition is shown in the status.
         control.report_again();
         control.monitor.condition(&TASK_STALLED, "its start waits for Kafka or for the other system")
     };
@@ -252,6 +268,7 @@ enum Running {
     Sink(Box<sink::Sink>),
 }
 
+/// Resolves and checks the task's configuration, and starts its clients and its plug-in.
 async fn start(
     environment: &Arc<TaskEnvironment>,
     spec: &TaskSpec,
@@ -267,6 +284,7 @@ async fn start(
     properties.entry("name".to_owned()).or_insert_with(|| spec.connector.clone());
     let common = Config::parse(&common_keys(direction), &properties).map_err(joined)?;
     let config = Config::parse(&connector.description().keys, &properties).map_err(joined)?;
+    // They are checked again, because a config provider's value may have changed since the validation.
     let errors = check_overrides(&environment.settings, &*environment.files, &properties);
     if !errors.is_empty() {
         return Err(joined(errors));
@@ -275,6 +293,7 @@ async fn start(
     let reporter = control.clone();
     let name = spec.connector.clone();
     let task = spec.task;
+    // The plug-in's warnings go to the status, and its retries and differences to the task's monitor.
     config.warnings().forward(move |key, message| reporter.warn(&name, task, key, message));
     config.warnings().observe(control.clone());
 

@@ -34,6 +34,7 @@ pub(super) struct Sent {
     /// The size of the keys and values.
     pub bytes: usize,
     pub offsets: Vec<Change>,
+    /// The source's number for the batch, which it gets back when the batch is delivered and when it is stored.
     pub ticket: Option<u64>,
     pub ends_transaction: bool,
 }
@@ -56,6 +57,7 @@ pub(super) struct Sender {
     last_topic: Option<Text>,
     creator: Option<TopicCreator>,
     is_transactional: bool,
+    /// A transform takes each record's topic from its content. Only then is an invalid name the fault of one record.
     routes_by_content: bool,
     /// The bytes that the current batch has had so far.
     bytes: usize,
@@ -92,6 +94,8 @@ impl Sender {
         &self.producer
     }
 
+    /// Transforms and encodes the records of a batch, and gives them to the producer. Their acknowledgements are in the
+    /// result.
     pub async fn send(&mut self, batch: SourceBatch) -> Result<Sent> {
         let SourceBatch { records, offsets, ticket, ends_transaction } = batch;
         self.control.metrics.add_batch(records.len());
@@ -100,6 +104,7 @@ impl Sender {
         let now_ms = self.clock.now_ms();
         let mut originals = if self.errors.needs_originals() { records.clone() } else { Vec::new() };
         let mut deliveries = Vec::with_capacity(records.len());
+        // The number of records that transforms have dropped, and the topic of the first.
         let mut filtered = None;
 
         for (index, mut record) in records.into_iter().enumerate() {
@@ -116,6 +121,8 @@ impl Sender {
             };
             match outcome {
                 Ok(delivery) => deliveries.push(delivery),
+                // The earlier records of the batch are written, but its offsets are not stored, so a restart repeats
+                // them.
                 Err(error) if !self.is_transactional && deliveries.iter().any(Option::is_some) => {
                     self.control.note_records_to_repeat();
                     return Err(without_restart(error));
@@ -127,12 +134,15 @@ impl Sender {
         if let Some((count, topic)) = filtered {
             self.errors.filtered(count, || format!("a record for the topic {topic}{}", position(&offsets)));
         }
+        // The copies were only needed for retries.
         if !self.errors.reports_records() {
             originals = Vec::new();
         }
         Ok(Sent { deliveries, originals, bytes: std::mem::take(&mut self.bytes), offsets, ticket, ends_transaction })
     }
 
+    /// Retries a failed record from its `original`, as far as `errors.retry.timeout` allows. `None` means that it was
+    /// skipped or dropped.
     #[cold]
     async fn recover(&mut self, mut failure: Failure, original: &Record, now_ms: i64) -> Result<Option<Delivery>> {
         let mut attempts = Attempts::default();
@@ -145,8 +155,10 @@ impl Sender {
         Ok(None)
     }
 
+    /// Transforms a record and produces it. `None` means that a transform has dropped it.
     async fn send_record(&mut self, record: &mut Record, now_ms: i64) -> Result<Option<Delivery>, Failure> {
-        // The source has named the topic of a read's end as the transforms would. They expect rows.
+        // The marker that ends a new read of a captured table skips the transforms, which expect rows. The source has
+        // named its topic as they would.
         if !ends_read(record) && self.pipeline.transform(record)? == Verdict::Drop {
             return Ok(None);
         }
@@ -163,17 +175,22 @@ impl Sender {
     /// Writes a record to each partition of its topic. It waits for all deliveries but the last, which it returns.
     async fn broadcast(&mut self, record: &Record, now_ms: i64) -> Result<Option<Delivery>, Failure> {
         if let Some(creator) = self.creator.as_mut().filter(|creator| !creator.knows(&record.topic)) {
-            // Such a record does not show whether the others have keys.
-            creator.ensure(&record.topic, true).await.map_err(produce_failure)?;
+            // Such a record does not show whether the others have keys, so the topic is created as configured.
+            let has_key = true;
+            creator.ensure(&record.topic, has_key).await.map_err(produce_failure)?;
         }
 
         let count = self.producer.partitions_for(&record.topic).await.map_err(|error| send_failure(&error))?;
         let mut copy = record.clone();
+        // The copies share an id that grows with each broadcast. It follows the clock, so that it also grows across
+        // restarts.
         self.broadcast_id = now_ms.max(self.broadcast_id + 1);
+        // A compacted topic rejects a record without a key.
         if record.key.value.is_null() && self.outputs.is_compacted(&record.topic).await.map_err(produce_failure)? {
             add_filler_key(&mut copy, self.broadcast_id);
         }
 
+        // These headers let a reader recognize the copies of one record.
         if count > 1 {
             let numbers = [(Record::BROADCAST_ID, self.broadcast_id), (Record::BROADCAST_PARTITIONS, count as i64)];
             copy.headers.extend(numbers.map(|(key, number)| connect_api::Header {
@@ -193,6 +210,8 @@ impl Sender {
         Ok(last)
     }
 
+    /// Encodes a record, creates its topic if necessary, and gives the record to the producer. It waits while the
+    /// producer's buffer is full.
     async fn produce(&mut self, record: &mut Record, now_ms: i64) -> Result<Option<Delivery>, Failure> {
         let encoded = self.pipeline.encode(record).await?;
         if self.creator.as_ref().is_some_and(|creator| !creator.knows(&record.topic)) {
@@ -224,12 +243,14 @@ impl Sender {
                     return Ok(Some(delivery));
                 }
                 Err(error @ SendError::BufferFull(_)) => self.errors.warn(&error.to_string(), "waiting for Kafka"),
+                // An invalid topic name explains the failure better than the producer's error.
                 Err(error) => return self.check_name(&record.topic).and(Err(send_failure(&error))),
             }
         }
     }
 
     /// An invalid name of a table's or a collection's topic concerns all its records, so it is never tolerated.
+    /// The exception is a name that a transform has taken from the record's content.
     #[cold]
     fn check_name(&self, topic: &str) -> Result<(), Failure> {
         let Some(invalid) = check_topic("topic", topic) else { return Ok(()) };

@@ -53,6 +53,7 @@ impl Client {
             return Some("this key has no effect, because the worker sets it".to_owned());
         }
         // The value is left out, because it may name a file that a connector must not read.
+        // A configuration with only this key and the required one shows whether the client warns of the key.
         let pairs = [("bootstrap.servers", "localhost:9092"), (key, "")];
         let warnings = match self {
             Client::Producer => ProducerConfig::from_properties(pairs).ok()?.1,
@@ -114,6 +115,7 @@ impl TaskSettings {
     /// Checks the worker's properties, whose placeholders must be resolved.
     pub fn parse(worker: &Properties) -> Result<TaskSettings, Vec<ConfigError>> {
         let config = Config::parse(&TaskSettings::keys(), worker)?;
+        // Any other number, such as -1, leaves the choice to the broker.
         let positive = |key| config.integer(key).filter(|number| *number > 0);
         let settings = TaskSettings {
             worker: worker.clone(),
@@ -160,6 +162,7 @@ impl TaskSettings {
 
     /// The worker's keys for this client with the connector's overrides. As in Apache Kafka, only the admin client
     /// inherits the worker's own credentials. With an identity, none does.
+    /// The identity is the certificate that clients inherit with `vltava.identity.dir`.
     pub fn client_properties(&self, client: Client, connector: &Properties) -> Properties {
         let shares_login = client == Client::Admin && self.identity.is_none();
         let is_inherited = |key: &str| {
@@ -171,6 +174,7 @@ impl TaskSettings {
         properties.entry("bootstrap.servers".to_owned()).or_insert_with(|| "localhost:9092".to_owned());
         properties.extend(with_prefix(&self.worker, client.prefix()));
         let overrides = self.overrides(client, connector);
+        // Credentials are removed if the overrides could send them to other servers.
         super::token_login::withhold(&mut properties, &overrides);
         if let Some(identity) = &self.identity {
             identity.withhold(&mut properties, &overrides);
@@ -261,6 +265,7 @@ impl TaskSettings {
         add_defaults(&mut properties, &[("client.id", &format!("{client_id}-{}-{}", spec.connector, spec.task))]);
         let (mut config, warnings) = ProducerConfig::from_properties(&properties).map_err(Error::fatal)?;
         warn(spec, &warnings);
+        // Unless the user has set it, the buffer has room for two requests of the largest size.
         if !properties.contains_key("buffer.memory") {
             config.buffer_memory = config.buffer_memory.max(config.max_request_size.saturating_mul(2));
         }
@@ -276,6 +281,7 @@ impl TaskSettings {
         add_defaults(&mut properties, &CONSUMER_DEFAULTS);
         let is_classic =
             properties.get("group.protocol").is_none_or(|property| property.trim().eq_ignore_ascii_case("classic"));
+        // The two defaults belong together, so neither applies if the user has set one.
         if is_classic && !CLASSIC_GROUP_DEFAULTS.iter().any(|(key, _)| properties.contains_key(*key)) {
             add_defaults(&mut properties, &CLASSIC_GROUP_DEFAULTS);
         }
@@ -286,6 +292,7 @@ impl TaskSettings {
     }
 }
 
+/// The client keys that connectors may override, or `None` for all. The policy may be a short name or Apache's class.
 fn overridable(config: &Config) -> Result<Option<Vec<String>>, ConfigError> {
     let policy = config.text(POLICY_KEY);
     let name = policy.rsplit('.').next().unwrap_or(policy).trim_end_matches("ConnectorClientConfigOverridePolicy");
@@ -315,6 +322,7 @@ fn add_defaults(properties: &mut Properties, defaults: &[(&str, &str)]) {
     }
 }
 
+/// Logs the unknown keys of a task's client.
 fn warn(spec: &TaskSpec, warnings: &[KeyWarning]) {
     for warning in warnings.iter().filter(|warning| matches!(warning, KeyWarning::Unknown { .. })) {
         tracing::warn!(connector = spec.connector, "in the configuration of a client, {warning}");

@@ -59,6 +59,7 @@ pub(super) enum Caution {
 
 pub(super) struct Sink {
     task: Box<dyn SinkTask>,
+    /// The task wants the markers that end a new read of a captured table.
     takes_read_ends: bool,
     member: Member,
     events: mpsc::UnboundedReceiver<Event>,
@@ -77,10 +78,13 @@ pub(super) struct Sink {
     wake_at: Option<Instant>,
     commit_at: Option<Instant>,
     commit_interval: Duration,
+    /// The number of batches that are still committed at once, after a restart.
     cautious_batches: u32,
+    /// The number of records that are still passed and committed one at a time, after a restart.
     single_records: usize,
     /// The consumer's partitions are paused.
     is_held: bool,
+    /// Notices a topic that is read again from a lower offset.
     progress: Progress,
     /// The offset of the first record that was read from each open partition.
     first_offsets: BTreeMap<TopicPartition, i64>,
@@ -92,12 +96,14 @@ pub(super) struct Sink {
 }
 
 impl Sink {
+    /// Starts the consumer and the plug-in's task, and the background checks of its topics.
     pub async fn start(start: Start, caution: Caution) -> Result<Sink> {
         let settings = &start.environment.settings;
         let control = start.control.clone();
         let pipeline = start.pipeline()?;
         let mut consumer = Consumer::new(settings.consumer_config(&start.spec)?).map_err(Error::fatal)?;
         settings.clients.add(ClientKind::Consumer, consumer.admin().traffic());
+        // `None`: a sink has no producer to share with its dead letter queue.
         let errors = ErrorHandler::start(&start, None).await?;
 
         let (commits, requests) = mpsc::channel(1);
@@ -115,7 +121,7 @@ impl Sink {
         };
         subscribed.map_err(Error::fatal)?;
 
-        // The worker watches its own cluster.
+        // The worker watches its own cluster, so the task checks only another one.
         let properties = settings.client_properties(Client::Consumer, &start.spec.properties);
         let is_other_cluster =
             settings.bootstrap_servers().is_some_and(|own| properties.get("bootstrap.servers") != Some(own));
@@ -127,6 +133,7 @@ impl Sink {
         if is_other_cluster {
             watches.spawn(watch_cluster(consumer.admin().clone(), control.clone()));
         }
+        // The first task checks for missing and recreated topics on behalf of the whole connector.
         if start.spec.task == 0 {
             let watch = Watch {
                 admin: consumer.admin().clone(),
@@ -170,6 +177,7 @@ impl Sink {
     pub async fn run(mut self) -> Result<()> {
         let outcome = catch_panic(async {
             let outcome = self.consume().await;
+            // `serve` awaits the call, and meanwhile makes the commits that the task requests.
             let _ = tokio::time::timeout(CLEANUP_TIMEOUT, self.member.serve(self.task.stop())).await;
             outcome
         })
@@ -180,12 +188,15 @@ impl Sink {
         outcome
     }
 
+    /// Handles one event at a time, until the task fails or is asked to stop.
     async fn consume(&mut self) -> Result<()> {
         let mut target = Target::Run;
         loop {
+            // No records are fetched during a pause, or while a batch waits for its retry.
             self.hold(target == Target::Pause || self.retry_at.is_some());
             let put_at = self.retry_at.or(self.wake_at).filter(|_| target == Target::Run);
             let timeout = if self.failed_polls.is_failing() { RECOVERY_POLL_TIMEOUT } else { POLL_TIMEOUT };
+            // The poll comes last, so that a steady flow of records delays no rebalance, stop or commit.
             tokio::select! {
                 biased;
                 Some(event) = self.events.recv() => self.rebalance(event).await?,
@@ -207,24 +218,27 @@ impl Sink {
         }
     }
 
+    /// Pauses all partitions if `is_held`, and otherwise only those that the task wants paused. The others are resumed.
     fn hold(&mut self, is_held: bool) {
-        let by_task = self.task.paused();
+        let paused_by_task = self.task.paused();
         // New partitions start unpaused, so pausing is repeated.
-        if is_held || self.is_held || !by_task.is_empty() {
+        if is_held || self.is_held || !paused_by_task.is_empty() {
             let consumer = &mut self.member.consumer;
             let (paused, running): (Vec<_>, Vec<_>) =
-                consumer.assignment().into_iter().partition(|partition| is_held || by_task.contains(partition));
+                consumer.assignment().into_iter().partition(|partition| is_held || paused_by_task.contains(partition));
             // Neither fails for assigned partitions.
             let _ = consumer.pause(&paused).and(consumer.resume(&running));
-            self.is_held = is_held || !by_task.is_empty();
+            self.is_held = is_held || !paused_by_task.is_empty();
         }
     }
 
+    /// Acts on a new target state. A pause and a stop commit first.
     async fn follow(&mut self, target: Target) -> Result<()> {
         match target {
             Target::Run => self.control.set_state(TaskState::Running),
             Target::Pause => {
                 self.commit().await?;
+                // A paused task retries nothing, so it does not count as stalled.
                 self.attempts.stall.succeeded();
                 self.control.set_state(TaskState::Paused);
             }
@@ -236,6 +250,7 @@ impl Sink {
         Ok(())
     }
 
+    /// Fails the task unless the consumer's error is retriable. The error for a denial names the missing ACL.
     async fn poll_failed(&mut self, error: &ConsumerError) -> Result<()> {
         // A failed connection, such as a rejected login, has no error code of its own.
         if let ConsumerError::Group {
@@ -259,10 +274,12 @@ impl Sink {
         }
         self.errors.warn(&error.to_string(), "cannot read from Kafka; retrying");
         self.control.monitor.failed(&mut self.failed_polls, "it cannot read from Kafka", &error.to_string());
+        // The short wait keeps a lasting error from making the loop spin.
         self.control.sleep(MIN_RECOMMIT_DELAY).await;
         Ok(())
     }
 
+    /// Applies `first` and all further changes of the assignment that are queued.
     async fn rebalance(&mut self, first: Event) -> Result<()> {
         let mut next = Some(first);
         let mut is_revoking = false;
@@ -276,6 +293,7 @@ impl Sink {
                     self.close(partitions).await?;
                     is_revoking = true;
                 }
+                // Other members may have these partitions already, so nothing is committed.
                 Event::Lost(partitions) => self.close(partitions).await?,
             }
             if !is_lost {
@@ -283,6 +301,7 @@ impl Sink {
             }
             next = self.events.try_recv().ok();
         }
+        // The group has waited for the commit, and may now reassign the partitions.
         if is_revoking {
             self.member.consumer.complete_revocation();
         }
@@ -290,6 +309,7 @@ impl Sink {
         Ok(())
     }
 
+    /// Tells the task about new partitions, each with its committed offset.
     async fn open(&mut self, partitions: Vec<TopicPartition>) -> Result<()> {
         if partitions.is_empty() {
             return Ok(());
@@ -305,6 +325,7 @@ impl Sink {
         let mut opened = Vec::with_capacity(partitions.len());
         for partition in partitions {
             let offset = committed.remove(&partition).transpose().map_err(failed)?.flatten();
+            // If a partition has lost its committed offset, this reports its topic as recreated.
             self.progress.opened(&partition, offset.as_ref(), &self.warnings);
             opened.push((partition, offset));
         }
@@ -315,6 +336,7 @@ impl Sink {
         Ok(())
     }
 
+    /// Closes those of these partitions that are open, and drops their records from the batch.
     async fn close(&mut self, mut partitions: Vec<TopicPartition>) -> Result<()> {
         partitions.retain(|partition| self.member.open.contains_key(partition));
         if partitions.is_empty() {
@@ -331,23 +353,28 @@ impl Sink {
         Ok(())
     }
 
+    /// Reports the records that the consumer has skipped, usually because retention had deleted them.
     fn report_deleted(&mut self) {
         for (partition, offset, count) in self.member.consumer.take_skipped() {
             let reason = "the records were deleted before the sink read them; raise the topic's retention";
             self.errors.skipped(&format_args!("{partition} at offset {offset}"), count, reason);
-            // Users set the offset 0 to read all records that are left.
+            // Users set the offset 0 to read all records that are left, so that gap does not mean that the copy
+            // differs.
             if offset > 0 {
                 let message = format_args!("{partition} from offset {offset}: {reason}");
+                // `None`: no snapshot of a table can repair this.
                 self.warnings.copy_differs(&format!("{} (gap)", partition.topic), None, message);
             }
         }
     }
 
+    /// Converts the records of a poll, passes them to the task, and schedules the commit.
     async fn receive(&mut self, records: ConsumerRecords) -> Result<()> {
         self.failed_polls.succeeded();
         self.report_deleted();
         if records.is_empty() {
-            // Transaction markers advance the positions without records.
+            // Transaction markers advance the positions without records. They are committed too, so that no lag
+            // remains.
             let positions = self.member.consumer.positions();
             if positions.iter().any(|(partition, position)| self.is_ahead(partition, position)) {
                 self.commit_at.get_or_insert_with(Instant::now);
@@ -357,9 +384,11 @@ impl Sink {
 
         self.control.metrics.add_batch(records.len());
         self.note_first_offsets(&records);
+        // After an error, the records before the bad one are still passed and committed.
         let converted = self.convert_all(records).await;
         self.errors.flush().await?;
 
+        // The poll may have changed the assignment too, and the task must open a partition before it gets its records.
         if let Ok(event) = self.events.try_recv() {
             self.rebalance(event).await?;
         }
@@ -379,6 +408,7 @@ impl Sink {
         if delay.is_zero() { self.commit().await } else { Ok(()) }
     }
 
+    /// Remembers where reading began in each partition. The metric of uncommitted records counts from there.
     fn note_first_offsets(&mut self, records: &ConsumerRecords) {
         for run in records.iter().as_slice().chunk_by(|a, b| a.partition == b.partition) {
             if !self.first_offsets.contains_key(&run[0].partition) {
@@ -403,6 +433,7 @@ impl Sink {
         self.active.begin_batch();
         self.batch.reserve(records.len());
         let mut records = records.into_iter();
+        // The number of records that transforms have dropped, and the first of them.
         let mut filtered = None;
 
         let outcome = loop {
@@ -428,6 +459,8 @@ impl Sink {
                 },
             };
 
+            // The conversion ends at this record. The seeks go backwards, so each partition ends at its first unread
+            // record.
             for unread in records.rev().chain([origin]) {
                 // This fails only for a partition that is gone, and whose position is not committed.
                 let _ = self.member.consumer.seek(&unread.partition, unread.offset);
@@ -441,6 +474,8 @@ impl Sink {
         outcome
     }
 
+    /// Retries a failed conversion, as far as `errors.retry.timeout` allows. `None` means that the record was skipped
+    /// or dropped.
     #[cold]
     async fn recover(&mut self, mut failure: Failure, origin: &ConsumerRecord) -> Result<Option<Record>> {
         let mut attempts = Attempts::default();
@@ -454,9 +489,12 @@ impl Sink {
     }
 
     /// Passes the batch to the task, or no records if it is empty.
+    /// After a retriable error, it keeps the records, sets `retry_at` and returns `Ok`.
     async fn put(&mut self) -> Result<()> {
         loop {
             let mut count = self.batch.len();
+            // After a failure, each record is committed before the next is passed, so that a restart repeats at most
+            // one.
             if self.single_records > 0 && count > 0 {
                 self.commit().await?;
                 count = 1;
@@ -477,6 +515,7 @@ impl Sink {
             }
             self.control.metrics.written.add(count as u64);
             self.single_records = self.single_records.saturating_sub(count);
+            // If an offset has gone backwards, this reports the topic as recreated.
             self.progress.taken(&self.batch[..count], &self.warnings);
             self.batch.drain(..count);
             if self.batch.is_empty() || self.control.target() == Target::Stop {
@@ -484,6 +523,7 @@ impl Sink {
             }
         }
 
+        // A retry has succeeded, and its records still need a commit.
         if self.retry_at.take().is_some() {
             self.commit_at.get_or_insert_with(|| Instant::now() + self.commit_interval);
         }
@@ -491,6 +531,7 @@ impl Sink {
         self.errors.flush().await
     }
 
+    /// Asks the task how long it can wait for the next `put` if no records arrive.
     fn schedule_wake(&mut self) {
         self.wake_at = self.task.wake_after().and_then(|delay| Instant::now().checked_add(delay));
     }
@@ -498,6 +539,8 @@ impl Sink {
     /// How far records have been passed to the task or skipped.
     fn consumed(&self) -> SinkOffsets {
         let mut consumed = self.member.consumer.positions();
+        // A partition with records in the batch is consumed only up to the first of them, which the reverse order
+        // inserts last.
         for SinkRecord { origin, .. } in self.batch.iter().rev() {
             consumed.insert(origin.partition.clone(), CommittedOffset::new(origin.offset));
         }
@@ -505,6 +548,7 @@ impl Sink {
         consumed
     }
 
+    /// Whether `position` is beyond the committed offset of an open partition.
     fn is_ahead(&self, partition: &TopicPartition, position: &CommittedOffset) -> bool {
         self.member
             .open
@@ -539,6 +583,7 @@ impl Sink {
         }
 
         self.sample_active(&consumed);
+        // The task has held offsets back, or the commit has failed, so another one is scheduled.
         if consumed.iter().any(|(partition, position)| self.is_ahead(partition, position)) {
             self.commit_at = Some(Instant::now() + self.commit_interval.max(MIN_RECOMMIT_DELAY));
         } else {
@@ -548,7 +593,10 @@ impl Sink {
         Ok(())
     }
 
+    /// Commits the offsets that the task's flush has reported as `safe`, unless they are committed already.
     async fn commit_safe(&mut self, mut safe: SinkOffsets, began: Instant) -> Result<()> {
+        // No restart would read these records again, so their dead letters and the reported differences of the copy are
+        // stored first.
         self.errors.flush().await?;
         self.control.monitor.store_differences().await?;
         let member = &mut self.member;
@@ -571,10 +619,12 @@ impl Sink {
 /// A consumer retries an unreachable cluster without an error, which would look like an idle topic.
 async fn watch_cluster(admin: vltava_client::Admin, control: Arc<Control>) {
     const INTERVAL: Duration = Duration::from_secs(3);
+    let include_fenced = false;
     let mut stall = Stall::default();
     loop {
         tokio::time::sleep(INTERVAL).await;
-        match admin.within(INTERVAL).describe_cluster(false).await {
+        match admin.within(INTERVAL).describe_cluster(include_fenced).await {
+            // A broker that lacks DescribeCluster has still responded.
             Err(error) if error.code() != Some(vltava_client::ErrorCode::UnsupportedVersion) => {
                 control.monitor.failed(&mut stall, "its consumer cannot connect or authenticate", &error.to_string());
             }
@@ -589,6 +639,7 @@ async fn convert(
     origin: &ConsumerRecord,
     takes_read_ends: bool,
 ) -> Result<Option<Record>, Failure> {
+    // The marker that ends a new read of a captured table is no row, so only a task that wants it gets it.
     if origin.headers.iter().any(|header| header.key == read::END_HEADER) {
         return if takes_read_ends { Box::pin(pipeline.decode_read_end(origin)).await.map(Some) } else { Ok(None) };
     }

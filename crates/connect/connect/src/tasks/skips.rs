@@ -21,6 +21,7 @@ const ADVICE: &str =
     "correct the converter, the transforms or the data, and move the offsets back to copy those records";
 
 /// Holds the condition until the task copies records again.
+/// A condition is a problem that the cluster's health reports.
 pub(super) async fn keep_judging(control: &Control) -> Infallible {
     let metrics = &control.metrics;
     let monitor = &control.monitor;
@@ -36,6 +37,7 @@ pub(super) async fn keep_judging(control: &Control) -> Infallible {
         let records = total.saturating_sub(std::mem::replace(&mut earlier_total, total));
         let tolerated = std::mem::take(&mut *monitor.tolerated.lock());
 
+        // An interval without any records leaves the count as it is.
         if tolerated.count * 100 < records * BAD_PERCENT {
             bad_in_a_row = 0;
         } else if tolerated.count > 0 {

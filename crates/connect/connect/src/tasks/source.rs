@@ -33,9 +33,11 @@ const MAX_RECOVERY_TIME: Duration = Duration::from_secs(120);
 
 /// Something that the loop passes on to the task, or that ends it. The limit on bytes in flight bounds their number.
 pub(super) enum Notice {
+    /// A ticket, which is the source's number for a batch, and where each record of that batch was written.
     Delivered(u64, Vec<Option<Delivered>>),
     /// A ticket, and the number of its records, whose offsets were not kept.
     DeliveredUntracked(u64, usize),
+    /// The offsets of all batches up to this ticket are stored.
     Stored(u64),
     Failed(Error),
 }
@@ -93,6 +95,7 @@ pub(super) struct Source {
     notices: mpsc::UnboundedReceiver<Notice>,
     /// The notice that has interrupted the last poll.
     first_notice: Option<Notice>,
+    /// True while the loop wants the task's `poll` to return.
     interrupt: watch::Sender<bool>,
     outputs: Arc<OutputTopics>,
     errors: Arc<ErrorHandler>,
@@ -103,13 +106,16 @@ pub(super) struct Source {
 }
 
 impl Source {
+    /// Starts the producer, opens the offsets, and then starts the plug-in's task.
     pub async fn start(start: Start) -> Result<Source> {
         let environment = &start.environment;
         let spec = &start.spec;
         let control = start.control.clone();
         let config = environment.settings.producer_config(spec, "connector-producer")?;
         let max_bytes_in_flight = max_bytes_in_flight(&config);
+        // A record may wait for `linger.ms` before it is sent.
         let stall_timeout = KAFKA_STALL_TIMEOUT + config.linger;
+        // This client finds the cause of a stall on connections of its own, where no Produce request is in the way.
         let prober = Admin::new(AdminConfig::new(config.client.clone())).map_err(Error::fatal)?;
 
         let producer = match environment.settings.exactly_once {
@@ -127,6 +133,7 @@ impl Source {
             Ok(offsets) => offsets,
             Err(error) => return Err(super::denial::explain_offsets(error, &start, &producer.admin()).await),
         };
+        // The id of a restore or a failover that may have lost records before the stored offsets.
         let loss_id = Box::pin(start.review_loss(&offsets)).await?;
         let offsets = Arc::new(StoredOffsets::new(offsets));
 
@@ -156,6 +163,7 @@ impl Source {
         };
 
         let ids = TopicIds::of(&environment.offsets, &spec.connector);
+        // This notices topics that were deleted and created again.
         let id_comparison = tokio::spawn(outputs.clone().keep_comparing_ids(ids));
         Ok(Source {
             task: Some(task),
@@ -188,6 +196,7 @@ impl Source {
             let _ = tokio::time::timeout(CLEANUP_TIMEOUT, task.stop()).await;
         }
         match outcome {
+            // A denial that Kafka has sent to the worker's producer gets the missing ACL in its message.
             Err(error) if !self.has_plugin_failed => {
                 let admin = self.sender.producer().admin();
                 Err(Box::pin(super::denial::explain(error, "producer", &admin, &self.control.monitor)).await)
@@ -196,10 +205,12 @@ impl Source {
         }
     }
 
+    /// Polls the task and sends its batches, until it fails or is asked to stop.
     async fn poll_and_send(&mut self) -> Result<()> {
         let mut attempts = Attempts::default();
         let control = self.control.clone();
         let errors = self.errors.clone();
+        // After a retriable error: how long the next poll must last without one to count as a success.
         let mut recovery_time = None;
         let interrupt = self.interrupt.clone();
         let outputs = self.outputs.clone();
@@ -213,6 +224,7 @@ impl Source {
                 return Ok(());
             } else if target == Target::Pause && may_pause {
                 self.commit().await?;
+                // A paused task waits for nothing, so its stalls end.
                 attempts.stall.succeeded();
                 control.monitor.set_offline_input(None);
                 self.control.set_state(TaskState::Paused);
@@ -222,7 +234,8 @@ impl Source {
             }
 
             let began = Instant::now();
-            // An idle source that has reconnected returns nothing.
+            // An idle source that has reconnected returns nothing, so a poll that lasts long enough counts as a
+            // success.
             let recovery = async {
                 until(recovery_time.take().map(|time| began + time)).await;
                 errors.call_succeeded(&mut attempts);
@@ -239,7 +252,9 @@ impl Source {
                 Err(error) if error.kind == ErrorKind::Retriable => {
                     recovery_time = Some((began.elapsed() * 2 + RECOVERY_MARGIN).min(MAX_RECOVERY_TIME));
                     let delay = self.errors.call_failed(&error, &mut attempts);
+                    // The wait before the retry ends early at a pause or a stop.
                     let _ = tokio::time::timeout(delay, self.control.changed(target)).await;
+                    // The empty batch still lets a transaction that is due commit.
                     SourceBatch::default()
                 }
                 outcome => {
@@ -251,6 +266,7 @@ impl Source {
             if !batch.records.is_empty() {
                 control.metrics.batch_times.record_since(began);
             }
+            // `watch` reports the task as stalled while Kafka takes too long.
             outputs.watch(self.send(batch)).await?;
             // A busy source must not keep its thread from the producer and from other tasks.
             tokio::task::yield_now().await;
@@ -272,6 +288,9 @@ impl Source {
             _ = self.control.changed(target) => {}
             () = until(deadline) => {}
         }
+
+        // A cancelled `poll` could lose records, so the task is asked to return. Only after a request to stop is it
+        // cancelled, and the task is then dropped.
         self.interrupt.send_replace(true);
         let outcome = tokio::select! {
             biased;
@@ -285,6 +304,7 @@ impl Source {
         })
     }
 
+    /// Gives a batch to the producer, and then to the part that stores its offsets.
     async fn send(&mut self, batch: SourceBatch) -> Result<()> {
         let is_empty = batch.records.is_empty() && batch.offsets.is_empty() && batch.ticket.is_none();
         match &mut self.guarantee {
@@ -295,6 +315,7 @@ impl Source {
                 Ok(())
             }
             Guarantee::ExactlyOnce(transactions) => {
+                // An empty batch begins no transaction, but it may end the open one.
                 if !is_empty {
                     transactions.begin()?;
                 }
@@ -308,6 +329,7 @@ impl Source {
     async fn commit(&mut self) -> Result<()> {
         match &mut self.guarantee {
             Guarantee::AtLeastOnce(acknowledger) => acknowledger.flush().await,
+            // Only the connector may end this transaction. If the task stops, `run` aborts it.
             Guarantee::ExactlyOnce(transactions) if transactions.waits_for_connector() => {}
             Guarantee::ExactlyOnce(transactions) => {
                 self.outputs.watch(transactions.commit()).await?;
@@ -321,11 +343,13 @@ impl Source {
         if let Guarantee::AtLeastOnce(acknowledger) = &mut self.guarantee {
             acknowledger.flush().await;
         }
-        // A source that acknowledges messages to its server would get them again after each restart.
+        // Without the notices, a source that acknowledges messages to its server would get them again after each
+        // restart.
         // The failure that has ended the task is the one to report.
         let _ = self.pass_notices().await;
     }
 
+    /// Passes the waiting notices to the task. It fails at a notice of a failure, or if the task fails for good.
     async fn pass_notices(&mut self) -> Result<()> {
         loop {
             let notice = match self.first_notice.take().map_or_else(|| self.notices.try_recv(), Ok) {

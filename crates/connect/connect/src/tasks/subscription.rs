@@ -28,6 +28,7 @@ pub(super) struct Watch {
 }
 
 impl Watch {
+    /// Lists the topics again and again, and never returns.
     pub async fn run(self) {
         let pattern = self.common.get("topics.regex").and_then(|text| Pattern::new(text).ok());
         let names = self.common.list("topics");
@@ -36,10 +37,13 @@ impl Watch {
             None => names.contains(&name),
         };
         let started = Instant::now();
+        // The missing topics in the present warning.
         let mut reported = None;
+        // The names and ids of the subscribed topics at the last check.
         let mut known = Vec::new();
         let mut missing_topics = MissingTopics::new(&self.admin, &self.control, pattern.is_some());
         loop {
+            // No topic is missing and all ids are stored, so the next check can wait longer.
             let mut is_complete = false;
             if let Ok(mut listed) = self.admin.list_topics().await {
                 listed.retain(|topic| is_subscribed(&topic.name));
@@ -56,6 +60,7 @@ impl Watch {
                 if pattern.is_some() && listed.is_empty() {
                     missing.push(self.common.text("topics.regex"));
                 }
+                // If topics stay missing, this reports the task in the cluster's health.
                 missing_topics.update(&missing).await;
                 is_complete = self.compare_ids(listed).await.is_ok() && missing.is_empty();
                 // A source that was created with the sink needs a moment to create its topics.
@@ -79,19 +84,23 @@ impl Watch {
         }
     }
 
+    /// Reports each topic whose id differs from the stored one as recreated, and stores the new ids.
     async fn compare_ids(&self, mut listed: Vec<TopicListing>) -> Result<()> {
         let known = self.ids.all();
+        // A broker that predates topic ids returns the id zero.
         listed.retain(|topic| {
             !topic.id.is_zero() && known.get(&topic.name).is_none_or(|old| old.topic != topic.id.to_string())
         });
         if listed.is_empty() {
             return Ok(());
         }
-        let cluster = self.admin.describe_cluster(false).await.map_err(Error::failed)?.cluster_id;
+        let include_fenced = false;
+        let cluster = self.admin.describe_cluster(include_fenced).await.map_err(Error::failed)?.cluster_id;
         // A mirror on another cluster has another id, but the same records.
         for topic in listed.iter().filter(|topic| known.get(&topic.name).is_some_and(|old| old.cluster == cluster)) {
             report(&topic.name, &self.warnings);
         }
+        // The report is stored first. With the new ids, no later run would notice the change.
         self.control.monitor.store_differences().await?;
         let ids = listed
             .into_iter()
@@ -110,6 +119,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
+    /// Notes an opened partition. Its topic was recreated if the committed offset has disappeared since it was closed.
     pub fn opened(&mut self, partition: &TopicPartition, committed: Option<&CommittedOffset>, warnings: &Warnings) {
         // The coordinator deletes the offsets of a deleted topic. A user can do so only while the task is stopped.
         if self.was_committed.remove(partition) == Some(true) && committed.is_none() {
@@ -126,6 +136,7 @@ impl Progress {
         self.was_committed.insert(partition.clone(), is_committed);
     }
 
+    /// Notes the records that the task has taken. An offset that goes backwards means a recreated or truncated topic.
     pub fn taken(&mut self, records: &[SinkRecord], warnings: &Warnings) {
         for run in records.chunk_by(|one, next| one.origin.partition == next.origin.partition) {
             let first = &run[0].origin;
@@ -138,6 +149,7 @@ impl Progress {
     }
 }
 
+/// Stores a reason why the sink's copy differs from the topic. It names no table, because no snapshot repairs it.
 fn report(topic: &str, warnings: &Warnings) {
     let message = "the topic was recreated or truncated, so the sink reads it again from a lower offset. The target keeps \
         the old records, and lacks any that the sink had not written; compare it with the topic";

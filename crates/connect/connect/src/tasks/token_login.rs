@@ -12,23 +12,26 @@ const CLIENT_ID: &str = "sasl.oauthbearer.client.credentials.client.id";
 /// Removes from a client's `inherited` keys the credentials that these overrides could send elsewhere, or could use
 /// to claim another identity. Such a connector must bring its own.
 pub(super) fn withhold(inherited: &mut Properties, overrides: &Properties) {
+    // `with_java_names` translates librdkafka's keys, so that both spellings count.
     let worker: Properties = with_java_names(inherited.iter()).into_iter().collect();
     let overrides = with_java_names(overrides).into_iter();
     let changed: Vec<String> =
         overrides.filter(|(key, value)| worker.get(key) != Some(value)).map(|(key, _)| key).collect();
     let changes = |wanted: &str| changed.iter().any(|key| key == wanted);
-    let changes_request = changes(TOKEN_ENDPOINT) || changed.iter().any(|key| key.starts_with(ASSERTION_PREFIX));
+    let changes_token_request = changes(TOKEN_ENDPOINT) || changed.iter().any(|key| key.starts_with(ASSERTION_PREFIX));
     // A login module can name a proxy, or Strimzi's token endpoint.
-    let changes_any = changes_request || changes(JAAS) || changes("bootstrap.servers");
+    let changes_any = changes_token_request || changes(JAAS) || changes("bootstrap.servers");
+    // Each arm returns whether the connector keeps the key.
     inherited.retain(|key, value| match key.as_str() {
+        // A `file:` URL names the worker's token itself.
         TOKEN_ENDPOINT => {
             !(changes_any && value.trim().get(..5).is_some_and(|scheme| scheme.eq_ignore_ascii_case("file:")))
         }
         JAAS if has_strimzi_options(value) => !changes_any,
         // As with a password, a connector may use a client secret for another cluster, but not for another provider.
-        JAAS => !(changes_request && value.contains("OAuthBearerLoginModule")),
+        JAAS => !(changes_token_request && value.contains("OAuthBearerLoginModule")),
         _ if key.starts_with("sasl.oauthbearer.client.") && key.ends_with(".secret") => {
-            !(changes_request || changes(JAAS))
+            !(changes_token_request || changes(JAAS))
         }
         // A provider may accept one assertion for several client ids.
         _ => !((changes_any || changes(CLIENT_ID)) && key.starts_with(ASSERTION_PREFIX)),

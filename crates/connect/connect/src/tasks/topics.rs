@@ -71,6 +71,8 @@ impl Group {
         Ok(groups)
     }
 
+    /// Reads `topic.creation.NAME.*`. Other groups inherit the partitions and the replication factor from `default`,
+    /// which is `None` for the default group itself.
     fn parse(name: &str, properties: &Properties, default: Option<&Group>) -> Result<Group, Vec<ConfigError>> {
         let prefix = format!("topic.creation.{name}");
         let key = |suffix: &str| format!("{prefix}.{suffix}");
@@ -84,10 +86,13 @@ impl Group {
         {
             return Err(vec![ConfigError::new(&key.name, &key.doc)]);
         }
+
         let mut template = default.map_or_else(|| NewTopic::with_defaults(""), |default| default.template.clone());
         template.partitions = config.integer(&keys[0].name).map(|count| count as i32).or(template.partitions);
         template.replication_factor =
             config.integer(&keys[1].name).map(|factor| factor as i16).or(template.replication_factor);
+        // All other keys of the group are topic configs. `all_plain` turns values with units into the numbers that
+        // brokers expect.
         template.configs = ::config::units::all_plain(with_prefix(properties, &key(""))).into_iter().collect();
         template.configs.retain(|key, _| !["partitions", "replication.factor", "include", "exclude"].contains(&&**key));
         let patterns = |suffix| config.patterns(&key(suffix)).map_err(|error| vec![error]);
@@ -125,7 +130,7 @@ impl TopicCreator {
         self.known.contains(topic)
     }
 
-    /// `has_key` is about the topic's first record.
+    /// Creates the topic unless it exists, and remembers it. `has_key` is whether the topic's first record has a key.
     pub async fn ensure(&mut self, topic: &str, has_key: bool) -> Result<()> {
         if let Err(error) = self.create_if_missing(topic, has_key).await {
             return Err(super::denial::explain_creation(error, topic, &self.admin, &self.control.monitor).await);
@@ -137,6 +142,7 @@ impl TopicCreator {
         Ok(())
     }
 
+    /// Creates the topic from the first group that matches, or else from the default group, which is last.
     async fn create_if_missing(&self, topic: &str, has_key: bool) -> Result<()> {
         if partition_count(&self.admin, topic).await?.is_none()
             && let Some(group) = self.groups.iter().find(|group| group.matches(topic)).or(self.groups.last())

@@ -21,10 +21,12 @@ pub(super) fn keys() -> Vec<Key> {
     vec![Key::new("spec", KeyType::List, doc).required(), fields::replace_null_key()]
 }
 
+/// `side` selects the record's key or its value.
 pub(super) fn new(config: &Config, side: Side) -> Built<dyn Transform> {
     let invalid = |item: &str| ConfigError::new("spec", format!("`{item}` is invalid. {}", keys()[0].doc));
     let target = |name: &str| TARGETS.into_iter().find(|kind| kind.name().eq_ignore_ascii_case(name.trim()));
     let items = fields::some_names(config, "spec")?;
+    // A single type without a field name casts the whole value.
     if let [item] = &items[..]
         && let Some(target) = target(item)
     {
@@ -93,6 +95,7 @@ impl Transform for CastFields {
                 cast_field(fields::expected(entries, name, &self.warnings, "spec"), name, kind, &self.warnings)
             }),
             Fields::Struct(row) => {
+                // This applies `replace.null.with.default`.
                 self.replace_null.fill(row);
                 let (schema, positions) = self.plans.get(&row.schema, |schema| plan(schema, &self.casts))?;
                 row.schema = schema.clone();
@@ -106,6 +109,8 @@ impl Transform for CastFields {
     }
 }
 
+/// The schema after the casts, and the positions of the fields to cast. If a field is listed twice, the last type
+/// applies.
 fn plan(schema: &Schema, casts: &[(Text, Type)]) -> Result<(Schema, Vec<usize>)> {
     let mut new = schema.fields().to_vec();
     let mut positions = Vec::new();
@@ -118,6 +123,7 @@ fn plan(schema: &Schema, casts: &[(Text, Type)]) -> Result<(Schema, Vec<usize>)>
     Ok((fields::with_fields(schema, new)?.with_optional(schema.optional), positions))
 }
 
+/// A schema of the type `target` that keeps only whether `schema` is optional, and its default, which is cast too.
 fn cast_schema(schema: &Schema, target: &Type) -> Result<Schema> {
     let default = schema.default.as_ref().map(|default| cast(default, target)).transpose()?;
     Ok(Schema::of(target.clone()).with(|parts| (parts.optional, parts.default) = (schema.optional, default)))
@@ -128,6 +134,7 @@ fn cast_field(value: &mut Value, name: &str, target: &Type, warnings: &Warnings)
         .map_err(|error| error.context(format_args!("field `{name}`")))
 }
 
+/// Casts a value, and warns if that has changed it. `what` names the value in the warning.
 fn cast_in_place(value: &mut Value, target: &Type, what: impl Display, warnings: &Warnings) -> Result<()> {
     let new = cast(value, target)?;
     if !is_exact(value, &new) {
@@ -144,8 +151,10 @@ fn is_exact(old: &Value, new: &Value) -> bool {
         (_, Value::Null | Value::String(_))
         | (Value::Float32(_), Value::Float32(_))
         | (Value::Float32(_) | Value::Float64(_), Value::Float64(_)) => true,
+        // Any text but `true` becomes false, which is exact only for the text `false`.
         (Value::String(text), Value::Boolean(flag)) => *flag || text.eq_ignore_ascii_case("false"),
         (Value::String(text), _) => has_digits(new, text),
+        // A number such as 0.1 differs in binary, but counts as exact if it still prints with the same digits.
         (Value::Float64(old), Value::Float32(narrow)) => {
             *old == f64::from(*narrow) || has_digits(new, &format!("{old:e}"))
         }
@@ -173,14 +182,16 @@ fn has_digits(number: &Value, text: &str) -> bool {
         let mantissa = text.chars().take_while(|letter| !matches!(letter, 'e' | 'E'));
         mantissa.filter(char::is_ascii_digit).collect::<String>().trim_matches('0').to_owned()
     };
+    // A short text always fits into a normal float, and an integer that was parsed is exact.
     let printed = match number {
-        Value::Float32(it) if !it.is_normal() || text.len() > f32::DIGITS as usize => format!("{it:e}"),
-        Value::Float64(it) if !it.is_normal() || text.len() > f64::DIGITS as usize => format!("{it:e}"),
+        Value::Float32(float) if !float.is_normal() || text.len() > f32::DIGITS as usize => format!("{float:e}"),
+        Value::Float64(float) if !float.is_normal() || text.len() > f64::DIGITS as usize => format!("{float:e}"),
         _ => return true,
     };
     digits(&printed) == digits(text)
 }
 
+/// Converts a value to `target`. It fails for arrays, maps and structs, and for a text that does not parse.
 pub(super) fn cast(value: &Value, target: &Type) -> Result<Value> {
     let result = match (value, target) {
         (Value::Null, _) | (Value::String(_), Type::String) => return Ok(value.clone()),
@@ -194,6 +205,7 @@ pub(super) fn cast(value: &Value, target: &Type) -> Result<Value> {
         (Value::Float64(number), _) => from_float(*number, target),
         (Value::Decimal(decimal), Type::Float32 | Type::Float64) => from_float(decimal.to_f64(), target),
         (Value::Decimal(decimal), _) => {
+            // The fraction is cut off.
             let whole = decimal.to_string().split('.').next().and_then(|digits| digits.parse().ok());
             whole.and_then(|whole| from_integer(whole, target))
         }
@@ -202,6 +214,7 @@ pub(super) fn cast(value: &Value, target: &Type) -> Result<Value> {
     result.ok_or_else(|| Error::data(format!("this {} cannot be cast to {}", value.type_name(), target.name())))
 }
 
+/// As in Java, only floats may have spaces around them, and any text but `true` is false.
 fn from_text(text: &str, target: &Type) -> Option<Value> {
     match target {
         Type::Int8 => text.parse().ok().map(Value::Int8),
@@ -229,6 +242,7 @@ fn from_integer(number: i64, target: &Type) -> Option<Value> {
     })
 }
 
+/// As in Java, a type narrower than 64 bits is reached through a 32-bit integer, which saturates.
 fn from_float(number: f64, target: &Type) -> Option<Value> {
     match target {
         Type::Float32 => Some(Value::Float32(number as f32)),

@@ -35,11 +35,13 @@ pub(crate) fn register(plugins: &mut Plugins, is_trial: bool) {
     }
 }
 
+/// Builds a converter. In a trial (`vltava connect try`), it must not change the registry.
 fn new(format: SchemaType, config: &Config, role: Role, is_trial: bool) -> Built<dyn Converter> {
     let client = keys::client(config)?;
     let encoding = keys::encoder_options(config, role)?;
     let selection = encoding.selection;
     let mut options = keys::options(config);
+    // With the other selections, the registered schema is not the record's own, so fields are matched by name.
     options.is_derived = matches!(selection, Selection::AutoRegister | Selection::Lookup);
     let converter = RegistryConverter {
         format,
@@ -58,6 +60,7 @@ fn new(format: SchemaType, config: &Config, role: Role, is_trial: bool) -> Built
         read: HashMap::default(),
         missing: None,
     };
+    // The wrapper warns when a conversion changes a value. For a null that became a default, it names this setting.
     Ok(super::losses::reporting(config, Some(("ignore.default.for.nullables", true)), converter))
 }
 
@@ -66,15 +69,19 @@ struct RegistryConverter {
     options: Options,
     /// The record header that can hold the schema's GUID.
     header: &'static str,
+    /// Encoding skips the registry, because a trial must not register the schema.
     is_offline: bool,
+    /// The registered schema was chosen by the configuration, and must be able to read each record's schema.
     checks_compatibility: bool,
     encoder: Encoder,
     decoder: Decoder,
+    /// The registry's form of each Connect schema that was encoded.
     written: SchemaCache<Derived>,
     /// The key in `written` for data without a schema.
     no_schema: Schema,
     /// For each id, the Connect schema of each Protobuf message. The other formats have one, without a name.
     read: HashMap<SchemaId, Vec<(String, Option<Schema>)>>,
+    /// What the last `encode` or `decode` has lacked. The worker calls `fetch` after `Step::Fetch`, and tries again.
     missing: Option<Missing>,
 }
 
@@ -86,7 +93,9 @@ struct Derived {
 }
 
 enum Missing {
+    /// The registered schema with which records of this topic and schema are written.
     Writer { topic: String, derived: ResolvedSchema, schema: Option<Schema> },
+    /// The schema with which a record was written, for decoding.
     Schema(SchemaId),
 }
 
@@ -111,6 +120,8 @@ impl Converter for RegistryConverter {
         if self.is_offline {
             SchemaId::Id(0).write(out);
             if format == SchemaType::Protobuf {
+                // Protobuf's framing also names the message within the schema. One zero byte stands for the first
+                // message.
                 out.push(0);
             }
             let codec = Codec::new(derived.schema.schema(), None).map_err(Error::data)?;
@@ -130,6 +141,7 @@ impl Converter for RegistryConverter {
             derived.checked.set(Some(writer.id()));
         }
 
+        // The schema's id is either in a prefix of the payload or in a record header, which readers prefer.
         // A header that was copied from another record would override the prefix.
         headers.retain(|header| header.key != self.header);
         headers.extend(writer.header().map(|(key, value)| RawHeader { key: key.into(), value: Some(value) }));
@@ -150,6 +162,7 @@ impl Converter for RegistryConverter {
         }
     }
 
+    /// Gets what `missing` names from the registry, into the cache of the encoder or the decoder.
     async fn fetch(&mut self) -> Result<()> {
         let (fetched, is_reading) = match self.missing.take() {
             Some(Missing::Writer { topic, derived, schema }) => {
@@ -158,7 +171,9 @@ impl Converter for RegistryConverter {
             Some(Missing::Schema(id)) => (self.decoder.fetch(id).await.map(drop), true),
             None => return Ok(()),
         };
-        // A schema that cannot be registered would make `errors.tolerance` skip all following records.
+        // Only a record whose own schema is unknown or invalid is a data error (40401 and 40402 are the registry's
+        // "subject not found" and "version not found"). A schema that cannot be registered fails the task: as a data
+        // error, it would make `errors.tolerance` skip all following records.
         fetched.map_err(|error| match error {
             _ if error.is_retriable() => Error::retriable(error),
             formats::Error::UnknownSchema(_)
@@ -174,6 +189,7 @@ impl Converter for RegistryConverter {
 }
 
 impl RegistryConverter {
+    /// Decodes `bytes`, a record's key or value without its framing, with the schema that `payload` has resolved.
     fn read(&mut self, payload: &Payload<'_>, bytes: &Bytes) -> Result<Data> {
         let registered = payload.codec.schema();
         let options = self.options;
@@ -191,7 +207,7 @@ impl RegistryConverter {
     fn connect_schema(&mut self, payload: &Payload<'_>) -> Option<Schema> {
         let name = payload.codec.message().map_or("", |message| message.full_name());
         if let Some((_, schema)) =
-            self.read.get(&payload.id).and_then(|all| all.iter().find(|(known, _)| *known == name))
+            self.read.get(&payload.id).and_then(|messages| messages.iter().find(|(known, _)| *known == name))
         {
             return schema.clone();
         }
@@ -214,6 +230,7 @@ fn derive(format: SchemaType, schema: Option<&Schema>, options: Options) -> Resu
 
 /// Fails unless the registered schema can read data of the record's own schema.
 fn check(registered: &Registered, id: SchemaId, own: &ResolvedSchema) -> Result<()> {
+    // The check lists the incompatibilities, and the message names the first.
     match registered.check(own.schema(), Direction::Backward, Policy::Strict).map_err(Error::failed)?.first() {
         None => Ok(()),
         Some(difference) => Err(Error::failed(format!(

@@ -26,6 +26,7 @@ impl RebalanceListener for Listener {
         let _ = self.0.send(Event::Assigned(partitions.to_vec()));
     }
 
+    /// Returns no offsets to commit, because the sink's loop flushes and commits before it completes the revocation.
     fn revoked(&mut self, partitions: &[TopicPartition], _: &BTreeMap<TopicPartition, i64>) -> SinkOffsets {
         let _ = self.0.send(Event::Revoked(partitions.to_vec()));
         SinkOffsets::new()
@@ -65,6 +66,7 @@ impl Member {
         control.monitor.watch(PLUGIN_STALL_TIMEOUT, "a call to the other system does not return", serving).await
     }
 
+    /// Makes a commit that the task has requested, and sends it the outcome. All partitions must be assigned and open.
     pub(super) async fn respond(&mut self, (offsets, done): CommitRequest) {
         let assignment = self.consumer.assignment();
         let outcome = match offsets.keys().find(|key| !assignment.contains(key) || !self.open.contains_key(key)) {
@@ -75,6 +77,7 @@ impl Member {
     }
 
     async fn commit_requested(&mut self, offsets: SinkOffsets) -> Result<()> {
+        // A restart would not find the differences between the copy and its source that precede the committed offsets.
         self.control.monitor.store_differences().await?;
         self.commit(offsets).await.map_err(|error| match error {
             CommitError::Fenced(_) | CommitError::Refused(_) => Error::failed(error),
@@ -82,6 +85,7 @@ impl Member {
         })
     }
 
+    /// Commits the offsets and remembers them. The task counts as stalled while the coordinator takes too long.
     pub(super) async fn commit(&mut self, offsets: SinkOffsets) -> Result<(), CommitError> {
         let committing = self.consumer.commit_offsets(offsets.clone());
         self.control
