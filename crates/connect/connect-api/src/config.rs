@@ -163,7 +163,9 @@ impl Key {
 
     /// Checks a value, and returns it trimmed and spelled as the matching choice.
     fn check(&self, value: &str) -> Result<String, String> {
+        // White space may be part of a password.
         let value = if self.kind == KeyType::Password || !self.is_trimmed { value } else { value.trim() };
+        // Only the integer types continue after this match, with the range of their type.
         let integers = match self.kind {
             KeyType::Short => i16::MIN.into()..=i16::MAX.into(),
             KeyType::Int => i32::MIN.into()..=i32::MAX.into(),
@@ -178,17 +180,21 @@ impl Key {
             }
             _ => return choose(value, &self.choices),
         };
+
         let range = self.range.as_ref().unwrap_or(&integers);
+        // A size or a duration may have a unit. `plain` converts it to a bare number in the unit of the key.
         let plain = ::config::units::plain(&self.name, value);
         if plain.parse::<i64>().is_ok_and(|number| range.contains(&number) && integers.contains(&number)) {
             return Ok(plain);
         }
+        // A common mistake, such as a thousands separator, gets a hint.
         let mistake =
             ::config::units::mistake(&self.name, &plain).map(|mistake| format!(": {mistake}")).unwrap_or_default();
         Err(format!("`{value}` is not a whole number from {} to {}{mistake}", range.start(), range.end()))
     }
 }
 
+/// The choice that equals `value` if case is ignored. The error is a message.
 fn choose(value: &str, choices: &[impl AsRef<str>]) -> Result<String, String> {
     let choices: Vec<&str> = choices.iter().map(AsRef::as_ref).collect();
     let found = choices.iter().find(|choice| choice.eq_ignore_ascii_case(value));
@@ -216,15 +222,19 @@ impl Config {
     pub fn parse(keys: &[Key], properties: &Properties) -> Result<Config, Vec<ConfigError>> {
         let mut values = properties.clone();
         let mut errors = Vec::new();
+        // The class selects the default of a key that has several.
         let class = properties.get("connector.class").map_or("", String::as_str);
         for key in keys {
             let given = std::iter::once(&key.name).chain(&key.aliases).find_map(|name| properties.get(name));
+            // A blank value does not satisfy a required key. `Ok(None)` is an optional key without a value or a
+            // default.
             let checked = match given.filter(|value| !(key.required && value.trim().is_empty())) {
                 Some(value) => key.check(value).map(Some),
                 None if key.required => Err(format!("this key is required. {}", key.doc)),
                 None => Ok(key.default_for(class).map(str::to_owned)),
             };
             match checked {
+                // The value of an alias is stored under the key's current name.
                 Ok(value) => values.extend(value.map(|value| (key.name.clone(), value))),
                 Err(message) => errors.push(ConfigError::new(&key.name, message)),
             }
@@ -239,6 +249,7 @@ impl Config {
 
     /// Whether a transform takes each record's topic from its content. Only then is an invalid name the record's fault.
     pub fn routes_by_content(&self) -> bool {
+        // These are Debezium's outbox router and Confluent's `ExtractTopic`.
         let is_router = |class: &str| class.contains("EventRouter") || class.contains("ExtractTopic");
         self.list("transforms").iter().any(|alias| is_router(self.text(&format!("transforms.{alias}.type"))))
     }

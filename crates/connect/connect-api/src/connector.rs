@@ -58,6 +58,7 @@ pub trait FileAccess: Send + Sync {
     /// Checks that a Kafka client with these keys may use the worker's AWS role, a keytab or a ticket cache with its
     /// bootstrap servers. Call this before you create the client. An error names its key with `prefix`.
     fn check_login(&self, prefix: &str, client: &Properties) -> Result<(), ConfigError> {
+        // `ProcessLogin` is a login with the credentials of the worker's process. The default denies all of them.
         match vltava_client::config::ProcessLogin::of(client) {
             Some(_) => Err(ConfigError::new(format!("{prefix}sasl.mechanism"), "the host does not allow this login")),
             None => Ok(()),
@@ -254,6 +255,7 @@ pub trait Connector: Send + Sync {
     /// Divides the work among at most `max_tasks` tasks. Each entry has the keys to add to the connector's configuration
     /// for one task. They are stored in Kafka, so they must contain no secrets.
     async fn tasks(&self, _context: &ConnectorContext, max_tasks: usize) -> Result<Vec<Properties>> {
+        // The consumer group divides a sink's partitions, so its tasks need no keys of their own.
         let count = if self.connector_type() == ConnectorType::Sink { max_tasks } else { 1 };
         Ok(vec![Properties::new(); count])
     }

@@ -42,7 +42,9 @@ impl Retrying {
 
     /// Reports a failed attempt. Only callers that may read the task's status see the whole cause.
     pub fn failed(&mut self, cause: impl Display) {
+        // A plug-in that runs without a worker has no observer.
         let Some(observer) = &self.observer else { return };
+        // The first failure starts a series. Its listener then receives each cause.
         let begin = || observer.clone().retrying(self.operation, self.is_background);
         self.listener.get_or_insert_with(begin)(&cause.to_string());
     }
@@ -55,6 +57,7 @@ impl Retrying {
 
     /// Reports a successful attempt.
     pub fn succeeded(&mut self) {
+        // Dropping the listener ends the series, which clears the worker's condition.
         self.listener = None;
     }
 

@@ -17,12 +17,14 @@ impl Pattern {
     /// Compiles a pattern. The error is a message.
     pub fn new(pattern: &str) -> Result<Pattern, String> {
         let invalid = |error| format!("`{pattern}` is not a valid regular expression: {error}");
+        // Some escapes differ between Java and `fancy-regex`, the backtracking engine that runs the pattern.
         let translated = JavaPattern::with_unicode_classes(pattern);
         let pattern = translated.for_backtracking();
         let compile = |text: &str| {
             RegexBuilder::new(text).backtrack_limit(BACKTRACK_LIMIT).delegate_size_limit(MAX_PATTERN_BYTES).build()
         };
-        // An unbalanced pattern such as `a)(b` would become valid inside the group.
+        // The group and its anchors force a whole match. The bare pattern is compiled first, because an unbalanced one
+        // such as `a)(b` would become valid inside the group.
         compile(pattern).and_then(|_| compile(&format!(r"\A(?:{pattern})\z"))).map(Pattern).map_err(invalid)
     }
 
@@ -42,6 +44,7 @@ impl Pattern {
         self.expand(replacement, |_| None)
     }
 
+    /// Fills in `replacement`. `group` returns the text of a numbered group, or `None` to insert nothing.
     fn expand<'a>(&self, replacement: &str, group: impl Fn(usize) -> Option<&'a str>) -> Result<String> {
         // Java rejects a last backslash that escapes nothing. Stored configurations may have one, so it is ignored.
         let backslashes = replacement.bytes().rev().take_while(|byte| *byte == b'\\').count();

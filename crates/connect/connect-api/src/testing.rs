@@ -24,6 +24,7 @@ pub struct Stored {
 }
 
 /// A host in memory. It allows all files, tolerates all rejected records and never interrupts.
+/// Its fields are what it has stored, the warnings, the skipped records and the loss id.
 #[derive(Debug, Default)]
 pub struct TestHost(Mutex<Stored>, Warnings, Mutex<Vec<String>>, Mutex<Option<String>>);
 
@@ -65,12 +66,16 @@ impl TestHost {
             let config = Config::parse(&connector.description().keys, properties);
             Ok(ConnectorContext::new("test", config.map_err(|mut errors| errors.remove(0))?, self.clone()))
         };
+
         let whole = context(&properties)?;
         if let Some(error) = connector.validate(&whole).await.into_iter().next() {
             return Err(error.into());
         }
+
+        // As in a worker, the task gets the connector's keys and its own.
         properties.extend(connector.tasks(&whole, 1).await?.into_iter().next().unwrap_or_default());
         let context = context(&properties)?;
+        // The new configuration has its own warnings, which a test reads through the host.
         let warnings = self.1.clone();
         context.config.warnings().forward(move |key, message| warnings.warn(key, message));
         connector.start(TaskContext::new(context, 0, self.clone())).await

@@ -9,6 +9,7 @@ use crate::{Observer, Retrying};
 /// The limit on keys with a warning. Beyond it, all keys of the form `SUBJECT (KIND)` with one kind share a warning,
 /// so that many tables with one problem do not hide another problem.
 const MAX_KEYS: usize = 256;
+/// The keys that may follow `MAX_KEYS`, such as the shared ones. Further warnings are dropped.
 const MAX_FURTHER_KEYS: usize = 64;
 
 type Listener = Box<dyn Fn(&str, &str) + Send>;
@@ -27,6 +28,7 @@ struct State {
 }
 
 impl State {
+    /// Stores a warning and passes it to the listener, unless its key has one or the limit is reached.
     fn add(&mut self, key: &str, message: impl Display) {
         if self.messages.len() < MAX_KEYS + MAX_FURTHER_KEYS && !self.messages.contains_key(key) {
             let message = message.to_string();
@@ -48,6 +50,7 @@ impl Warnings {
             return;
         }
         match key.rsplit_once(" (").filter(|_| state.messages.len() >= MAX_KEYS) {
+            // `kind` still ends with its closing parenthesis.
             Some((subject, kind)) => state.add(&format!("others ({kind}"), format_args!("{subject}: {message}")),
             None => state.add(key, message),
         }

@@ -45,26 +45,35 @@ pub async fn try_connector(
     count: usize,
     wait: Duration,
 ) -> Result<Vec<Vec<TrialStep>>> {
-    crate::converters::registry::register(&mut plugins, true);
+    // In a trial, the Schema Registry converters register no schemas.
+    let is_trial = true;
+    crate::converters::registry::register(&mut plugins, is_trial);
+    // The catalog has the plug-ins and the worker's settings for them.
     let catalog = Catalog::new(worker, plugins).await.map_err(Error::fatal)?;
     let mut properties = properties.clone();
     let name = properties.entry("name".to_owned()).or_insert_with(|| "trial".to_owned()).clone();
-    let report = catalog.validate(&mut properties, &Properties::new()).await.map_err(Error::fatal)?;
+
+    let no_stored_secrets = Properties::new();
+    let report = catalog.validate(&mut properties, &no_stored_secrets).await.map_err(Error::fatal)?;
     // The last line of the message refers to the REST API.
     let invalid = |message: &str| Error::fatal(message.rsplit_once('\n').map_or(message, |(errors, _)| errors));
     report.into_result().map_err(|error| invalid(&error.message))?;
+
+    // The secrets are collected so that `scrub` can mask them in error messages.
     let mut secrets = catalog.masker(&properties).secrets(&properties);
     let (connector, context) = catalog.prepare(&name, &properties, &mut secrets).await?;
-    // A trial writes nothing, so it would not meet these errors.
+    // These settings would fail a real task at its first record. A trial writes nothing, so it would not notice them.
     let mut advice = first_record::check(&catalog.plugins, connector.connector_type(), context.config.properties());
     advice.extend(connector.advice(&context).await);
     if let Some(error) = advice.first() {
         return Err(Error::fatal(secrets.scrub(&error.to_string())));
     }
+
     let outcome = catch_panic(sample(&catalog, &*connector, context, count, wait)).await;
     outcome.map_err(|error| Error { message: secrets.scrub(&error.message), ..error })
 }
 
+/// Gets up to `count` records, and passes each through the pipeline: the connector's transforms and converters.
 async fn sample(
     catalog: &Catalog,
     connector: &dyn Connector,
@@ -91,6 +100,7 @@ async fn sample(
     Ok(samples)
 }
 
+/// Starts the source's only task, and returns up to `count` records that it produces before the deadline.
 async fn poll_source(
     settings: &TaskSettings,
     connector: &dyn Connector,
@@ -99,10 +109,10 @@ async fn poll_source(
     mut deadline: Instant,
 ) -> Result<Vec<Record>> {
     let start = async {
-        let Some(own) = connector.tasks(&context, 1).await?.into_iter().next() else {
+        let Some(task_keys) = connector.tasks(&context, 1).await?.into_iter().next() else {
             return Err(Error::failed("the connector has no work for a task"));
         };
-        let properties = context.config.properties().clone().into_iter().chain(own).collect();
+        let properties = context.config.properties().clone().into_iter().chain(task_keys).collect();
         context.config = Config::parse(&connector.description().keys, &properties).map_err(joined)?;
         let host = TrialHost { settings: settings.clone(), connector: context.clone() };
         let mut context = TaskContext::new(context, 0, Arc::new(host));
@@ -124,10 +134,12 @@ async fn poll_source(
         records.extend(batch.into_iter().take(count - records.len()));
     }
 
+    // The samples are complete, so a task that stops slowly is no error.
     let _ = timeout(STOP_TIMEOUT, task.stop()).await;
     Ok(records)
 }
 
+/// Reads up to `count` records from the start of a sink's topics.
 async fn read_topics(
     settings: &TaskSettings,
     config: &Config,
@@ -135,6 +147,7 @@ async fn read_topics(
     mut deadline: Instant,
 ) -> Result<Vec<ConsumerRecord>> {
     let mut properties = settings.client_properties(Client::Consumer, config.properties());
+    // Without a group, the consumer cannot disturb a running sink or its offsets.
     properties.retain(|key, _| !key.starts_with("group."));
     let fixed =
         [("auto.offset.reset", "earliest"), ("allow.auto.create.topics", "false"), ("enable.auto.commit", "false")];
@@ -153,6 +166,7 @@ async fn read_topics(
 
     let mut partitions = Vec::new();
     for topic in &topics {
+        // A topic that does not exist has no count.
         let count = partition_count(&admin, topic).await?.unwrap_or(0);
         partitions.extend((0..count).map(|number| TopicPartition::new(topic.as_str(), number)));
     }
@@ -165,11 +179,13 @@ async fn read_topics(
     while records.len() < count && Instant::now() < deadline {
         let polled = consumer.poll(deadline - Instant::now()).await.map_err(Error::failed)?;
         records.extend(polled.into_iter().take(count - records.len()));
+        // A poll waits for records until the deadline, so the shorter wait begins only once there are samples.
         deadline = deadline.min(Instant::now() + QUIET_TIMEOUT);
     }
     Ok(records)
 }
 
+/// A source's record as it is polled, after each transform, and after the converters.
 async fn source_steps(pipeline: &mut Pipeline, mut record: Record) -> Vec<TrialStep> {
     let mut steps = vec![step("source", Some(record_json(&record)))];
     if transform(pipeline, &mut record, &mut steps) {
@@ -184,12 +200,14 @@ async fn source_steps(pipeline: &mut Pipeline, mut record: Record) -> Vec<TrialS
     steps
 }
 
+/// A sink's record as it is stored, after the converters, and after each transform.
 async fn sink_steps(pipeline: &mut Pipeline, origin: &ConsumerRecord) -> Vec<TrialStep> {
     let raw = raw_json(&origin.partition.topic, origin.key.as_deref(), origin.value.as_deref(), &origin.headers);
     let mut steps = vec![step("topic", Some(raw))];
     match pipeline.decode(origin).await {
         Ok(mut record) => {
             steps.push(step("converters", Some(record_json(&record))));
+            // No stage follows, so it does not matter whether the record has passed.
             transform(pipeline, &mut record, &mut steps);
         }
         Err(failure) => steps.push(failed(failure)),

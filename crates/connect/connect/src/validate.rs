@@ -22,6 +22,7 @@ const CONNECTOR_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The bytes of a configuration as an item of a JSON list.
 pub(crate) fn json_bytes(config: &Properties) -> usize {
+    // The extra byte is the comma.
     json!(config).to_string().len() + 1
 }
 
@@ -46,6 +47,7 @@ pub(crate) struct Report {
 
 impl Catalog {
     /// Replaces the masks in `config` with the `stored` secrets, and finds the errors. An unknown class fails with 400.
+    /// A mask is the text that the REST API shows instead of a secret, which a client may send back unchanged.
     pub(crate) async fn validate(&self, config: &mut Properties, stored: &Properties) -> ApiResult<Report> {
         if config.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() > MAX_CONFIG_BYTES {
             let remedy = "move long values into files, and refer to them through a config provider";
@@ -56,6 +58,7 @@ impl Catalog {
         let masker = self.masker(config);
         let mut errors = masker.unmask(config, stored);
         let mut secrets = masker.secrets(config);
+        // This replaces the placeholders of config providers. With a secret missing, further checks would mislead.
         match self.providers.resolve(config, &mut secrets).await {
             Ok(resolved) if errors.is_empty() => errors = self.check(&*connector, &resolved).await,
             Ok(_) => {}
@@ -68,6 +71,7 @@ impl Catalog {
             errors.extend(check_task_bytes(json_bytes(config).saturating_mul(tasks)).err());
         }
 
+        // Messages may quote secrets, so `scrub` masks those. Several checks may find the same error.
         let mut unique: Vec<ConfigError> = Vec::new();
         for error in errors.into_iter().map(|error| ConfigError::new(error.key, secrets.scrub(&error.message))) {
             if !unique.contains(&error) {
@@ -82,21 +86,25 @@ impl Catalog {
     /// The connector's own check may contact the other system, so it runs only if its keys are valid.
     async fn check(&self, connector: &dyn Connector, resolved: &Properties) -> Vec<ConfigError> {
         let name = resolved.get("name").map_or("", String::as_str);
+        // The pipeline is the connector's converters, transforms and predicates.
         let mut errors = check_pipeline(&self.settings, &self.plugins, &*self.files, connector, resolved);
         let keys = [common_keys(connector.connector_type()), connector.description().keys].concat();
         let config = match Config::parse(&keys, resolved) {
             Ok(config) => config,
             Err(invalid) => return [invalid, errors].concat(),
         };
+
         if matches!(name, "" | "." | "..") || name.len() > MAX_NAME_BYTES || name.contains(char::is_control) {
             let rule = format!("a name has 1 to {MAX_NAME_BYTES} bytes and no control characters, and is not . or ..");
             errors.push(ConfigError::new("name", rule));
         }
+
         let context = ConnectorContext::new(name, config, self.files.clone());
         let checking = catch_panic(async { Ok(connector.validate(&context).await) });
         let timed_out = |_| Err(Error::failed("the connector's check has timed out; check the address of its system"));
         match tokio::time::timeout(CONNECTOR_TIMEOUT, checking).await.unwrap_or_else(timed_out) {
             Ok(found) => errors.extend(found),
+            // A panic or a timeout concerns no single key, so it is reported under the class.
             Err(error) => errors.push(ConfigError::new(CLASS_KEY, error)),
         }
         errors
@@ -119,8 +127,10 @@ impl Catalog {
     }
 
     /// The definitions of a plug-in's keys. A connector's own keys are followed by those that all connectors have.
+    /// It is `None` if no plug-in has this name.
     pub(crate) fn definitions(&self, name: &str) -> Option<Vec<Value>> {
         let own = &self.plugins.any_description(name)?.keys;
+        // A plug-in's own keys belong to no group.
         let mut keys: Vec<_> = own.iter().map(|key| (None, under_class(key, name))).collect();
         let common =
             self.plugins.connector(name).map(|connector| common_keys(connector.connector_type())).unwrap_or_default();
@@ -129,9 +139,11 @@ impl Catalog {
         Some(definitions(&keys).0)
     }
 
+    /// All keys that apply to `config`, each with the group under which a form shows it.
     fn all_keys(&self, connector: &dyn Connector, config: &Properties) -> Vec<(Option<String>, Key)> {
         let common = common_keys(connector.connector_type()).into_iter().map(|key| self.with_converters(key));
         let mut keys: Vec<_> = common.map(|key| (Some(common_group(&key.name).to_owned()), key)).collect();
+        // A stage is a transform or a predicate that the configuration lists.
         for (group, kind, prefix) in stages(config) {
             let key = |name: &str, kind, doc| Key::new(&format!("{prefix}.{name}"), kind, doc);
             let classes = self.classes(kind);
@@ -142,7 +154,9 @@ impl Catalog {
             }
             keys.extend(own.into_iter().map(|key| (Some(group.clone()), key)));
         }
+        // These are the keys that the classes of the converters and the stages define.
         keys.extend(self.stage_keys(config).into_iter().map(|(group, key)| (Some(group), key)));
+        // A connector's own definition replaces a common one with the same name.
         for key in connector.description().keys {
             keys.retain(|(_, common)| common.name != key.name);
             keys.push((None, under_class(&key, config.get(CLASS_KEY).map_or("", String::as_str))));
@@ -172,6 +186,7 @@ fn common_group(name: &str) -> &'static str {
 /// The definitions of these keys, and their groups in the order of their first keys.
 fn definitions(keys: &[(Option<String>, Key)]) -> (Vec<Value>, Vec<&str>) {
     let mut definitions = Vec::new();
+    // Each group, with the number of its keys so far.
     let mut groups = Vec::<(&str, i64)>::new();
     for (group, key) in keys {
         let order = group.as_deref().map_or(-1, |group| {
@@ -220,6 +235,7 @@ impl Report {
         )))
     }
 
+    /// The response of the `config/validate` endpoint.
     pub(crate) fn to_json(&self) -> Value {
         let value = |name: &str, key: Option<&Key>| {
             let errors: Vec<&String> =
@@ -228,9 +244,12 @@ impl Report {
             let choices = key.map_or(&[][..], |key| &key.choices);
             json!({"name": name, "value": value, "recommended_values": choices, "errors": errors, "visible": true})
         };
+
         let (definitions, groups) = definitions(&self.keys);
         let entry = |(definition, (_, key)): (Value, &(_, Key))| json!({"definition": definition, "value": value(&key.name, Some(key))});
         let mut configs: Vec<Value> = definitions.into_iter().zip(&self.keys).map(entry).collect();
+
+        // An error may name a key that has no definition. It gets an entry too, so that the response shows every error.
         let mut undefined: BTreeSet<&str> = self.errors.iter().map(|error| error.key.as_str()).collect();
         for (_, key) in self.keys.iter() {
             undefined.remove(key.name.as_str());

@@ -1,4 +1,4 @@
-//! A running worker: its REST server and its herder.
+//! A running worker: its REST server and its herder, which assigns and runs the connectors and their tasks.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -29,10 +29,12 @@ pub struct Worker {
     admin_server: Option<Server>,
     url: String,
     service: Arc<Service>,
+    /// Requests an orderly shutdown of the herder.
     stop: CancellationToken,
     /// Set when the herder has ended.
     outcome: watch::Receiver<Option<Result<(), WorkerError>>>,
     _herder: AbortOnDropHandle<()>,
+    /// Aborts all that the herder has spawned when the worker is dropped.
     _kill: DropGuard,
 }
 
@@ -43,6 +45,8 @@ impl Worker {
         for (key, warning) in catalog.converter_warnings(config.values.properties()) {
             tracing::warn!(key, warning, "check the worker's configuration");
         }
+
+        // `access` authenticates and authorizes the callers of the REST API.
         let access = config.http.access().map_err(WorkerError::config)?;
         let bound = Server::bind(config.http.server.clone()).await;
         let bound = bound.map_err(|error| WorkerError::Listen(error.to_string()))?;
@@ -51,15 +55,18 @@ impl Worker {
             AdminRoutes::WithOthers | AdminRoutes::Nowhere | AdminRoutes::Unusable(_) => None,
         };
         let admin_bound = admin_bound.transpose().map_err(|error| WorkerError::Listen(error.to_string()))?;
+        // The URL is derived after the bind, because the configured port may be 0.
         let url = advertised_url(&config, bound.listeners())?;
         tracing::info!(url, mode = ?config.mode, "started a Connect worker");
 
+        // Conditions are the lasting problems that the worker reports to operators. The metrics include them.
         let conditions = stall::new_conditions(&url);
         let printed = conditions.clone();
         config.metrics.collect_with(move |page| printed.print(page));
         let stop = CancellationToken::new();
         let killed = CancellationToken::new();
         let health = watch::Sender::new(Health::Starting("Worker is still starting up.".to_owned()));
+        // The REST API starts before the herder exists. It receives the herder here once the stores are open.
         let (opened, herders) = watch::channel(None);
         let service = Arc::new(Service::new(config.clone(), catalog.clone(), health.subscribe(), herders));
         let routes =
@@ -67,6 +74,7 @@ impl Worker {
         let admin_server =
             admin_bound.map(|bound| bound.serve(rest::router(service.clone(), Routes::Admin), access.clone()));
         let server = bound.serve(rest::router(service.clone(), routes), access);
+
         let setup = Setup {
             config,
             catalog,
@@ -114,12 +122,14 @@ impl Worker {
     /// rejects a second connector of one name.
     pub async fn create_connector(&self, connector: Value) -> Result<(), WorkerError> {
         let rejected = |error: crate::error::ApiError| WorkerError::Connector(error.message);
+        // A flat configuration is wrapped to give it the form of a request.
         let body = if connector["config"].is_object() { connector } else { json!({"config": connector}) };
         let new = NewConnector::parse(&body).map_err(rejected)?;
         let herder = tokio::select! {
             Some(herder) = self.service.wait_until_healthy() => herder,
             error = self.failed() => return Err(error),
         };
+        // A standalone worker has no leader to forward to. `from_file` names the origin of the change.
         if herder.config.mode == Mode::Standalone {
             return herder
                 .put_connector(&changes::from_file(), new, Existing::Reject)
@@ -128,11 +138,11 @@ impl Worker {
                 .map_err(rejected);
         }
         // The leader may also die or be fenced during the request. Repeating the declaration changes nothing.
-        let may_pass = |status: StatusCode| status == StatusCode::CONFLICT || status.is_server_error();
+        let is_transient = |status: StatusCode| status == StatusCode::CONFLICT || status.is_server_error();
         let mut attempts = 1;
         loop {
             match herder.on_leader(&new.name, Internal::Declare(body.clone())).await {
-                Err(error) if may_pass(error.status) && attempts < MAX_CREATE_ATTEMPTS => attempts += 1,
+                Err(error) if is_transient(error.status) && attempts < MAX_CREATE_ATTEMPTS => attempts += 1,
                 outcome => return outcome.map_err(rejected),
             }
             tokio::time::sleep(CREATE_RETRY_DELAY).await;
@@ -150,11 +160,13 @@ impl Worker {
     /// Stops the tasks, commits their offsets, leaves the group and closes the REST API.
     pub async fn stop(mut self) {
         self.stop.cancel();
+        // This waits for the herder to end, with or without an error.
         let _ = self.outcome.wait_for(Option::is_some).await;
         self.server.stop().await;
         if let Some(server) = self.admin_server {
             server.stop().await;
         }
+        // The reporter sends the activity log's entries in the background. Dropping it would discard those that wait.
         self.service.reporter.flush().await;
     }
 }
@@ -163,6 +175,7 @@ impl Worker {
 fn advertised_url(config: &WorkerConfig, listeners: &[Listener]) -> Result<String, WorkerError> {
     let chosen = match config.values.get("rest.advertised.listener") {
         Some(scheme) => listeners.iter().find(|listener| listener.is_https == (scheme == "https")),
+        // Without the key, an HTTP listener is preferred, because `false` sorts first.
         None => listeners.iter().min_by_key(|listener| listener.is_https),
     };
     let missing = || WorkerError::config("`rest.advertised.listener` names a protocol that `listeners` does not have");

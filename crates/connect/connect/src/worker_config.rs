@@ -108,6 +108,7 @@ pub(crate) enum AdminRoutes {
 }
 
 impl AdminRoutes {
+    /// Without the key, the other listeners serve these routes. An empty value turns them off.
     fn read(given: &Properties, cluster: &ClientConfig) -> AdminRoutes {
         let Some(urls) = given.get("admin.listeners") else { return AdminRoutes::WithOthers };
         if urls.split(',').all(|url| url.trim().is_empty()) {
@@ -125,14 +126,17 @@ impl AdminRoutes {
             keys.retain(|key, _| !key.starts_with("listeners.https."));
         }
         let own = given.iter().filter(|(key, _)| key.starts_with("admin.listeners"));
+        // The settings are parsed from `listeners*`, so the admin keys take those names.
         keys.extend(own.map(|(key, value)| (key["admin.".len()..].to_owned(), value.clone())));
-        match HttpSettings::from_properties(Service::Connect, &keys, "", cluster) {
+        let no_default_listener = "";
+        match HttpSettings::from_properties(Service::Connect, &keys, no_default_listener, cluster) {
             Ok(settings) => AdminRoutes::Apart(Box::new(settings)),
             Err(error) => AdminRoutes::Unusable(error.to_string()),
         }
     }
 }
 
+/// The worker's own keys with their defaults. Those of the tasks are in `TaskSettings`.
 fn keys(mode: Mode) -> Vec<Key> {
     let text = |name: &str, default: &str| Key::new(name, KeyType::String, "").default(default);
     let flag = |name: &str| Key::new(name, KeyType::Boolean, "").default("true");
@@ -163,6 +167,7 @@ fn keys(mode: Mode) -> Vec<Key> {
     ]);
     for (prefix, topic, partitions) in TOPICS {
         keys.push(text(&format!("{prefix}.topic"), topic));
+        // -1 stands for the cluster's default, here and for the replication factor.
         keys.push(int(&format!("{prefix}.partitions"), -1).default(partitions));
         keys.push(Key::new(&format!("{prefix}.replication.factor"), KeyType::Short, "").within(-1..=i16::MAX.into()));
     }
@@ -194,9 +199,13 @@ impl WorkerConfig {
         WorkerConfig::parse(mode, pairs.into_iter().map(owned).collect())
     }
 
+    /// Returns the configuration and its warnings.
     fn parse(mode: Mode, given: Properties) -> Result<(WorkerConfig, Vec<String>), WorkerError> {
+        // Config providers resolve placeholders. No path is denied to them, because the operator has written these
+        // keys.
         let providers = Providers::new(&given, &[]);
         providers.check().map_err(WorkerError::config)?;
+        // This collects the resolved secrets, so that `scrub` can mask them in messages.
         let mut secrets = Secrets::default();
         let mut given = providers.resolve_blocking(given, &mut secrets).map_err(WorkerError::of_keys)?;
 
@@ -208,6 +217,8 @@ impl WorkerConfig {
             return Err(WorkerError::config(ConfigError::new("exactly.once.source.support", message)));
         }
 
+        // With `vltava.identity.dir`, the worker inherits further keys: its expansion. `None` says that it runs in no
+        // broker.
         let expansion = Identity::of(&given).map(|identity| identity.expand(Service::Connect, &given, None));
         let expansion = expansion.transpose().map_err(|error| WorkerError::Config(secrets.scrub(&error.0)))?;
         let expansion = expansion.unwrap_or_default();
@@ -222,9 +233,11 @@ impl WorkerConfig {
         Ok((config, warnings))
     }
 
+    /// Builds the configuration from resolved properties, which already include the keys of `expansion`.
     fn check(mode: Mode, given: &Properties, expansion: Expansion) -> Result<WorkerConfig, WorkerError> {
         let values =
             Config::parse(&[keys(mode), TaskSettings::keys()].concat(), given).map_err(WorkerError::of_keys)?;
+        // The client's warnings are ignored, because `unknown_keys` reports for the whole file.
         let (mut admin, _) = AdminConfig::from_properties(values.properties()).map_err(WorkerError::config)?;
         if admin.client.client_id.is_empty() {
             admin.client.client_id = format!("{}-worker", values.get("group.id").unwrap_or("connect"));
@@ -234,6 +247,8 @@ impl WorkerConfig {
         let mut http =
             HttpSettings::from_properties(Service::Connect, values.properties(), DEFAULT_LISTENER, &admin.client)
                 .map_err(WorkerError::config)?;
+        // Clients of tasks may have their own connection keys, such as `producer.sasl.*`. The login checks cover those
+        // too.
         for client in Client::ALL {
             if let Ok((config, _)) = AdminConfig::from_properties(tasks.client_properties(client, &Properties::new())) {
                 http.include_client(values.properties(), client.prefix(), &config.client);
@@ -242,6 +257,7 @@ impl WorkerConfig {
 
         let admin_routes = AdminRoutes::read(given, &admin.client);
         if let AdminRoutes::Apart(apart) = &admin_routes {
+            // The check for a listener that is open to the network by accident then covers the admin listeners too.
             http.include_exposure_of(apart);
         }
 
@@ -270,6 +286,7 @@ impl WorkerConfig {
         Ok(config)
     }
 
+    /// Checks the keys that only a distributed worker uses.
     fn check_group(&self) -> Result<(), ConfigError> {
         if self.group().is_empty() {
             return Err(ConfigError::new("group.id", "it must not be empty"));
@@ -277,6 +294,7 @@ impl WorkerConfig {
         if self.heartbeat_interval() >= self.session_timeout() {
             return Err(ConfigError::new("heartbeat.interval.ms", "it must be less than `session.timeout.ms`"));
         }
+        // The empty name counts as taken, so that it is rejected too.
         let mut names = vec![""];
         for (prefix, ..) in TOPICS {
             let key = format!("{prefix}.topic");
@@ -303,9 +321,12 @@ impl WorkerConfig {
     pub(crate) fn topic(&self, prefix: &str, brokers: usize) -> NewTopic {
         let mut settings = self.values.with_prefix(&format!("{prefix}."));
         let mut number = |key: &str| settings.remove(key).and_then(|value| value.parse::<i32>().ok());
+        // The config topic always has one partition, because all workers must read its records in one order.
         let partitions = number("partitions").filter(|_| prefix != "config.storage").unwrap_or(1);
         let replicas = number("replication.factor").unwrap_or(brokers.clamp(1, REPLICATION_FACTOR) as i32);
         let topic = NewTopic::new(settings.remove("topic").unwrap_or_default(), partitions, replicas as i16);
+        // The remaining keys become topic configurations. The cleanup policy is fixed, and the file is a standalone
+        // worker's.
         settings.retain(|key, _| key != "cleanup.policy" && key != "file.filename");
         settings.into_iter().fold(topic, |topic, (key, value)| topic.config(key, value))
     }
@@ -352,6 +373,7 @@ impl WorkerConfig {
     /// The metrics in Prometheus' text format, with the names of `vltava.metrics.naming`.
     pub(crate) fn print_metrics(&self) -> String {
         let is_confluent = self.values.text(NAMING_KEY).eq_ignore_ascii_case("confluent");
+        // The argument lists further names, which are printed besides the default ones.
         self.metrics.print_with(if is_confluent { CONFLUENT } else { &[] })
     }
 
@@ -366,7 +388,9 @@ impl WorkerConfig {
     }
 }
 
+/// A warning for each key that no part of the worker reads, with the nearest known key if there is one.
 fn unknown_keys(given: &Properties) -> Vec<String> {
+    // A standalone worker accepts the keys of a distributed one without a warning.
     let defined = [keys(Mode::Distributed), TaskSettings::keys()].concat();
     let known = || defined.iter().map(|key| key.name.as_str()).chain(OTHER_KEYS.iter().copied());
     let is_known = |key: &str| {

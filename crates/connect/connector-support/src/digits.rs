@@ -3,7 +3,7 @@
 use std::fmt::LowerExp;
 use std::str::FromStr;
 
-/// The digits after the point, without trailing zeros.
+/// The number of digits after the point, without trailing zeros.
 pub fn fraction(text: &str) -> usize {
     let rest = text.split_once('.').map_or("", |parts| parts.1);
     rest[..rest.bytes().take_while(u8::is_ascii_digit).count()].trim_end_matches('0').len()
@@ -14,6 +14,7 @@ pub fn scale(text: &str) -> Option<i64> {
     let (number, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
     let last = number.rfind(|digit| matches!(digit, '1'..='9'))? as i64;
     let point = number.find('.').unwrap_or(number.len()) as i64;
+    // The digit just before the point has the scale 0, so a position left of the point needs 1 more.
     Some(last - point + i64::from(last < point) - i64::from(exponent.parse::<i32>().ok()?))
 }
 
@@ -22,6 +23,7 @@ pub fn fits<F: FromStr + LowerExp>(text: &str) -> bool {
     text.parse::<F>().ok().is_none_or(|float| significant(&format!("{float:e}")).eq(significant(text)))
 }
 
+/// The digits from the first to the last that is not zero, without the sign, the point and the exponent.
 fn significant(text: &str) -> impl Iterator<Item = u8> {
     let number = text.split(['e', 'E']).next().unwrap_or(text);
     number.trim_matches(|digit| !matches!(digit, '1'..='9')).bytes().filter(u8::is_ascii_digit)

@@ -1,4 +1,6 @@
 //! What a connector does where the original continues with a copy that may differ from its source.
+//!
+//! The original is the Java connector whose class name it shares.
 
 use std::fmt::Display;
 

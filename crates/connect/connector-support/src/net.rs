@@ -61,20 +61,24 @@ pub async fn client_config(
         Some(file) => roots(file, tls.roots_password, files).await?,
         None => system_roots(mode_key).await?,
     };
+    // `Choice::all` enables all supported protocol versions and cipher suites.
     tls::client_config(ClientTls { identity, roots, checks_name: verify == Verify::Full, choice: Choice::all() })
         .map_err(|error| ConfigError::new(mode_key, error))
 }
 
 /// Checks that a connector may use the files and the login in a Kafka client's keys. Errors name a key with `prefix`.
+/// It replaces the paths in `*.location` and `*.file` keys by their resolved form.
 pub fn check_client_files(
     prefix: &str,
     properties: &mut Properties,
     files: &dyn FileAccess,
 ) -> Result<(), ConfigError> {
+    // This denies a login with the worker's own credentials, unless the operator allows it.
     files.check_login(prefix, properties)?;
     for (key, value) in properties {
         let name = format!("{prefix}{key}");
         if let Some(keytab) = kerberos_file(key, value) {
+            // `resolve` fails for a file that the operator does not allow. Only that check matters here.
             files.resolve(&name, keytab)?;
         }
         if key.ends_with(".location") || key.ends_with(".file") {
@@ -84,6 +88,7 @@ pub fn check_client_files(
                 files.resolve(&name, &file)?;
             }
         } else if key.ends_with(".url") && !value.trim().starts_with("http") {
+            // A `file:` URL would bypass the check of paths.
             return Err(ConfigError::new(name, "a connector can use only an http or https URL"));
         }
     }
@@ -100,6 +105,7 @@ pub fn login_files(text: &str) -> impl Iterator<Item = String> {
     })
 }
 
+/// Reads trusted certificates from a PEM, PKCS#12 or JKS file.
 pub async fn roots(
     file: ConfiguredFile<'_>,
     password: Option<&str>,
@@ -110,19 +116,23 @@ pub async fn roots(
     store::roots(&bytes, kind, password).map_err(|error| unusable(file, error))
 }
 
+/// Reads the client's private key and certificate chain. `None` if neither file is configured.
 pub async fn identity(tls: TlsFiles<'_>, files: &dyn FileAccess) -> Result<Option<Identity>, ConfigError> {
+    // One file may hold both, so each stands in for the other.
     let Some(key_file) = tls.private_key.or(tls.certificate) else { return Ok(None) };
     let key = read(key_file, files).await?;
     let chain = match tls.certificate {
         Some(file) => read(file, files).await?,
         None => key.clone(),
     };
+    // The key is PEM, or DER beside a PEM chain, or else in a Java key store. `roots_of_pem` parses any certificates.
     let identity = if is_pem(&key) {
         store::identity_of_pem(&key, &chain, tls.key_password)
     } else if let Some(key) = PrivateKeyDer::try_from(key.clone()).ok().filter(|_| is_pem(&chain)) {
         store::roots_of_pem(&chain).map(|chain| Identity { chain, key })
     } else {
-        store::identity(&key, StoreKind::Java, tls.key_password, None)
+        let separate_key_password = None;
+        store::identity(&key, StoreKind::Java, tls.key_password, separate_key_password)
     };
     identity.map(Some).map_err(|error| unusable(key_file, error))
 }
@@ -135,6 +145,7 @@ async fn system_roots(mode_key: &str) -> Result<Roots, ConfigError> {
 
 async fn read(file: ConfiguredFile<'_>, files: &dyn FileAccess) -> Result<Vec<u8>, ConfigError> {
     let opened = tokio::fs::File::open(files.resolve(file.key, file.path)?).await;
+    // The extra byte lets the parser notice a store that exceeds the limit.
     let mut limited = opened.map_err(|error| unusable(file, error))?.take(MAX_STORE_BYTES as u64 + 1);
     let mut bytes = Vec::new();
     limited.read_to_end(&mut bytes).await.map_err(|error| unusable(file, error))?;
@@ -149,6 +160,7 @@ fn unusable(file: ConfiguredFile<'_>, error: impl std::fmt::Display) -> ConfigEr
     ConfigError::new(file.key, format!("cannot use {}: {error}", file.path))
 }
 
+/// The settings for `Verify::Nothing`. The client still presents its certificate, if it has one.
 fn unverified(identity: Option<Identity>) -> Result<Arc<ClientConfig>, rustls::Error> {
     let provider = Arc::new(crypto::aws_lc_rs::default_provider());
     let verifier = Arc::new(AnyCertificate(provider.signature_verification_algorithms));

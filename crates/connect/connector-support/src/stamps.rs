@@ -9,6 +9,7 @@ use connect_api::{CommittedOffset, Config, Result, SinkOffsets, TopicPartition};
 
 use crate::inexact;
 
+/// Marks the metadata of an offset as a stamp, which has the form `target-1 ID TARGET`.
 const PREFIX: &str = "target-1 ";
 /// A full list is emptied.
 const MAX_KNOWN: usize = 4096;
@@ -17,6 +18,7 @@ const MAX_KNOWN: usize = 4096;
 pub struct Stamps {
     /// The last target of each topic.
     targets: HashMap<String, String>,
+    /// The id of each target, which changes when the target is deleted and created again.
     ids: HashMap<String, String>,
 }
 
@@ -40,6 +42,7 @@ impl Stamps {
         if !self.targets.contains_key(&*partition.topic) {
             insert(&mut self.targets, &partition.topic, target);
         }
+        // A stamp has an empty id if the target's id was not known.
         if !id.is_empty() && !self.ids.contains_key(target) {
             insert(&mut self.ids, target, id);
         }
@@ -53,7 +56,7 @@ impl Stamps {
         insert(&mut self.targets, topic, target);
     }
 
-    /// Takes a target's present id, and reports another one than before. An alias or a view has none.
+    /// Records a target's current id, and reports if it differs from the known one. An alias or a view has none.
     pub fn set_id(&mut self, config: &Config, target: &str, id: Option<&str>) -> Result<()> {
         let Some(id) = id else {
             self.ids.remove(target);
@@ -63,9 +66,12 @@ impl Stamps {
             let subject = format!("{target} (replaced)");
             let message = "it was deleted or restored, and may lack the records before the sink's offsets; to write them \
                 again, stop the connector and reset its offsets";
+            // The target may still be complete, so only `inexact.copy.handling.mode=strict` stops the task.
             if inexact::is_strict(config) {
                 return Err(inexact::failure(subject, message));
             }
+            // The worker shows this difference until a user dismisses it. `None` names no table that a snapshot could
+            // repair.
             config.warnings().copy_differs(&subject, None, message);
         }
         insert(&mut self.ids, target, id);

@@ -30,6 +30,7 @@ pub fn left_out() -> Vec<LeftOut> {
 }
 
 /// An error for each key in `table` whose value is not among the supported ones beside it.
+/// An empty list supports no value, and the message suggests the first of any other.
 pub(crate) fn unsupported_keys(config: &Config, table: &[(&str, &[&str])]) -> Vec<ConfigError> {
     let check = |(key, supported): &(&str, &[&str])| {
         let value = config.get(key)?.trim();

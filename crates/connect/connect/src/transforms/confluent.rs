@@ -27,6 +27,7 @@ pub(super) fn filter_keys() -> Vec<Key> {
     ]
 }
 
+/// `side` selects the record's key or its value.
 pub(super) fn new_filter(config: &Config, side: Side) -> Built<dyn Transform> {
     Ok(Box::new(Filter {
         condition: path(config, "filter.condition")?,
@@ -40,15 +41,18 @@ struct Filter {
     side: Side,
     condition: Path,
     keeps_matches: bool,
+    /// Whether a record stays if it is null or lacks a field of the condition. `None` makes that an error.
     keeps_missing: Option<bool>,
 }
 
 impl Transform for Filter {
     fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
         let keeps = match self.condition.select(&self.side.of(record).value)?.as_deref() {
+            // `None` means that a field is missing.
             None | Some([Value::Null]) => self.keeps_missing.ok_or_else(|| {
                 Error::data(format!("the record is null or lacks a field of `filter.condition`; set `{MISSING}`"))
             })?,
+            // The condition matches if it has selected any value.
             Some(found) => found.is_empty() != self.keeps_matches,
         };
         Ok(if keeps { Verdict::Keep } else { Verdict::Drop })
@@ -87,9 +91,11 @@ struct ExtractTopic {
 impl Transform for ExtractTopic {
     fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
         let found = match (self.side, &self.path, self.field.as_deref()) {
+            // If several headers have the name, the last one counts.
             (None, _, name) => {
                 record.headers.iter().rfind(|header| Some(&*header.key) == name).map(|header| &header.data.value)
             }
+            // A missing field counts as an empty selection.
             (Some(side), Some(path), _) => match path.select(&side.of(record).value)?.unwrap_or_default()[..] {
                 [] => None,
                 [value] => Some(value),
@@ -134,6 +140,7 @@ impl Transform for TombstoneHandler {
         match self.0.text("behavior") {
             "fail" => return Err(Error::data("the record is a tombstone; set `behavior=ignore` to drop it")),
             "warn" => self.0.warnings().warn("behavior", "a tombstone was dropped"),
+            // This is `ignore`.
             _ => {}
         }
         Ok(Verdict::Drop)

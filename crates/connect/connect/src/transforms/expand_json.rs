@@ -13,6 +13,7 @@ const EMPTY_ARRAYS: &str = "table.json.payload.empty.array.behavior";
 const NAMES: &str = "field.name.adjustment.mode";
 
 /// The objects of an array all get each other's fields, so a small payload could otherwise become a huge value.
+/// This limits the fields of one struct, and `MAX_VALUES` those of all structs in a payload.
 const MAX_FIELDS: usize = 4096;
 const MAX_VALUES: usize = 1 << 20;
 /// Each nested struct has its whole path as its name.
@@ -43,6 +44,7 @@ pub(super) struct Expander {
     is_avro: bool,
     /// The length of all paths in the current payload.
     name_bytes: Cell<usize>,
+    /// Reuses equal schemas, because later stages cache their work by a schema's identity.
     schemas: Interned,
     warnings: Warnings,
 }
@@ -52,6 +54,7 @@ fn optional(kind: Type) -> Schema {
 }
 
 impl Expander {
+    /// `None` if the expansion is turned off.
     pub(super) fn new(config: &Config) -> Option<Expander> {
         config.flag(EXPAND).then(|| Expander {
             null: (config.text(NULLS) != "ignore").then(|| optional(Type::Bytes)),
@@ -63,13 +66,14 @@ impl Expander {
         })
     }
 
-    /// The struct and its schema, which gets this name. Without one, it warns.
+    /// The struct and its schema, which gets this name. If the payload cannot be expanded, it warns and returns `None`.
     pub(super) fn expand(&mut self, name: &str, payload: &Value) -> Option<(Schema, Value)> {
         let expanded = self.try_expand(name, payload);
         expanded.inspect_err(|why| self.warnings.warn(EXPAND, format_args!("a payload was not expanded: {why}"))).ok()
     }
 
     fn try_expand(&mut self, name: &str, payload: &Value) -> Result<(Schema, Value)> {
+        // `losses` are the changes that the parser has made to values, such as a rounded number.
         let (parsed, losses) = match payload {
             Value::String(text) if text.starts_with('{') => Losses::of(|| json::parse(text.as_bytes())),
             _ => return Err("it is not the text of a JSON object"),
@@ -77,7 +81,9 @@ impl Expander {
         for loss in losses {
             self.warnings.warn(&format!("{EXPAND} ({})", loss.name()), loss);
         }
+
         let mut value = parsed.map_err(|_| "it is not valid JSON")?;
+        // The first pass infers the schema, and the second converts the value to it.
         self.name_bytes.set(0);
         let schema = self.infer(Some(name), &mut value)?.ok_or(MIXED)?;
         let schema = self.schemas.get(schema);
@@ -85,7 +91,8 @@ impl Expander {
         Ok((schema.clone(), self.convert(value, &schema, &mut budget)?))
     }
 
-    /// Also gives numbers and names their final form. `None` leaves the value out.
+    /// Infers the schema of `value`, and gives its numbers and names their final form. `None` leaves the value out.
+    /// `name` is the value's path, which becomes the name of a struct.
     fn infer(&self, name: Option<&str>, value: &mut Value) -> Result<Option<Schema>> {
         let kind = match value {
             Value::Null => return Ok(self.null.clone()),
@@ -96,6 +103,7 @@ impl Expander {
                 let mut is_varied = false;
                 let has_nulls = items.iter().any(Value::is_null);
                 for item in items {
+                    // An object inherits the array's name, but the structs in a nested array do not.
                     let name = name.filter(|_| matches!(item, Value::Map(_)));
                     common = match (common, self.infer(name, item)?) {
                         (Some(one), Some(other)) => {
@@ -118,6 +126,7 @@ impl Expander {
             }
             Value::Int64(_) => Type::Int64,
             Value::Float64(_) => Type::Float64,
+            // The parser returns a decimal for a number that neither an `i64` nor a double holds exactly.
             Value::Decimal(number) if number.scale() != 0 => {
                 self.warnings.warn(&format!("{EXPAND} (rounded)"), "a number lost digits; write it as a string");
                 *value = number.to_f64().into();
@@ -128,11 +137,14 @@ impl Expander {
         Ok(Some(optional(kind)))
     }
 
+    /// The optional struct schema of a JSON object.
     fn infer_object(&self, name: Option<&str>, entries: &mut [(Value, Value)]) -> Result<Schema> {
+        // The name is copied into the path of each field, and once into the struct's own schema.
         self.name_bytes.set(self.name_bytes.get() + name.map_or(0, str::len) * (entries.len() + 1));
         if entries.len() > MAX_FIELDS || self.name_bytes.get() > MAX_NAME_BYTES {
             return Err(TOO_LARGE);
         }
+
         let mut members = Vec::new();
         for (key, value) in entries {
             if self.is_avro {
@@ -142,14 +154,17 @@ impl Expander {
             let path = name.map_or_else(|| key.to_owned(), |name| format!("{name}.{key}"));
             members.extend(self.infer(Some(&path), value)?.map(|schema| Field::new(key, schema)));
         }
+
         let schema =
             fields::with_fields(&Schema::structure([]), members).map_err(|_| "two fields would share a name")?;
         Ok(schema.with(|parts| (parts.optional, parts.name) = (true, name.map(Into::into))))
     }
 
+    /// A schema that fits the values of both schemas, for the items of one array.
     fn merge(&self, one: &Schema, other: &Schema) -> Result<Schema> {
         let is_empty = |schema: &Schema| self.empty_array.as_ref().is_some_and(|empty| empty.is(schema));
         Ok(match (&one.kind, &other.kind) {
+            // JSON has no bytes, so that type stands for a null, which fits any other type.
             (Type::Bytes, _) => other.clone(),
             (_, Type::Bytes) => one.clone(),
             (_, Type::Array(_)) if is_empty(one) => other.clone(),
@@ -174,6 +189,8 @@ impl Expander {
         })
     }
 
+    /// Converts a parsed value to its inferred schema. `budget` is the number of struct fields that it may still
+    /// create.
     fn convert(&self, value: Value, schema: &Schema, budget: &mut usize) -> Result<Value> {
         match (value, &schema.kind) {
             (Value::Array(items), Type::Array(item)) => items
@@ -188,6 +205,7 @@ impl Expander {
                     match key.as_str().and_then(|name| schema.field_index(name)) {
                         Some(_) if value.is_null() => {}
                         Some(index) => values[index] = self.convert(value, &members[index].schema, budget)?,
+                        // The schema omits only nulls and empty arrays.
                         None if value.is_null() => {
                             self.warnings.warn(NULLS, "a null was left out; set `optional_bytes`")
                         }

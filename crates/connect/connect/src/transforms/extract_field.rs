@@ -31,6 +31,7 @@ pub(super) fn new(config: &Config, side: Side) -> Built<dyn Transform> {
 }
 
 /// Splits at dots outside backticks. A backtick closes a name before a dot or at the end, unless a backslash precedes it.
+/// Returns `None` if a name lacks its closing backtick.
 fn parse_path(text: &str) -> Option<Vec<String>> {
     let mut path = Vec::new();
     let mut parts = text.split('.');
@@ -40,6 +41,7 @@ fn parse_path(text: &str) -> Option<Vec<String>> {
             continue;
         };
         let mut name = String::new();
+        // The split has also cut at the dots inside the backticks, so this joins those parts again.
         loop {
             match (part.strip_suffix("\\`"), part.strip_suffix('`')) {
                 (Some(escaped), _) => name.extend([escaped, "`."]),
@@ -61,9 +63,11 @@ struct ExtractField {
 
 impl Transform for ExtractField {
     fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
+        // `side` selects the record's key or its value. Each name of the path then descends one level.
         let data = self.side.of(record);
         for name in &self.path {
             data.value = match take(&mut data.value) {
+                // The field of a null is null, but it still gets the field's schema.
                 Value::Null => {
                     if let Some(schema) = &mut data.schema {
                         *schema = schema.fields()[fields::index_of(schema, name)?].schema.clone();
@@ -74,6 +78,7 @@ impl Transform for ExtractField {
                     let index = fields::index_of(&row.schema, name)?;
                     data.schema = Some(row.schema.fields()[index].schema.clone());
                     let value = row.values.get_mut(index).map(take).unwrap_or_default();
+                    // With `replace.null.with.default`, a null becomes the default of its field.
                     self.replace_null.value(value, &row.schema.fields()[index])
                 }
                 Value::Map(mut entries) if data.schema.is_none() => {

@@ -53,6 +53,7 @@ pub(super) fn edit(data: &mut Data, change: impl FnOnce(Fields<'_>) -> Result<()
     match (&mut data.value, &mut data.schema) {
         (Value::Null, _) => Ok(()),
         (Value::Map(entries), None) => change(Fields::Map(entries)),
+        // The callers index the values by the schema's fields, so their numbers must agree.
         (Value::Struct(row), schema) if row.values.len() == row.schema.fields().len() => {
             change(Fields::Struct(row))?;
             *schema = Some(row.schema.clone());
@@ -93,6 +94,7 @@ pub(super) fn entry<'a>(entries: &'a mut Entries, name: &Text) -> &'a mut Value 
 }
 
 /// Applies `replace.null.with.default`, and reports the first null that it replaces.
+/// It holds `None` if that key is false.
 pub(super) struct ReplaceNull(Option<Warnings>);
 
 impl ReplaceNull {
@@ -112,6 +114,7 @@ impl ReplaceNull {
         }
     }
 
+    /// Replaces each null in `row` by its field's default, if the replacement is turned on.
     pub(super) fn fill(&self, row: &mut Struct) {
         for (value, field) in row.values.iter_mut().zip(row.schema.fields()).filter(|(value, _)| value.is_null()) {
             *value = self.value(Value::Null, field);
@@ -139,6 +142,7 @@ pub(super) fn warn_overwritten(warnings: &Warnings, key: &str, name: &str) {
 }
 
 /// Sets a field that the configuration's `key` adds to a map.
+/// It warns if that overwrites another value.
 pub(super) fn insert(entries: &mut Entries, name: &Text, value: Value, warnings: &Warnings, key: &str) {
     let old = entry(entries, name);
     if !old.is_null() && *old != value {
@@ -177,6 +181,7 @@ impl Projection {
         Ok(Projection { schema: with_fields(schema, fields.into_iter().flatten().collect())?, stays })
     }
 
+    /// Converts `row`, which must have the schema that the projection was made from.
     pub(super) fn apply(&self, row: &mut Struct) {
         let mut stays = self.stays.iter();
         row.values.retain(|_| stays.next() == Some(&true));

@@ -36,6 +36,7 @@ struct Flatten {
     delimiter: String,
     replace_null: ReplaceNull,
     warnings: Warnings,
+    /// The flat schema for each input schema.
     schemas: SchemaCache<Schema>,
 }
 
@@ -47,14 +48,17 @@ impl Transform for Flatten {
             may_collide: self.delimiter.is_empty(),
             warnings: &self.warnings,
         };
+        // `edit` passes the fields of the record's key or value, and leaves a null unchanged.
         fields::edit(self.side.of(record), |fields| match fields {
             Fields::Map(entries) if entries.iter().any(|(_, value)| matches!(value, Value::Map(_))) => {
+                // The old entries are taken out, and the flat ones are written to the emptied list.
                 joiner.flatten_map("", take(entries), entries)?;
                 if joiner.may_collide {
                     remove_duplicates(entries, &self.warnings);
                 }
                 Ok(())
             }
+            // A map without nested maps is flat already.
             Fields::Map(_) => Ok(()),
             Fields::Struct(row) => {
                 let flat = self.schemas.get(&row.schema, |schema| {
@@ -72,8 +76,10 @@ impl Transform for Flatten {
     }
 }
 
+/// Joins the names of one record's nested fields.
 struct Joiner<'a> {
     delimiter: &'a str,
+    /// The length of all joined names so far.
     name_bytes: usize,
     /// Two paths of a map may have the same joined name.
     may_collide: bool,
@@ -92,13 +98,17 @@ impl Joiner<'_> {
         Ok([prefix, self.delimiter, &name].concat().into())
     }
 
+    /// Appends the leaves of a map to `flat`. `prefix` is the joined name of the map, and is empty at the top.
     fn flatten_map(&mut self, prefix: &str, entries: Entries, flat: &mut Entries) -> Result<()> {
         for (key, value) in entries {
+            // Only such a name can collide, as `a.b` does with `b` inside `a`. Other records skip the search for
+            // duplicates.
             let is_ambiguous = |name: &str| name.is_empty() || self.delimiter.chars().any(|char| name.contains(char));
             self.may_collide |= key.as_str().is_none_or(is_ambiguous);
             let name = self.join(prefix, if let Value::String(name) = key { name } else { key.to_string().into() })?;
             match value {
                 Value::Map(nested) if nested.is_empty() => {
+                    // No setting causes this, so the warning is filed under the transform's `type` key.
                     self.warnings.warn("type", format_args!("the field `{name}` was an empty map and was left out"));
                 }
                 Value::Map(nested) => self.flatten_map(&name, nested, flat)?,
@@ -108,7 +118,8 @@ impl Joiner<'_> {
         Ok(())
     }
 
-    /// A field inherits `optional` and `default` from the structs around it.
+    /// Appends the leaves of a struct's schema to `flat`. A field inherits `optional` and `default` from the structs
+    /// around it.
     fn flatten_schema(
         &mut self,
         prefix: &str,
@@ -135,6 +146,7 @@ impl Joiner<'_> {
 /// Keeps the last field of each name, as Apache's transform does.
 fn remove_duplicates(entries: &mut Entries, warnings: &Warnings) {
     let mut names = HashSet::with_capacity(entries.len());
+    // `retain` keeps the first occurrence, which in reverse order is the last.
     entries.reverse();
     entries.retain(|(key, _)| match key {
         Value::String(name) if !names.insert(name.clone()) => {
@@ -146,7 +158,8 @@ fn remove_duplicates(entries: &mut Entries, warnings: &Warnings) {
     entries.reverse();
 }
 
-/// Without `values`, the struct is null, and so are all its fields.
+/// Appends the leaves of a struct to `flat`, in the order of `flatten_schema`. Without `values`, the struct is null,
+/// and so are all its fields. `nulls` may replace a null by its field's default.
 fn flatten_values(schema: &Schema, values: Option<Vec<Value>>, nulls: &ReplaceNull, flat: &mut Vec<Value>) {
     let mut values = values.into_iter().flatten();
     for field @ Field { schema, .. } in schema.fields() {

@@ -17,6 +17,7 @@ pub(super) fn insert_keys() -> Vec<Key> {
 }
 
 pub(super) fn new_insert(config: &Config) -> Built<dyn Transform> {
+    // `guess` infers the type and the schema from the text.
     let header = Header { key: config.text("header").into(), data: guess(config.text("value.literal").into()) };
     Ok(Box::new(InsertHeader(header)))
 }
@@ -84,10 +85,12 @@ struct HeaderFrom {
     moves: bool,
     replace_null: ReplaceNull,
     warnings: Warnings,
+    /// For each input schema, the struct without the moved fields.
     remainders: SchemaCache<Projection>,
 }
 
 impl HeaderFrom {
+    /// The data for the header of one field. A missing field is null in a map, and an error in a struct.
     fn read(&self, fields: &Fields<'_>, name: &str) -> Result<Data> {
         Ok(match fields {
             Fields::Map(entries) => {
@@ -105,11 +108,13 @@ impl HeaderFrom {
         })
     }
 
+    /// Removes the fields that have moved into headers.
     fn remove(&mut self, fields: Fields<'_>) -> Result<()> {
         let is_moved = |name: &str| self.fields.iter().any(|field| **field == *name);
         match fields {
             Fields::Map(entries) => entries.retain(|(key, _)| !key.as_str().is_some_and(is_moved)),
             Fields::Struct(row) => {
+                // With `replace.null.with.default`, the remaining nulls get their defaults.
                 self.replace_null.fill(row);
                 let derive =
                     |schema: &_| Projection::new(schema, |field| (!is_moved(&field.name)).then(|| field.name.clone()));
@@ -122,6 +127,7 @@ impl HeaderFrom {
 
 impl Transform for HeaderFrom {
     fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
+        // The headers are taken out, because `of` borrows the whole record to return its key or its value.
         let mut headers = std::mem::take(&mut record.headers);
         fields::edit(self.side.of(record), |fields| {
             for (name, key) in self.fields.iter().zip(&self.headers) {

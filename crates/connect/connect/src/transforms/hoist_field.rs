@@ -25,6 +25,7 @@ struct HoistField {
 
 impl Transform for HoistField {
     fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
+        // `side` selects the record's key or its value.
         let data = self.side.of(record);
         let value = std::mem::take(&mut data.value);
         data.value = match &mut data.schema {

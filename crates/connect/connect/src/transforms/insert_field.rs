@@ -45,15 +45,19 @@ pub(super) fn new(config: &Config, side: Side) -> Built<dyn Transform> {
             Source::Offset => Schema::of(Type::Int64),
             Source::Timestamp => Schema::of_logical(Logical::Timestamp),
         };
+        // The suffix `!` makes the field required, and `?` leaves it optional.
         let name = spec.strip_suffix(['!', '?']).unwrap_or(spec);
         additions.push((source, Field::new(name, schema.with_optional(!spec.ends_with('!')))));
     }
+
     if additions.is_empty() {
         return Err(ConfigError::new("static.field", "no field is configured; set this key or another `*.field`"));
     }
+    // `get` treats an empty value as missing, but an empty `static.value` is valid.
     if config.get("static.field").is_some() && !config.properties().contains_key("static.value") {
         return Err(ConfigError::new("static.value", "`static.field` requires this key"));
     }
+
     let static_value = config.text("static.value").into();
     let replace_null = ReplaceNull::new(config);
     Ok(Box::new(InsertField {
@@ -72,12 +76,14 @@ struct InsertField {
     static_value: Text,
     replace_null: ReplaceNull,
     warnings: Warnings,
+    /// For each input schema, the schema with the added fields.
     schemas: SchemaCache<Schema>,
 }
 
 impl Transform for InsertField {
     fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
         let Record { topic, partition, offset, timestamp_ms, key, value, .. } = record;
+        // The value of a new field. Without a schema, a timestamp is a plain number of milliseconds.
         let content = |source, has_schema| match source {
             Source::Topic => Ok(topic.clone().into()),
             Source::Partition => Ok((*partition).into()),
@@ -88,13 +94,16 @@ impl Transform for InsertField {
         };
         fields::edit(if let Side::Key = self.side { key } else { value }, |fields| match fields {
             Fields::Map(entries) => self.additions.iter().try_for_each(|(source, field)| {
+                // A map has no schema, and gets no entry for a null.
                 match content(*source, false)? {
                     Value::Null => {}
+                    // The last argument is the field's configuration key, for the warning about an overwritten entry.
                     value => fields::insert(entries, &field.name, value, &self.warnings, SOURCES[*source as usize].0),
                 }
                 Ok(())
             }),
             Fields::Struct(row) => {
+                // With `replace.null.with.default`, the existing nulls get their defaults.
                 self.replace_null.fill(row);
                 let derive = |schema: &Schema| {
                     let added = self.additions.iter().map(|(_, field)| field);

@@ -49,14 +49,19 @@ pub(super) fn new(config: &Config) -> Built<dyn Transform> {
 struct LogicalRouter {
     config: Config,
     topic: Pattern,
+    /// `key.field.regex`, which derives the value of the key's new field from the old topic.
     shard: Pattern,
+    /// The name of the key's new field, which keeps the shards' keys distinct. `None` adds no field.
     field: Option<Text>,
     /// The new topic and the value of the key's field.
+    /// It is `None` for a topic that is not rerouted.
     routes: TopicCache<Option<(Text, Text)>>,
+    /// The renamed schema for each schema of a key. `envelopes` has the same for change events.
     keys: SchemaCache<Schema>,
     envelopes: SchemaCache<Schema>,
 }
 
+/// Whether a field of a change event holds the table's row.
 fn is_row(field: &Field) -> bool {
     matches!(&*field.name, "before" | "after") && matches!(field.schema.kind, Type::Struct(_))
 }
@@ -72,6 +77,7 @@ impl Transform for LogicalRouter {
         })?;
         let Some((topic, shard)) = route else { return Ok(Verdict::Keep) };
 
+        // Debezium names schemas after their topic, so all shards get the names of the merged topic.
         let rename = |schema: &Schema, suffix: &str, members: Vec<Field>| {
             let name = format!("{topic}.{suffix}");
             let name = if config.text("schema.name.adjustment.mode") == "avro" { avro_name(&name, "_.") } else { name };
@@ -84,6 +90,7 @@ impl Transform for LogicalRouter {
                     let added = field.iter().map(|name| Field::new(name.clone(), Schema::of(Type::String)));
                     let derive = |old: &Schema| rename(old, "Key", old.fields().iter().cloned().chain(added).collect());
                     key.schema = self.keys.get(&key.schema, derive)?.clone();
+                    // The value is added only if the schema has gained the field.
                     key.values.extend(field.as_ref().map(|_| Value::from(shard)));
                 }
                 (Fields::Map(key), Some(name)) => fields::insert(key, name, shard.into(), config.warnings(), FIELD),
@@ -92,6 +99,7 @@ impl Transform for LogicalRouter {
             Ok(())
         })?;
 
+        // An envelope is Debezium's change event. It and the rows in it get the new schema names.
         if let Value::Struct(event) = &mut record.value.value
             && fields::is_envelope(&event.schema)
         {

@@ -38,6 +38,7 @@ struct MaskField {
 }
 
 impl MaskField {
+    /// Masks one field. A null stays null.
     fn mask(&self, name: &str, value: &mut Value) -> Result<()> {
         let masked = match &self.replacement {
             _ if value.is_null() => return Ok(()),
@@ -54,12 +55,15 @@ impl MaskField {
 
 impl Transform for MaskField {
     fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
+        // `edit` passes the fields of the record's key or value. `expected` warns of a missing entry, and adds it as
+        // null.
         fields::edit(self.side.of(record), |fields| match fields {
             Fields::Map(entries) => self
                 .names
                 .iter()
                 .try_for_each(|name| self.mask(name, fields::expected(entries, name, &self.warnings, "fields"))),
             Fields::Struct(row) => {
+                // With `replace.null.with.default`, a null first gets its default, and is then masked too.
                 self.replace_null.fill(row);
                 self.names.iter().try_for_each(|name| match row.schema.field_index(name) {
                     Some(index) => self.mask(name, &mut row.values[index]),
@@ -74,6 +78,7 @@ impl Transform for MaskField {
     }
 }
 
+/// The zero or empty value of the same type. `None` for a null or a struct.
 fn emptied(value: &Value) -> Option<Value> {
     Some(match value {
         Value::Null | Value::Struct(_) => return None,
@@ -95,6 +100,7 @@ fn emptied(value: &Value) -> Option<Value> {
     })
 }
 
+/// `replacement` in the type of `value`. `None` if that is no string or number, or if the text does not fit it.
 fn replaced(value: &Value, replacement: &Text) -> Option<Value> {
     let kind = match value {
         Value::String(_) => return Some(replacement.clone().into()),

@@ -53,16 +53,17 @@ enum OnDelete {
 }
 
 pub(super) fn new(config: &Config) -> Built<dyn Transform> {
-    let keeps_old = config.text(OLD_DROP) == "false";
+    let keeps_by_old_key = config.text(OLD_DROP) == "false";
+    // `MODE` takes precedence. The last three arms apply Debezium 2's two keys, if at least one of them is set.
     let (on_delete, keeps_tombstones) = match (config.text(MODE), config.text(OLD_MODE), config.text(OLD_DROP)) {
         ("tombstone", ..) | ("", "", "") => (OnDelete::Null, false),
         ("drop", ..) => (OnDelete::Drop, false),
         ("rewrite", ..) => (OnDelete::Rewrite, false),
         ("rewrite-with-tombstone", ..) => (OnDelete::Rewrite, true),
         ("delete-to-tombstone", ..) => (OnDelete::Tombstone, false),
-        (_, "rewrite", _) => (OnDelete::Rewrite, keeps_old),
-        (_, "none", _) => (OnDelete::Null, keeps_old),
-        _ => (OnDelete::Drop, keeps_old),
+        (_, "rewrite", _) => (OnDelete::Rewrite, keeps_by_old_key),
+        (_, "none", _) => (OnDelete::Null, keeps_by_old_key),
+        _ => (OnDelete::Drop, keeps_by_old_key),
     };
     for old in [OLD_MODE, OLD_DROP].into_iter().filter(|old| config.get(old).and(config.get(MODE)).is_some()) {
         config.warnings().warn(old, format_args!("this key has no effect, because `{MODE}` is set too"));
@@ -84,12 +85,14 @@ pub(super) fn new(config: &Config) -> Built<dyn Transform> {
 
 /// A part of the event that becomes a field or a header.
 struct Reference {
+    /// The struct in the event that has the field, such as `source`. `None` for a field of the event itself.
     parent: Option<Text>,
     field: Text,
     new_name: Text,
 }
 
 impl Reference {
+    /// Parses the items under `key`, each of the form `[parent.]field[:new_name]`.
     fn list(config: &Config, key: &str) -> Result<Vec<Reference>, ConfigError> {
         let prefix = config.text(&format!("{key}.prefix"));
         let parse = |item: &str| {
@@ -97,12 +100,14 @@ impl Reference {
             if new_name.is_empty() || new_name.contains(':') {
                 return Err(ConfigError::new(key, format!("`{item}` does not have the form name or name:new_name")));
             }
+            // A name without a parent gets the one in which Debezium's events have it.
             let (parent, field) = match (path.split_once('.'), path) {
                 (Some((parent, field)), _) => (Some(parent), field),
                 (_, "op" | "ts_ms" | "ts_us" | "ts_ns") => (None, path),
                 (_, "id" | "total_order" | "data_collection_order") => (Some("transaction"), path),
                 _ => (Some("source"), path),
             };
+            // An item without a new name is named after its path.
             let new_name = if path == item { path.replace('.', "_") } else { new_name.to_owned() };
             let new_name = format!("{prefix}{new_name}").into();
             Ok(Reference { parent: parent.map(Text::from), field: field.into(), new_name })
@@ -115,6 +120,7 @@ impl Reference {
         self.parent.as_ref().and_then(|parent| event.get(parent)?.get(&self.field)).or_else(|| event.get(&self.field))
     }
 
+    /// The schema of the field that `value` finds, made optional and without a default.
     fn schema(&self, event: &Schema) -> Option<Schema> {
         let nested = self.parent.as_ref().and_then(|parent| child(child(event, parent)?, &self.field));
         Some(fields::basics(nested.or_else(|| child(event, &self.field))?).with_optional(true))
@@ -138,6 +144,7 @@ struct Plan {
 }
 
 impl Plan {
+    /// With `rewrites`, the result also has the field `__deleted`.
     fn new(event: &Schema, fields: &[Reference], headers: &[Reference], rewrites: bool) -> Result<Plan> {
         let row = event.fields()[fields::index_of(event, "after")?].schema.clone();
         let deleted = rewrites.then(|| Field::new(DELETED, Schema::of(Type::String).with_optional(true)));
@@ -169,10 +176,12 @@ fn is_event(value: &Value) -> bool {
     let has = |name| value.get(name).is_some();
     match value {
         Value::Struct(row) => fields::is_envelope(&row.schema) && has("after"),
+        // A value without a schema has no name, so its fields must identify it.
         _ => has("op") && has("source") && (has("after") || has("before")),
     }
 }
 
+/// Moves a field out of a struct or a map. The result is null if the field is missing.
 fn take_field(value: &mut Value, name: &str) -> Value {
     let found = match value {
         Value::Struct(row) => row.schema.field_index(name).and_then(|index| row.values.get_mut(index)),
@@ -183,6 +192,7 @@ fn take_field(value: &mut Value, name: &str) -> Value {
 }
 
 impl NewRecordState {
+    /// Drops or keeps a tombstone. It has no event to read, so it gets only the header for `op`, as a delete.
     fn tombstone(&self, record: &mut Record) -> Verdict {
         if !self.keeps_tombstones {
             return Verdict::Drop;
@@ -195,10 +205,12 @@ impl NewRecordState {
         Verdict::Keep
     }
 
+    /// Replaces the change event by its row, and adds the configured fields and headers.
     fn unwrap(&mut self, record: &mut Record) -> Result<Verdict> {
         let mut event = take(&mut record.value).value;
         let is_null = |name| event.get(name).is_none_or(Value::is_null);
         let is_delete = is_null("after");
+        // A truncate event has neither row. Only `op` distinguishes it from a delete without the old row.
         let is_truncate = is_delete && is_null("before") && event.get("op").and_then(Value::as_str) != Some("d");
         if is_truncate {
             self.warnings.warn("type", "a truncate event was dropped, so a copy of the table keeps its rows");
@@ -209,6 +221,7 @@ impl NewRecordState {
 
         let rewrites = self.on_delete == OnDelete::Rewrite;
         let derive = |schema: &Schema| Plan::new(schema, &self.fields, &self.headers, rewrites);
+        // An event without a schema has no plan.
         let plan =
             if let Value::Struct(envelope) = &event { Some(self.plans.get(&envelope.schema, derive)?) } else { None };
         for (index, header) in self.headers.iter().enumerate() {
@@ -221,6 +234,7 @@ impl NewRecordState {
             }
         }
 
+        // The added values, in the order of the fields that `Plan::new` appends.
         let fields = self.fields.iter().enumerate().filter(|(index, _)| plan.is_none_or(|plan| plan.has_field[*index]));
         let deleted = Text::from_static(if is_delete { "true" } else { "false" });
         let added: Vec<(Text, Value)> = (rewrites.then(|| (Text::from_static(DELETED), deleted.into())).into_iter())
@@ -229,6 +243,7 @@ impl NewRecordState {
 
         let row = take_field(&mut event, if is_delete { "before" } else { "after" });
         route(record, &row, self.route_by.as_deref())?;
+        // Such a delete keeps a null value. With `OnDelete::Tombstone` it also has no schema.
         if is_delete && (!rewrites || row.is_null()) {
             record.value.schema = plan.filter(|_| self.on_delete != OnDelete::Tombstone).map(|plan| plan.row.clone());
             return Ok(Verdict::Keep);
@@ -238,6 +253,7 @@ impl NewRecordState {
         fields::edit(&mut record.value, |fields| {
             match (fields, plan) {
                 (Fields::Struct(row), Some(plan)) if row.values.len() == plan.row.fields().len() => {
+                    // With `replace.null.with.default`, the row's nulls get their defaults.
                     if rewrites {
                         self.replace_null.fill(row);
                     }
@@ -263,6 +279,7 @@ impl NewRecordState {
                 Fields::Map(entries) => entries.retain(|(key, _)| !names.contains(key)),
                 Fields::Struct(row) => {
                     let is_listed = |field: &Field| names.iter().any(|name| name.as_str() == Some(&field.name));
+                    // Removing a required field would make the schema incompatible with the earlier one.
                     let stays = |field: &Field| !is_listed(field) || (self.keeps_required && !field.schema.optional);
                     Projection::new(&row.schema, |field| stays(field).then(|| field.name.clone()))?.apply(row);
                 }
@@ -276,6 +293,7 @@ impl NewRecordState {
     }
 }
 
+/// Sets the topic from the row's `field`, if one is configured. A null or blank value keeps the topic.
 fn route(record: &mut Record, row: &Value, field: Option<&str>) -> Result<()> {
     let Some(name) = field.filter(|_| !row.is_null()) else { return Ok(()) };
     match row.get(name) {

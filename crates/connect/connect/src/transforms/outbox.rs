@@ -68,6 +68,7 @@ struct Additional {
 }
 
 impl Additional {
+    /// Parses `COLUMN:PLACEMENT[:ALIAS]`. `None` if the item is malformed.
     fn parse(item: &str) -> Option<Additional> {
         let mut parts = item.split(':').map(str::trim);
         let column = parts.next()?;
@@ -106,8 +107,10 @@ struct EventRouter {
     ignores_missing: bool,
     zone: Option<TimeZone>,
     pattern: Pattern,
+    /// Turns a JSON payload into a struct, if that is configured.
     expander: Option<Expander>,
     topics: TopicCache<Text>,
+    /// Reuses equal envelope schemas, because later stages cache their work by a schema's identity.
     envelopes: Interned,
 }
 
@@ -122,6 +125,7 @@ fn column(row: &Struct, key: &str, name: &str) -> Result<(Schema, Value)> {
     Ok((field.schema.clone(), value.clone()))
 }
 
+/// A column's value, or `None` for a null. An error names the configuration's `key`.
 fn int32(key: &str, value: &Value) -> Result<Option<i32>> {
     match value.as_i64().and_then(|number| number.try_into().ok()) {
         None if !value.is_null() => Err(Error::data(format!("`{key}`: the column must have a 32-bit integer"))),
@@ -134,15 +138,18 @@ impl EventRouter {
         column(row, key, self.config.text(key))
     }
 
+    /// The event's timestamp. `captured_ms`, the time at which the source has read the change, is the fallback.
     fn timestamp_ms(&self, row: &Struct, captured_ms: Option<i64>) -> Result<Option<i64>> {
         let Some(name) = self.config.get(TIMESTAMP) else { return Ok(captured_ms) };
         let (schema, value) = column(row, TIMESTAMP, name)?;
         let local = |ms| self.local_time_ms(ms, captured_ms);
+        // Debezium gives the unit of a time in the name of its schema.
         let ms = match (value, schema.name.as_deref().and_then(|name| name.strip_prefix("io.debezium.time."))) {
             (Value::Null, _) => return Ok(captured_ms),
             (Value::Timestamp(ms), _) | (Value::Int64(ms), Some("Timestamp")) => local(ms),
             (Value::Int64(micros), Some("MicroTimestamp")) => local(micros / 1000),
             (Value::Int64(nanos), Some("NanoTimestamp")) => local(nanos / 1_000_000),
+            // Such a string has its own offset, so the configured zone does not apply.
             (Value::String(text), Some(_)) => text.parse().ok().map(jiff::Timestamp::as_millisecond),
             _ => None,
         };
@@ -151,11 +158,13 @@ impl EventRouter {
     }
 
     /// The instant of a column without a time zone, which the source has read as UTC.
+    /// It is `None` if the time is out of range.
     fn local_time_ms(&self, ms: i64, captured_ms: Option<i64>) -> Option<i64> {
         if let Some(zone) = &self.zone {
             let local = TimeZone::UTC.to_datetime(jiff::Timestamp::from_millisecond(ms).ok()?);
             return zone.to_timestamp(local).ok().map(jiff::Timestamp::as_millisecond);
         }
+        // A local time east of UTC looks like a future one, and the broker would reject the record.
         if captured_ms.is_some_and(|captured_ms| ms.saturating_sub(captured_ms) > MAX_AHEAD_MS) {
             let message = "read as UTC, an event's timestamp is more than an hour in the future, so it got the time of \
                 its capture; set this key to the column's time zone";
@@ -177,12 +186,14 @@ impl EventRouter {
         })?;
 
         record.key = data(self.column(row, KEY)?);
+        // The old partition belongs to the outbox table's topic. The producer chooses one unless a column names it.
         record.partition = None;
         record.headers.push(Header { key: Text::from_static("id"), data: data(self.column(row, ID)?) });
 
         let payload = self.column(row, PAYLOAD)?;
         let is_empty = payload.1.is_null() || payload.1.as_str().is_some_and(|text| text.trim().is_empty());
         let expander = self.expander.as_mut().filter(|_| !is_empty);
+        // A payload that cannot be expanded stays as it is.
         let payload =
             expander.and_then(|expander| expander.expand(self.config.text(PAYLOAD), &payload.1)).unwrap_or(payload);
 
@@ -211,7 +222,10 @@ impl EventRouter {
         Ok(())
     }
 
+    /// Builds the struct of the payload and the columns with the placement `envelope`.
     fn envelope(&mut self, row: &Struct, route: &str, parts: Vec<(Field, Value)>) -> Result<Data> {
+        // The route goes before the last part of the row's schema name: `db.outbox.Value` becomes
+        // `db.outbox.ROUTE.Value`.
         let mut name: Vec<&str> = row.schema.name.iter().flat_map(|name| name.split('.')).collect();
         name.insert(name.len().saturating_sub(1), route);
         let version = match self.config.get(VERSION) {
@@ -228,15 +242,19 @@ impl EventRouter {
 impl Transform for EventRouter {
     fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
         match &record.value.value {
+            // A tombstone follows the delete of an outbox row, which is no event.
             Value::Null => return Ok(Verdict::Drop),
             Value::Struct(event) if fields::is_envelope(&event.schema) => {}
+            // Structs other than Debezium's change events, such as heartbeats, pass unchanged.
             Value::Struct(_) => return Ok(Verdict::Keep),
             _ => {
                 self.config.warnings().warn("type", "a record was not routed, because it is no struct with a schema");
                 return Ok(Verdict::Keep);
             }
         }
+
         let event = std::mem::take(&mut record.value).value;
+        // The operation `u` is an update, `d` a delete and `t` a truncation.
         match (event.get("op").and_then(Value::as_str), event.get("after")) {
             (Some("u"), _) if self.config.text(ON_UPDATE) == "fatal" => {
                 Err(Error::data(format!("a row of the outbox was updated, and `{ON_UPDATE}` is `fatal`")))

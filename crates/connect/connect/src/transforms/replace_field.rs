@@ -46,6 +46,7 @@ impl Rules {
         !self.exclude.contains(name) && (self.include.is_empty() || self.include.contains(name))
     }
 
+    /// `None` if the field keeps its name. Of several renames of one field, the last counts.
     fn new_name(&self, name: &Text) -> Option<&Text> {
         self.renames.iter().rfind(|(old, _)| old == name).map(|(_, new)| new)
     }
@@ -56,8 +57,10 @@ impl Rules {
         })
     }
 
+    /// Removes and renames the entries of a map.
     fn apply(&self, entries: &mut Entries, warnings: &Warnings) {
         entries.retain_mut(|(key, _)| {
+            // No list can name such a key, so it stays unless an include list restricts the fields.
             let Value::String(name) = key else { return self.include.is_empty() };
             let stays = self.keeps(name);
             if let Some(new) = self.new_name(name) {
@@ -87,10 +90,12 @@ struct ReplaceField {
 
 impl Transform for ReplaceField {
     fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
+        // `edit` passes the fields of the record's key or value, and leaves a null unchanged.
         fields::edit(self.side.of(record), |fields| {
             match fields {
                 Fields::Map(entries) => self.rules.apply(entries, &self.warnings),
                 Fields::Struct(row) => {
+                    // With `replace.null.with.default`, nulls get their defaults.
                     self.replace_null.fill(row);
                     self.plans.get(&row.schema, |schema| self.rules.project(schema))?.apply(row);
                 }

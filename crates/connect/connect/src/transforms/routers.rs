@@ -43,6 +43,7 @@ pub(super) fn new_regex(config: &Config) -> Built<dyn Transform> {
 struct RegexRouter {
     pattern: Pattern,
     replacement: String,
+    /// The new name of each topic, or `None` if the pattern does not match it.
     topics: TopicCache<Option<Text>>,
 }
 

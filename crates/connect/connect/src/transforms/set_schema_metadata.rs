@@ -37,20 +37,24 @@ struct SetSchemaMetadata {
 
 impl Transform for SetSchemaMetadata {
     fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
+        // `side` selects the record's key or its value.
         let data = self.side.of(record);
         let Some(schema) = &mut data.schema else {
             let missing = || Error::data("the record has no schema; use a converter that provides one");
             return if data.value.is_null() { Ok(Verdict::Keep) } else { Err(missing()) };
         };
+
         let derive = |old: &Schema| {
             let name = self.name.clone().or_else(|| old.name.clone());
             let version = self.version.or(old.version);
             Ok(old.clone().with(|parts| (parts.name, parts.version) = (name, version)))
         };
         *schema = self.schemas.get(schema, derive)?.clone();
-        // The name decides whether a number is a date or a time.
+
+        // The schema's name decides its logical type, such as a date. The value must follow if that changes.
         match (&mut data.value, schema.logical()) {
             (Value::Struct(row), _) => {
+                // With `replace.null.with.default`, nulls get their defaults.
                 self.replace_null.fill(row);
                 row.schema = schema.clone();
             }

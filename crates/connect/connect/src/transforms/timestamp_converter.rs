@@ -67,6 +67,7 @@ pub(super) fn new(config: &Config, side: Side) -> Built<dyn Transform> {
 
 struct Conversion {
     target: Schema,
+    /// The target's logical type. `None` for a string or a Unix time.
     logical: Option<Logical>,
     format: Option<DatePattern>,
     /// The length of the unit of Unix times.
@@ -75,15 +76,18 @@ struct Conversion {
 }
 
 impl Conversion {
+    /// Converts nanoseconds to whole units, each `unit` nanoseconds long, and warns if that drops a remainder.
     fn divide(&self, nanos: i128, unit: i128) -> i128 {
         let count = nanos / unit;
         if count * unit != nanos {
+            // Times are held in milliseconds, so only these two units can leave a remainder.
             let unit = if unit == NANOS_PER_MS { "milliseconds" } else { "seconds" };
             self.warnings.warn("unix.precision", format_args!("a time was truncated to whole {unit}"));
         }
         count
     }
 
+    /// Converts a time in place, by way of milliseconds since 1970. A null stays null.
     fn apply(&self, value: &mut Value) -> Result<()> {
         let out_of_range = |_| Error::data("the time is out of range; check `unix.precision`");
         let format = || self.format.as_ref().ok_or_else(|| Error::data("the time is a string, so set `format`"));
@@ -107,6 +111,7 @@ impl Conversion {
                 return Err(Error::data(format!("a time cannot be {found}; cast it to int64 or string first")));
             }
         };
+
         *value = match (self.logical, &self.target.kind) {
             (Some(Logical::Date), _) => Value::Date(ms.div_euclid(DAY_MS).try_into().map_err(out_of_range)?),
             (Some(Logical::Time), _) => Value::Time(ms.rem_euclid(DAY_MS) as i32),
@@ -142,6 +147,8 @@ impl Transform for TimestampConverter {
     fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
         let data = self.side.of(record);
         let derive = |schema: &Schema| self.conversion.schema(schema, self.field.as_deref());
+        // Without `field`, the whole key or value is the time. A null takes this path too, so that its schema is
+        // converted.
         let Some(name) = self.field.as_ref().filter(|_| !data.value.is_null()) else {
             self.conversion.apply(&mut data.value)?;
             if let Some(schema) = &mut data.schema {
@@ -149,11 +156,14 @@ impl Transform for TimestampConverter {
             }
             return Ok(Verdict::Keep);
         };
+
         let convert =
             |value: &mut _| self.conversion.apply(value).map_err(|error| error.context(format!("field `{name}`")));
         fields::edit(data, |fields| match fields {
+            // `expected` warns of a missing entry, and adds it as null.
             Fields::Map(entries) => convert(fields::expected(entries, name, &self.conversion.warnings, "field")),
             Fields::Struct(row) => {
+                // With `replace.null.with.default`, nulls get their defaults before the conversion.
                 self.replace_null.fill(row);
                 row.schema = self.schemas.get(&row.schema, derive)?.clone();
                 let index = row.schema.field_index(name);

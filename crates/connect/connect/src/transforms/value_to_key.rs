@@ -29,10 +29,12 @@ pub(super) fn new(config: &Config) -> Built<dyn Transform> {
 /// and the key's bytes choose the partition.
 fn hash_map_order(names: &[Text]) -> Vec<Text> {
     let initial = names.len().next_power_of_two();
+    // Java doubles the table when it is more than three quarters full.
     let buckets = if names.len() > initial * 3 / 4 { initial * 2 } else { initial };
     let mut sorted = names.to_vec();
     sorted.sort_by_key(|name| {
         let hash = types::java_hash(name).cast_unsigned();
+        // This is how `HashMap` picks a bucket. Names in one bucket keep the order of their insertion.
         (hash ^ (hash >> 16)) as usize % buckets
     });
     sorted.dedup();
@@ -61,6 +63,7 @@ impl Transform for ValueToKey {
                 let (schema, positions) = self.plans.get(&row.schema, |schema| plan(schema, &self.names))?;
                 let values = positions.iter().map(|&index| row.values.get(index).cloned().unwrap_or_default());
                 let mut key = Struct::new(schema.clone(), values.collect());
+                // With `replace.null.with.default`, nulls get their defaults.
                 self.replace_null.fill(&mut key);
                 Data::new(schema.clone(), key)
             }

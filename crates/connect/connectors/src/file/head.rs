@@ -40,6 +40,7 @@ impl Head {
         fingerprint_of(&self.0)
     }
 
+    /// Whether these bytes begin with those from which `fingerprint` was made.
     pub(super) fn starts_with(&self, fingerprint: &str) -> bool {
         let length = fingerprint.split_once(':').and_then(|(length, _)| length.parse::<usize>().ok());
         length.and_then(|length| self.0.get(..length)).is_some_and(|bytes| fingerprint_of(bytes) == fingerprint)

@@ -44,6 +44,7 @@ pub(super) struct Follower {
     file: Option<File>,
     /// The position of the next read.
     position: u64,
+    /// It identifies the file, and its fingerprint is stored with each offset.
     /// The start of the file, as far as the task has taken its lines.
     pub(super) head: Head,
     /// The fingerprint of the stored offset, until the file is opened.
@@ -54,6 +55,7 @@ pub(super) struct Follower {
 }
 
 impl Follower {
+    /// `position` and the fingerprint `stored` are those of the stored offset. The first read opens the file.
     pub(super) fn new(
         name: &str,
         files: Arc<dyn FileAccess>,
@@ -73,6 +75,8 @@ impl Follower {
         }
     }
 
+    /// Appends the file's next bytes to `buffer`. After a truncation or a replacement, the next call opens the file
+    /// again.
     pub(super) async fn read(&mut self, buffer: &mut BytesMut) -> Result<Progress> {
         let progress = self.advance(buffer).await?;
         if matches!(progress, Progress::Truncated | Progress::Replaced) {
@@ -82,20 +86,24 @@ impl Follower {
         Ok(progress)
     }
 
+    /// Like `read`, but leaves the reset of the file and the position to the caller.
     async fn advance(&mut self, buffer: &mut BytesMut) -> Result<Progress> {
         if self.file.is_none()
             && let Some(progress) = self.open().await?
         {
             return Ok(progress);
         }
+
         let length = buffer.len();
         if self.read_more(buffer).await? {
             if self.is_rewritten().await? {
+                // The new bytes are from the middle of the new content, so they are discarded.
                 buffer.truncate(length);
                 return Ok(Progress::Truncated);
             }
             return Ok(Progress::Data);
         }
+
         let progress = self.check().await?;
         // The writer may have added to the old file between the read and its replacement.
         if progress == Progress::Replaced && self.read_more(buffer).await? {
@@ -106,6 +114,7 @@ impl Follower {
 
     /// Whether the open file was truncated and has grown past the position again, as it can during a pause.
     async fn is_rewritten(&mut self) -> Result<bool> {
+        // The comparison costs a read and a checksum, so it is not made for every read.
         if self.compared_at.elapsed() < IDLE_INTERVAL {
             return Ok(false);
         }
@@ -116,15 +125,18 @@ impl Follower {
     }
 
     /// Opens the file at the position, or returns why it cannot be read from there.
+    /// `None` means that it is open.
     async fn open(&mut self) -> Result<Option<Progress>> {
         let path = self.files.resolve(FILE, &self.name)?;
         match tokio::fs::metadata(&path).await {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Some(Progress::Missing)),
+            // Opening a pipe would block a thread until another process opens it too.
             Ok(metadata) if !metadata.is_file() => return Err(not_regular(&self.name).into()),
             _ => {}
         }
 
         let mut file = File::open(&path).await.map_err(|error| failed("open", &path, error))?;
+        // At position 0, nothing has been read, so it does not matter whether the file is the same.
         let stored = self.stored.take().filter(|_| self.position > 0);
         if file.metadata().await.is_ok_and(|metadata| metadata.len() < self.position) {
             self.report_unread();
@@ -138,6 +150,8 @@ impl Follower {
         }
 
         self.head.truncate(self.position);
+        // A position that does not follow a line end suggests another file. Apache's offsets have no fingerprint to
+        // show that.
         if let Some(before) = self.position.checked_sub(1)
             && file.seek(SeekFrom::Start(before)).await.is_ok()
             && file.read_u8().await.is_ok_and(|byte| !matches!(byte, b'\n' | b'\r'))
@@ -159,11 +173,15 @@ impl Follower {
              were not sent",
             self.position
         );
+        // The worker shows this difference until a user dismisses it. `None` names no table that a snapshot could
+        // repair.
         self.warnings.copy_differs(&format!("{} (replaced)", self.name), None, message);
     }
 
+    /// Appends to `buffer`, and returns whether the file had more bytes.
     async fn read_more(&mut self, buffer: &mut BytesMut) -> Result<bool> {
         let Some(file) = &mut self.file else { return Ok(false) };
+        // A nearly full buffer would make the reads small.
         if buffer.capacity() - buffer.len() < READ_BYTES / 4 {
             buffer.reserve(READ_BYTES);
         }
@@ -195,6 +213,7 @@ static STDIN: LazyLock<Mutex<mpsc::Receiver<std::io::Result<Vec<u8>>>>> = LazyLo
         let mut chunk = vec![0; READ_BYTES];
         loop {
             let result = match std::io::stdin().read(&mut chunk) {
+                // The input has ended. Dropping the sender closes the channel.
                 Ok(0) => break,
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 result => result.map(|count| chunk[..count].to_vec()),
@@ -205,6 +224,7 @@ static STDIN: LazyLock<Mutex<mpsc::Receiver<std::io::Result<Vec<u8>>>>> = LazyLo
         }
     };
     if let Err(error) = std::thread::Builder::new().name("stdin".into()).spawn(read) {
+        // The channel is still empty, so it has space for the error.
         on_failure.try_send(Err(error)).ok();
     }
     Mutex::new(receiver)
@@ -212,6 +232,7 @@ static STDIN: LazyLock<Mutex<mpsc::Receiver<std::io::Result<Vec<u8>>>>> = LazyLo
 
 /// Reads standard input, and waits for at most [`IDLE_INTERVAL`].
 pub(super) async fn read_stdin(buffer: &mut BytesMut) -> Result<Progress> {
+    // The lock is held only during each poll, never across the wait.
     let next = std::future::poll_fn(|context| STDIN.lock().unwrap_or_else(PoisonError::into_inner).poll_recv(context));
     Ok(match tokio::time::timeout(IDLE_INTERVAL, next).await {
         Ok(Some(chunk)) => {

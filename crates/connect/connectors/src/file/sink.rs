@@ -45,9 +45,11 @@ impl Connector for FileSink {
             is_dirty: false,
             warnings: context.connector.config.warnings().clone(),
         };
+        // The configuration was validated earlier, but perhaps by another worker.
         if let Some(error) = super::validate(&context.connector).await.pop() {
             return Err(error.into());
         }
+        // A trial run must not create the file.
         if !sink.name.is_empty() && !context.is_trial {
             sink.open_file().await?;
         }
@@ -67,6 +69,7 @@ async fn missing_directory(context: &ConnectorContext) -> Option<ConfigError> {
 }
 
 #[allow(clippy::disallowed_methods, reason = "tasks that share a file need one append per batch, which tokio splits")]
+/// Opens or creates the file for appending, and ends an unfinished last line.
 fn open(path: &Path) -> io::Result<File> {
     let mut file = File::options().create(true).append(true).read(true).open(path)?;
     // A crash can leave half a line. Its record is delivered again, and must start on a line of its own.
@@ -119,6 +122,7 @@ impl Appender {
         self.open_file().await
     }
 
+    /// Runs file I/O on a blocking thread. `action` follows "cannot" in the error.
     async fn run<T: Send + 'static>(
         &self,
         action: &str,
@@ -135,6 +139,7 @@ impl SinkTask for Appender {
         if records.is_empty() {
             return Ok(());
         }
+        // The sink changes files only after an fsync, so `flush` always sees the file that has the uncommitted lines.
         if !self.is_dirty {
             self.follow_name().await?;
         }
@@ -146,6 +151,7 @@ impl SinkTask for Appender {
             match &record.record.value.value {
                 Value::String(text) => lines.extend_from_slice(text.as_bytes()),
                 value => {
+                    // `losses` are the ways in which the text differs from the value.
                     let (written, losses) = Losses::of(|| write!(lines, "{value}"));
                     for loss in losses {
                         self.warnings.warn(FILE, loss);
@@ -161,6 +167,7 @@ impl SinkTask for Appender {
         }
 
         self.is_dirty = true;
+        // The blocking thread hands the buffer back for the next batch.
         let write = move || {
             match file {
                 Some(file) => (&*file).write_all(&lines)?,
@@ -175,6 +182,7 @@ impl SinkTask for Appender {
     async fn flush(&mut self, consumed: SinkOffsets) -> Result<SinkOffsets> {
         if let Some(file) = self.file.clone().filter(|_| self.is_dirty) {
             let synced = self.run("fsync", move || file.sync_data().and_then(|()| file.metadata())).await?;
+            // A file without links was deleted along with its lines, so their offsets must not be committed.
             if synced.nlink() == 0 {
                 let name = &self.name;
                 return Err(Error::failed(format!(

@@ -13,6 +13,7 @@ use serde_json::json;
 use super::FILE;
 use super::input::{Follower, IDLE_INTERVAL, Progress, read_stdin};
 
+/// The field of an offset that identifies the file, by a checksum of its first bytes.
 const FINGERPRINT: &str = "fingerprint";
 const MAX_LINE: &str = "max.line.bytes";
 
@@ -49,6 +50,7 @@ impl Connector for FileSource {
     }
 
     fn supports_exactly_once(&self, config: &Config) -> bool {
+        // A file can be read again from a stored offset, but standard input cannot.
         config.get(FILE).is_some()
     }
 
@@ -69,6 +71,7 @@ impl Connector for FileSource {
         {
             return Err(error.into());
         }
+
         let mut file = None;
         let mut position = 0;
         if let Some(name) = config.get(FILE) {
@@ -78,6 +81,7 @@ impl Connector for FileSource {
             let stored = offset.as_ref().and_then(|offset| offset.get(FINGERPRINT)?.as_str()).map(str::to_owned);
             file = Some((Follower::new(name, files.clone(), position, stored, config.warnings().clone()), partition));
         }
+
         Ok(Task::Source(Box::new(Lines {
             name: config.get(FILE).unwrap_or("standard input").to_owned(),
             file,
@@ -104,6 +108,7 @@ fn position_of(offset: &SourceOffset) -> Result<u64> {
 struct Lines {
     name: String,
     /// The file and its source partition, unless the task reads standard input.
+    /// The follower reads the file, and notices when it is truncated or replaced.
     file: Option<(Follower, SourcePartition)>,
     topic: Text,
     schema: Schema,
@@ -117,25 +122,30 @@ struct Lines {
     position: u64,
     invalid_lines: u64,
     is_missing: bool,
+    /// Reports a missing file to the worker, which raises a condition if that lasts.
     opening: connect_api::Retrying,
     host: Arc<dyn TaskHost>,
 }
 
 impl Lines {
     /// The length of the first line without and with its end, which is `\n`, `\r\n` or `\r`.
+    /// It is `None` until the line is complete.
     fn first_line(&mut self) -> Option<(usize, usize)> {
         let unscanned = &self.buffer[self.scanned..];
         self.scanned += memchr::memchr2(b'\n', b'\r', unscanned).unwrap_or(unscanned.len());
         match self.buffer[self.scanned..] {
+            // A `\r` at the end of the buffer may be the first half of `\r\n`.
             [] | [b'\r'] => None,
             [b'\r', b'\n', ..] => Some((self.scanned, self.scanned + 2)),
             _ => Some((self.scanned, self.scanned + 1)),
         }
     }
 
+    /// Removes the first line from the buffer. `length` and `with_end` are its length without and with its end.
     fn take_line(&mut self, length: usize, with_end: usize, timestamp_ms: i64) -> Record {
         let mut line = self.buffer.split_to(with_end).freeze();
         if let Some((follower, _)) = &mut self.file {
+            // The head is the start of the file, from which the offsets get their fingerprint.
             follower.head.append(&line);
         }
         line.truncate(length);
@@ -146,9 +156,11 @@ impl Lines {
         Record { timestamp_ms: Some(timestamp_ms), ..record }
     }
 
+    /// Decodes a line that is not valid UTF-8, and counts it.
     #[cold]
     fn repair(&mut self, line: &Bytes) -> Text {
         self.invalid_lines += 1;
+        // Logging at powers of two keeps a binary file from flooding the log.
         if self.invalid_lines.is_power_of_two() {
             let file = &self.name;
             let position = self.position;
@@ -167,6 +179,8 @@ impl Lines {
             && let Some((length, with_end)) = self.first_line().filter(|(length, _)| *length <= self.max_line_bytes)
         {
             if records.is_empty() {
+                // The first line gives an estimate of the count. The floor of 32 bytes keeps a short one from inflating
+                // it.
                 records.reserve(self.batch_size.min(self.buffer.len() / with_end.max(32) + 1));
             }
             records.push(self.take_line(length, with_end, now));
@@ -190,6 +204,7 @@ impl Lines {
         (with_end > 0).then(|| self.take_line(length, with_end, now_ms())).into_iter().collect()
     }
 
+    /// The records with the offset after them. Standard input has no offsets.
     fn batch(&self, records: Vec<Record>) -> SourceBatch {
         let offset = |follower: &Follower| {
             SourceOffset::from_iter([
@@ -203,6 +218,8 @@ impl Lines {
     }
 
     /// Continues at the beginning of the file.
+    /// `event` is `truncated` or `replaced`. The batch has the old content's unfinished line, and resets the offset to
+    /// 0.
     fn restart(&mut self, event: &str) -> SourceBatch {
         let records = self.take_rest();
         if let Some((follower, _)) = &mut self.file {
@@ -215,6 +232,7 @@ impl Lines {
         self.batch(records)
     }
 
+    /// Reports whether the file is missing. The status and the log change only when that does.
     fn set_missing(&mut self, is_missing: bool) {
         match is_missing {
             true => self.opening.failed("the file does not exist"),
@@ -255,6 +273,7 @@ impl SourceTask for Lines {
                 }
                 Progress::Idle | Progress::Missing | Progress::Ended => {}
             }
+            // This waits for new data. The worker may interrupt the wait to get its call back.
             if tokio::time::timeout(IDLE_INTERVAL, self.host.interrupted()).await.is_ok() {
                 return Ok(SourceBatch::default());
             }

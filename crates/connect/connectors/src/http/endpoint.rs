@@ -33,14 +33,18 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoint {
+    /// Checks the configuration, and builds the client. It sends no request.
     pub(super) async fn new(context: &ConnectorContext) -> Result<Endpoint, ConfigError> {
         let config = &context.config;
+        // Filling the placeholders with two different values shows which parts of the URL depend on the record.
         let [url, other] = ["a", "b"].map(|filler| parse_url(URL, &fill(config.text(URL), filler, filler)));
         let url = url?;
         let other = other?;
+        // A record must not choose the server that receives the credentials.
         if (url.origin(), url.username(), url.password()) != (other.origin(), other.username(), other.password()) {
             return Err(ConfigError::new(URL, "only the path and the query may contain `${topic}` and `${key}`"));
         }
+
         let oauth = match config.text("http.authorization.type") {
             "oauth2" => {
                 required(config, "oauth2.client.id").and(required(config, "oauth2.client.secret"))?;
@@ -48,6 +52,7 @@ impl Endpoint {
             }
             _ => None,
         };
+
         let uses_tls = url.scheme() == "https" || oauth.as_ref().is_some_and(|(url, _)| url.scheme() == "https");
         Ok(Endpoint {
             config: config.clone(),
@@ -81,6 +86,7 @@ impl Endpoint {
     }
 
     /// Whether a record's content chooses its URL.
+    /// It does so through its key, or through a topic that a transform takes from its content.
     fn names_records(&self) -> bool {
         self.config.text(URL).contains("${key}") || (self.fixed_url.is_none() && self.config.routes_by_content())
     }
@@ -88,6 +94,7 @@ impl Endpoint {
     /// Sends a body, with retries. An error of the kind `Data` means that the server rejects this body.
     pub(super) async fn send(&self, url: &Url, body: Bytes) -> Result<()> {
         let mut retries = self.config.count("max.retries");
+        // A 401 may mean that the token has expired, so one attempt with a new token does not count as a retry.
         let mut may_renew = self.oauth.is_some();
         let mut retrying = self.config.warnings().retrying("send a request to the server");
 
@@ -111,11 +118,13 @@ impl Endpoint {
                             *token.lock().await = None;
                             continue;
                         }
+                        // Timeouts, throttling and server errors are transient, so the request is retried.
                         (408 | 425 | 429 | 500.., _) => (cause, wait),
                         // These concern every record, so tolerating them would empty the topic into the dead letter queue.
                         (300..=399 | 401..=403 | 405..=407 | 411 | 415 | 421 | 426 | 428, _) => {
                             return Err(Error::failed(cause));
                         }
+                        // Not Found, Gone and Locked are the record's fault only if the record has chosen the URL.
                         (404 | 410 | 423, _) if !self.names_records() => return Err(Error::failed(cause)),
                         _ => return Err(Error::data(cause)),
                     }
@@ -129,8 +138,10 @@ impl Endpoint {
     }
 
     /// Gets a token by the client credentials grant, and keeps it until the server rejects it.
+    /// It is `None` without OAuth.
     async fn token(&self) -> Result<Option<HeaderValue>> {
         let Some((url, token)) = &self.oauth else { return Ok(None) };
+        // The lock is held during the request, so that concurrent senders share one token.
         let mut token = token.lock().await;
         if token.is_none() {
             *token = Some(
@@ -142,6 +153,7 @@ impl Endpoint {
         Ok(token.clone())
     }
 
+    /// Requests a token, and returns it as the value of an Authorization header. The error is a message.
     async fn fetch_token(&self, url: &Url) -> Result<HeaderValue, String> {
         let id = self.config.text("oauth2.client.id");
         let secret = self.config.text("oauth2.client.secret");
@@ -149,14 +161,17 @@ impl Endpoint {
         let mut form = vec![("grant_type", "client_credentials")];
         form.extend(self.config.get("oauth2.client.scope").map(|scope| ("scope", scope)));
         match self.config.text("oauth2.client.authorization.mode") {
+            // Despite its name, this mode sends the credentials in the form.
             "url" => form.extend([("client_id", id), ("client_secret", secret)]),
             _ => request = request.basic_auth(id, Some(secret)),
         }
+
         let body = form_urlencoded::Serializer::new(String::new()).extend_pairs(form).finish();
         let response = request.body(body).send().await.map_err(describe)?;
         if response.status() != StatusCode::OK {
             return Err(format!("the endpoint responds with {}", response.status()));
         }
+
         let document: serde_json::Value = serde_json::from_slice(&read(response).await).unwrap_or_default();
         let field = self.config.text("oauth2.response.token.property");
         let token = document.get(field).and_then(|token| format!("Bearer {}", token.as_str()?).parse().ok());
@@ -184,6 +199,7 @@ async fn client(context: &ConnectorContext, uses_tls: bool) -> Result<Client, Co
     let files = TlsFiles {
         roots: file("https.ssl.truststore.location"),
         roots_password: config.get("https.ssl.truststore.password"),
+        // The key store has the client's certificate too.
         certificate: None,
         private_key: file("https.ssl.keystore.location"),
         key_password: config.get("https.ssl.keystore.password"),
@@ -193,8 +209,10 @@ async fn client(context: &ConnectorContext, uses_tls: bool) -> Result<Client, Co
     http_client::Builder::new(tls).timeout(timeout).build().map_err(|error| ConfigError::new(URL, error))
 }
 
+/// The headers that all requests have. An OAuth token is added to each request separately.
 fn headers(config: &Config) -> Result<HeaderMap, ConfigError> {
     let mut headers = HeaderMap::new();
+    // `key` is the configuration key that an error names.
     let mut add = |key: &str, name: &str, value: &str| {
         let header = name.trim().parse::<HeaderName>().ok().zip(value.trim().parse::<HeaderValue>().ok());
         let (name, value) =
@@ -202,6 +220,7 @@ fn headers(config: &Config) -> Result<HeaderMap, ConfigError> {
         headers.append(name, value);
         Ok::<(), ConfigError>(())
     };
+
     match config.text("http.authorization.type") {
         "static" => {
             add("http.headers.authorization", "authorization", required(config, "http.headers.authorization")?)?
@@ -215,10 +234,13 @@ fn headers(config: &Config) -> Result<HeaderMap, ConfigError> {
     if let Some(kind) = config.get("http.headers.content.type") {
         add("http.headers.content.type", "content-type", kind)?;
     }
+
+    // The first key is that of Aiven's connector, and the second that of Confluent's.
     for (key, separator) in
         [("http.headers.additional", ","), ("headers", config.get("header.separator").unwrap_or("|"))]
     {
         for entry in config.text(key).split(separator).filter(|entry| !entry.trim().is_empty()) {
+            // An entry without a colon gets an empty name, which `add` rejects.
             let (name, value) = entry.split_once(':').unwrap_or_default();
             add(key, name, value)?;
         }
@@ -226,6 +248,7 @@ fn headers(config: &Config) -> Result<HeaderMap, ConfigError> {
     Ok(headers)
 }
 
+/// The wait that the server requests in seconds. A date in the header is ignored.
 fn retry_after(response: &Response) -> Option<Duration> {
     let seconds = response.headers().get(RETRY_AFTER)?.to_str().ok()?.parse().ok()?;
     Some(Duration::from_secs(seconds).min(MAX_RETRY_AFTER))

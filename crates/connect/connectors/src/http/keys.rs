@@ -95,14 +95,17 @@ pub(super) fn is_batched(config: &Config) -> bool {
     config.get("batching.enabled").map_or(is_confluent || config.count("batch.max.size") > 1, |value| value == "true")
 }
 
+/// Whether a body is a JSON array of its records.
 pub(super) fn is_array(config: &Config) -> bool {
     let is_json = config.text("request.body.format") == "json";
     let is_wanted = config.get("batch.json.as.array").map_or(is_json, |value| value == "true");
     is_wanted
         && is_batched(config)
+        // Confluent's class counts as batched even for single records. A single string is still sent without an array.
         && (is_json || config.flag("batching.enabled") || config.count("batch.max.size") > 1)
 }
 
+/// A warning for each key that has no effect, or only a limited one. The worker shows those that the user has set.
 pub(super) fn ineffective(config: &Config) -> Vec<ConfigError> {
     let login = config.text("http.authorization.type");
     let check = |key: Key| {
@@ -112,6 +115,7 @@ pub(super) fn ineffective(config: &Config) -> Vec<ConfigError> {
             "http.headers.authorization" if login != "static" => "`http.authorization.type` is `static`",
             "connection.user" | "connection.password" if login != "basic" => "`http.authorization.type` is `basic`",
             name if name.starts_with("oauth2.") && login != "oauth2" => "`http.authorization.type` is `oauth2`",
+            // These values turn the feature off, so they agree with a sink that does not batch.
             name @ ("batch.max.size" | "batch.json.as.array") if matches!(config.text(name), "1" | "false") => {
                 return None;
             }

@@ -43,6 +43,7 @@ impl Connector for HttpSink {
 
     async fn start(&self, context: TaskContext) -> Result<Task> {
         let config = &context.connector.config;
+        // A backslash and an `n` in the configuration stand for a line break.
         let text = |key| config.text(key).replace("\\n", "\n");
         let is_batched = keys::is_batched(config);
         let is_array = keys::is_array(config);
@@ -52,11 +53,14 @@ impl Connector for HttpSink {
                 .warnings()
                 .warn("http.url", "only `${topic}` and `${key}` are replaced; other text is sent as it is");
         }
+
+        // The prefix, separator and suffix of a body. Without batching, they are empty.
         let framing = match (is_batched, is_array) {
             (false, _) => Default::default(),
             (true, true) => ["[", ",", "]"].map(str::to_owned),
             (true, false) => ["batch.prefix", "batch.separator", "batch.suffix"].map(text),
         };
+
         Ok(Task::Sink(Box::new(Sender {
             endpoint: Endpoint::new(&context.connector).await?,
             batch_size: if is_batched { config.integer("batch.max.size").unwrap_or(default_size) as usize } else { 1 },
@@ -83,6 +87,7 @@ struct Sender {
     batch_size: usize,
     /// The prefix, separator and suffix of a body.
     framing: [String; 3],
+    /// The number of concurrent requests. A lane is a share of a batch whose records are sent in order.
     lanes: usize,
     ignores_null: bool,
     skips_rejected: bool,
@@ -102,8 +107,10 @@ struct Prepared<'a> {
 }
 
 impl Sender {
+    /// Builds a record's URL and its part of a body.
     fn prepare<'a>(&'a self, record: &'a SinkRecord) -> Result<Prepared<'a>> {
         let Data { schema, value } = &record.record.value;
+        // Strings and bytes are sent unchanged, unless the format is `json` or they would make a JSON array invalid.
         let is_raw = |text: &connect_api::Bytes| !self.is_json && (!self.is_array || json::parse(text).is_ok());
         let mut body = Vec::new();
         match value {
@@ -113,6 +120,7 @@ impl Sender {
             Value::String(text) if is_raw(text.as_bytes()) => body.extend_from_slice(text.as_bytes()),
             Value::Bytes(bytes) if is_raw(bytes) => body.extend_from_slice(bytes),
             _ => {
+                // `losses` are the changes that the encoding has made to values.
                 let (written, losses) =
                     Losses::of(|| json::write_payload(&mut body, schema.as_ref(), value, self.json));
                 written?;
@@ -121,6 +129,7 @@ impl Sender {
                 }
             }
         }
+
         let (url, losses) = Losses::of(|| self.endpoint.url(&record.record));
         for loss in losses {
             self.warnings.warn("http.url", loss);
@@ -137,9 +146,11 @@ impl Sender {
 
     /// Sends the records in order, and leaves those in `lane` that are not done.
     async fn send_lane(&self, lane: &mut &[Prepared<'_>]) -> Result<()> {
+        // The number of records that are still to be sent one at a time, after the server has rejected their batch.
         let mut singles: usize = 0;
         while let Some(first) = lane.first() {
             let limit = if singles > 0 { 1 } else { self.batch_size };
+            // One request has one URL.
             let count = lane.iter().take(limit).take_while(|next| next.url == first.url).count();
             match self.send(&lane[..count]).await {
                 Ok(()) => {}
@@ -157,6 +168,7 @@ impl Sender {
         Ok(())
     }
 
+    /// Skips a bad record if `behavior.on.error` says so. Otherwise the worker applies `errors.tolerance`.
     async fn reject(&self, record: &SinkRecord, error: Error) -> Result<()> {
         if !self.skips_rejected {
             return self.host.reject(record, error).await;
@@ -179,11 +191,13 @@ impl Sender {
                 Ok(prepared) => lanes[self.lane(record)].push(prepared),
                 Err(error) => outcome = self.reject(record, error).await,
             }
+            // The records before this one are still sent.
             if outcome.is_err() {
                 left.extend(&records[index..]);
                 break;
             }
         }
+
         let mut lanes: Vec<&[Prepared<'_>]> = lanes.iter().map(Vec::as_slice).collect();
         let sent = join_all(lanes.iter_mut().map(|lane| self.send_lane(lane))).await;
         left.extend(lanes.into_iter().flatten().map(|prepared| prepared.record));
@@ -201,17 +215,21 @@ impl Sender {
 #[async_trait]
 impl SinkTask for Sender {
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
+        // `done` first assumes that the whole batch is sent. After an error, it goes back to each partition's first
+        // unsent record.
         let mut done = std::mem::take(&mut self.done);
         for same in records.chunk_by(|one, next| one.origin.partition == next.origin.partition) {
             done.extend(
                 same.last().map(|last| (last.origin.partition.clone(), CommittedOffset::new(last.origin.offset + 1))),
             );
         }
+
         let (outcome, left) = self.send_all(records).await;
         if outcome.is_ok() {
             self.done = done;
             return outcome;
         }
+
         for SinkRecord { origin, .. } in left {
             done.entry(origin.partition.clone())
                 .and_modify(|committed| committed.offset = committed.offset.min(origin.offset));
@@ -222,6 +240,7 @@ impl SinkTask for Sender {
     }
 
     async fn flush(&mut self, consumed: SinkOffsets) -> Result<SinkOffsets> {
+        // The worker commits `consumed`, which covers everything in `done`.
         self.done.clear();
         Ok(consumed)
     }

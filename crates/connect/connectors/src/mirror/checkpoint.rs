@@ -15,6 +15,7 @@ use super::flow::{self, Filter, Flow};
 use super::runs::Runs;
 use super::{keys, target, wire};
 
+/// The key with a task's groups, which `flow::deal` distributes and `flow::dealt` reads.
 const GROUPS: &str = "task.assigned.groups";
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the task reads the offset-syncs topic without a record before it gives up.
@@ -56,10 +57,12 @@ impl Connector for MirrorCheckpoint {
         for (broker, error) in listed.failed.iter() {
             tracing::warn!(broker, %error, "cannot list groups");
         }
+        // A group without a protocol type has only committed offsets, as a consumer with a manual assignment does.
         let consumers =
             listed.found.into_iter().filter(|group| matches!(&*group.protocol_type, "" | "consumer" | "streams"));
         let mut groups: Vec<String> =
             consumers.map(|consumer| consumer.group_id).filter(|id| filter.selects(id)).collect();
+        // A stable order keeps the tasks' configurations unchanged, so that a refresh does not restart them.
         groups.sort_unstable();
         flow::warn_of_unmatched(&context.config, "groups", &groups)?;
         Ok(flow::deal(GROUPS, groups, max_tasks))
@@ -70,13 +73,16 @@ impl Connector for MirrorCheckpoint {
     }
 
     async fn start(&self, context: TaskContext) -> Result<Task> {
+        // A flow is one direction between two clusters.
         let flow = Flow::new(&context.connector)?;
         let source = flow.admin("source")?;
         let target = flow.admin("target")?;
+        // A trial run only shows sample records, and must change nothing.
         if !context.is_trial {
             let factor = flow.config().integer("checkpoints.topic.replication.factor");
             target::create_internal(&target, &flow.checkpoints_topic(), factor).await?;
         }
+
         let commits = !context.is_trial && flow::interval(flow.config(), "sync.group.offsets").is_some();
         let (side, topic) = flow.syncs_topic();
         let syncs =
@@ -107,10 +113,12 @@ fn interval(config: &Config) -> Option<Duration> {
 struct Syncs {
     consumer: Consumer,
     partition: TopicPartition,
+    /// For each source partition, its runs: ranges of records with consecutive offsets in both clusters.
     runs: BTreeMap<TopicPartition, Runs>,
 }
 
 impl Syncs {
+    /// Reads the syncs that were written since the last call.
     async fn read_to_end(&mut self) -> Result<(), ConsumerError> {
         let partitions = [self.partition.clone()];
         let admin = self.consumer.admin().clone();
@@ -127,15 +135,16 @@ impl Syncs {
             admin.list_offsets([(self.partition.clone(), OffsetSpec::Latest)], IsolationLevel::ReadCommitted).await;
         let end = listed.into_values().next().transpose()?.and_then(|listed| listed.offset).unwrap_or(0);
 
-        let mut advanced = Instant::now();
+        let mut last_progress = Instant::now();
         while self.consumer.position(&self.partition).await? < end {
             let records = match self.consumer.poll(POLL_TIMEOUT).await {
+                // The topic no longer has the position. The next round reads it from its start.
                 Err(ConsumerError::OffsetOutOfRange { .. }) => return self.consumer.seek_to_beginning(&partitions),
                 polled => polled?,
             };
             if !records.is_empty() {
-                advanced = Instant::now();
-            } else if advanced.elapsed() > READ_TIMEOUT {
+                last_progress = Instant::now();
+            } else if last_progress.elapsed() > READ_TIMEOUT {
                 return Err(ConsumerError::TimedOut { call: "reading the offset syncs", after: READ_TIMEOUT });
             }
             for (partition, run) in
@@ -155,8 +164,9 @@ struct CheckpointTask {
     /// Present if offsets are committed on the target.
     target: Option<Admin>,
     syncs: Syncs,
-    /// The upstream and downstream offsets of the last checkpoint of each group and partition.
+    /// The source (upstream) and target (downstream) offsets of the last checkpoint of each group and partition.
     emitted: BTreeMap<(String, TopicPartition), (i64, i64)>,
+    /// Reports failed rounds to the worker, which raises a condition if they persist.
     translating: connect_api::Retrying,
     /// The first offsets of the last round that no run covers.
     untranslated: Vec<String>,
@@ -167,11 +177,13 @@ impl CheckpointTask {
     /// The group's offsets in the copies. New checkpoints are added to `records`.
     async fn translate(&mut self, group: &str, records: &mut Vec<Record>) -> Result<Offsets> {
         let mut translated = Offsets::new();
+        // `None` requests the offsets of all partitions.
         for (partition, upstream) in self.source.list_group_offsets(group, None).await.map_err(Error::failed)? {
             let Some(upstream) = upstream.map_err(Error::failed)?.filter(|_| self.flow.copies(&partition.topic)) else {
                 continue;
             };
             let Some(offset) = self.syncs.runs.get(&partition).and_then(|runs| runs.translate(upstream.offset)) else {
+                // A group at offset 0 has read nothing, so it lacks nothing without a translation.
                 if upstream.offset > 0 && self.untranslated.len() < MAX_UNTRANSLATED {
                     self.untranslated.push(format!("{group}: {partition} at offset {}", upstream.offset));
                 }
@@ -183,6 +195,7 @@ impl CheckpointTask {
             if is_new && self.flow.config().flag("emit.checkpoints.enabled") {
                 records.push(wire::checkpoint(&self.flow.checkpoints_topic(), group, &copy, &upstream, offset));
             }
+            // The source's leader epochs have no meaning in the target.
             translated.insert(copy, CommittedOffset { offset, leader_epoch: None, ..upstream });
         }
         Ok(translated)
@@ -192,12 +205,14 @@ impl CheckpointTask {
 /// Moves a group's offsets on the target forward. The coordinator rejects that while the group has members there.
 async fn commit(target: &Admin, group: &str, mut offsets: Offsets) -> Result<()> {
     let present = target.list_group_offsets(group, None).await.map_err(Error::failed)?;
+    // An offset never moves back, because the group may have consumed further on the target.
     offsets.retain(|partition, new| !matches!(present.get(partition), Some(Ok(Some(old))) if old.offset >= new.offset));
     if offsets.is_empty() {
         return Ok(());
     }
     let outcome = target.alter_group_offsets(group, offsets).await.and_then(|each| each.into_values().collect());
     match outcome {
+        // `UnknownMemberId` is that rejection. An active group is expected, so it is no failure.
         Err(error) if error.code() != Some(ErrorCode::UnknownMemberId) => Err(Error::failed(error)),
         Err(_) | Ok(()) => Ok(()),
     }
@@ -213,8 +228,9 @@ impl SourceTask for CheckpointTask {
         }
 
         self.syncs.read_to_end().await.map_err(Error::failed)?;
-        let reported = std::mem::take(&mut self.untranslated);
+        let previous_untranslated = std::mem::take(&mut self.untranslated);
         let mut failures = serde_json::Map::new();
+        // A failure of one group does not hold up the others.
         for group in flow::dealt(self.flow.config(), GROUPS) {
             let outcome = match (self.translate(&group, &mut batch.records).await, &self.target) {
                 (Ok(offsets), Some(target)) if !offsets.is_empty() => commit(target, &group, offsets).await,
@@ -227,7 +243,8 @@ impl SourceTask for CheckpointTask {
         }
 
         let untranslated = Some(self.untranslated.clone()).filter(|offsets| !offsets.is_empty());
-        if let Some(offsets) = untranslated.as_ref().filter(|offsets| offsets.len() != reported.len()) {
+        // Logging only when the count changes keeps each round from repeating the warning.
+        if let Some(offsets) = untranslated.as_ref().filter(|offsets| offsets.len() != previous_untranslated.len()) {
             tracing::warn!(?offsets, "no offset sync covers these offsets of groups, so they are not translated");
         }
         self.host.set_detail("untranslated_offsets", untranslated.into());
@@ -237,6 +254,7 @@ impl SourceTask for CheckpointTask {
             None => self.translating.succeeded(),
         }
         self.host.set_detail("failed_groups", Some(failures).filter(|failures| !failures.is_empty()).into());
+        // A connector without an interval has no tasks, so the fallback is only a safeguard.
         self.due = Instant::now() + interval(self.flow.config()).unwrap_or(READ_TIMEOUT);
         Ok(batch)
     }

@@ -49,6 +49,7 @@ pub(super) fn keys(own: impl IntoIterator<Item = Key>) -> Vec<Key> {
 
 /// The interval of a periodic job, unless it is turned off.
 pub(super) fn interval(config: &Config, name: &str) -> Option<Duration> {
+    // A negative interval turns the job off too.
     let seconds = u32::try_from(config.integer(&format!("{name}.interval.seconds"))?).ok()?;
     config.flag(&format!("{name}.enabled")).then(|| Duration::from_secs(seconds.max(1).into()))
 }
@@ -87,6 +88,7 @@ pub(super) fn warn_of_unmatched(config: &Config, key: &str, selected: &[String])
     let is_unmatched = |pattern: &Pattern| !selected.iter().any(|name| pattern.matches(name) == Ok(true));
     let patterns = config.list(key).into_iter().zip(config.patterns(key)?);
     let unmatched: Vec<&str> =
+        // The default pattern names nothing in particular, so it may match nothing.
         patterns.filter(|(text, pattern)| *text != ".*" && is_unmatched(pattern)).map(|(text, _)| text).collect();
     if !unmatched.is_empty() {
         let remedy = format!("check the pattern, `{key}.exclude` and the source's ACLs");
@@ -99,9 +101,11 @@ pub(super) fn warn_of_unmatched(config: &Config, key: &str, selected: &[String])
 /// One direction between two clusters.
 pub(super) struct Flow {
     pub(super) context: ConnectorContext,
+    /// The alias of the source cluster. `target` is that of the target cluster.
     pub(super) source: String,
     pub(super) target: String,
     separator: String,
+    /// Whether a copy has its source's name, without the alias as a prefix (the identity policy).
     keeps_names: bool,
     topics: Filter,
 }
@@ -134,6 +138,7 @@ impl Flow {
 
     /// The name of a topic's copy.
     pub(super) fn copy_name(&self, topic: &str) -> String {
+        // Heartbeats always get the prefix, because their name shows the clusters that they have passed.
         match self.keeps_names && !self.is_heartbeats(topic) {
             true => topic.to_owned(),
             false => format!("{}{}{topic}", self.source, self.separator),
@@ -144,19 +149,23 @@ impl Flow {
     pub(super) fn copies(&self, topic: &str) -> bool {
         let is_internal = topic.starts_with("__")
             || topic.starts_with('.')
+            // The empty first part makes these suffixes start with the separator.
             || (topic.starts_with("mm2") && topic.ends_with(&self.internal(&["", "internal"])))
             || topic.ends_with(&self.internal(&["", "checkpoints", "internal"]));
         let has_aliases = !self.keeps_names || self.is_heartbeats(topic);
+        // Each part of the name before the last is the alias of a cluster that the topic was copied from.
         let is_cycle = has_aliases && topic.rsplit(&self.separator).skip(1).any(|alias| alias == self.target);
         let is_wanted = self.topics.selects(topic)
             || (self.is_heartbeats(topic) && self.config().get("heartbeats.replication.enabled") != Some("false"));
         is_wanted && !is_internal && !is_cycle
     }
 
+    /// Whether the topic is `heartbeats` or a copy of it.
     fn is_heartbeats(&self, topic: &str) -> bool {
         topic.rsplit(&self.separator).next() == Some(HEARTBEATS)
     }
 
+    /// Joins the parts of an internal topic's name.
     fn internal(&self, parts: &[&str]) -> String {
         let uses_separator = self.config().flag("replication.policy.internal.topic.separator.enabled");
         parts.join(if uses_separator { &self.separator } else { "." })
@@ -203,10 +212,13 @@ impl Flow {
         properties.get("auto.offset.reset").is_some_and(|reset| reset.eq_ignore_ascii_case("latest"))
     }
 
+    /// The properties of a client. `kind` is `admin`, `producer` or `consumer`, and the configuration overrides
+    /// `defaults`.
     fn client(&self, side: &str, kind: &str, defaults: &[(&str, &str)]) -> Result<Properties, ConfigError> {
         let mut properties: Properties =
             defaults.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
         properties.insert("client.id".to_owned(), format!("connector-{side}-{kind}-{}", self.context.name));
+        // A later prefix overrides an earlier one.
         let prefixes = [
             format!("{side}.cluster."),
             format!("{kind}."),
@@ -216,6 +228,8 @@ impl Flow {
         for prefix in prefixes.iter() {
             properties.extend(self.config().with_prefix(prefix));
         }
+
+        // `SIDE.cluster.alias` and the worker's `KIND.override.*` match these prefixes, but are no keys of this client.
         properties.retain(|key, _| key != "alias" && !key.starts_with("override."));
         if properties.get("bootstrap.servers").is_none_or(String::is_empty) {
             let key = format!("{side}.cluster.bootstrap.servers");
@@ -224,6 +238,8 @@ impl Flow {
                 format!("this key is required. Set it to the brokers of the {side} cluster."),
             ));
         }
+
+        // This fails if the keys name a file or a login that the operator does not allow to connectors.
         connector_support::net::check_client_files(&format!("{side}.cluster."), &mut properties, &*self.context.files)?;
         Ok(properties)
     }

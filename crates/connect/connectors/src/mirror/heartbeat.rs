@@ -35,11 +35,13 @@ impl Connector for MirrorHeartbeat {
     }
 
     async fn tasks(&self, context: &ConnectorContext, _max_tasks: usize) -> Result<Vec<Properties>> {
+        // There is one task, or none if heartbeats are turned off.
         Ok(flow::interval(&context.config, JOB).map(|_| Properties::new()).into_iter().collect())
     }
 
     async fn start(&self, context: TaskContext) -> Result<Task> {
         let flow = Flow::new(&context.connector)?;
+        // A trial run only shows sample records, and must not create the topic.
         if !context.is_trial {
             let factor = flow.config().integer("heartbeats.topic.replication.factor");
             target::create_internal(&flow.admin("target")?, HEARTBEATS, factor).await?;

@@ -15,13 +15,17 @@ const APACHE_DEFAULTS: [(&str, &str); 4] = [
 const CLIENTS: [&str; 3] = ["consumer.", "producer.", "admin."];
 
 /// The three connectors often share one configuration, so each accepts the keys of the others.
+/// `name` is the class without its package, `alias` the short name, and `own` the connector's keys.
 pub(super) fn describe(name: &str, alias: &str, own: Vec<Key>) -> Description {
     let class = format!("org.apache.kafka.connect.mirror.{name}");
+    // Apache's defaults apply under the class name, with or without its package.
     let own = own.into_iter().map(|key| match APACHE_DEFAULTS.iter().find(|(overridden, _)| *overridden == key.name) {
         Some((_, default)) => key.default_under(&class, default).default_under(name, default),
         None => key,
     });
+
     let mut description = Description::new(&class, &[alias], flow::keys(own));
+    // `other_keys` are accepted without a warning about an unknown key.
     let shared = [source(), checkpoint(), heartbeat()].into_iter().flatten();
     description.other_keys.extend(shared.flat_map(|key| key.aliases.into_iter().chain([key.name])));
     description.other_keys.extend(flow::UNSUPPORTED.iter().map(|(key, _)| key.to_string()));
@@ -31,7 +35,8 @@ pub(super) fn describe(name: &str, alias: &str, own: Vec<Key>) -> Description {
     description.also_reads(&["source.cluster.*", "target.cluster.*"])
 }
 
-/// The defaults of the short names that differ from Apache's. A dedicated process uses them.
+/// The defaults of the short names that differ from Apache's. A dedicated MirrorMaker process sets them explicitly,
+/// because it starts its connectors under Apache's class names.
 pub(super) fn own_defaults() -> impl Iterator<Item = (String, String)> {
     let keys = source()
         .into_iter()
@@ -46,17 +51,21 @@ pub(super) fn of_no_client(config: &Config) -> Vec<ConfigError> {
     let check = |key: &String| {
         let sides = ["source.cluster.", "target.cluster.", "source.", "target."];
         let rest = sides.iter().find_map(|side| key.strip_prefix(side)).unwrap_or(key);
+        // A cluster's prefix alone makes it a client's key. Any other key also needs the prefix of a client.
         let of_cluster = sides[..2].iter().any(|side| key.starts_with(side)).then_some(rest);
         let name = CLIENTS.iter().find_map(|client| rest.strip_prefix(client)).or(of_cluster)?;
+        // These are a cluster's alias and the overrides for the worker's own clients.
         if name == "alias" || name.starts_with("override.") {
             return None;
         }
+        // Each kind of client parses the key with an empty value. One that fails or gives no warning knows the key.
         let pairs = [("bootstrap.servers", "localhost:9092"), (name, "")];
         let warnings = [
             ConsumerConfig::from_properties(pairs).ok()?.1.pop()?,
             ProducerConfig::from_properties(pairs).ok()?.1.pop()?,
             AdminConfig::from_properties(pairs).ok()?.1.pop()?,
         ];
+        // A warning that explains or suggests something is preferred to a bare "unknown key".
         let best =
             warnings.iter().min_by_key(|warning| matches!(warning, KeyWarning::Unknown { nearest: None, .. }))?;
         Some(ConfigError::new(key, best))

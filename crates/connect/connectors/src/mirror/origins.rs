@@ -23,11 +23,13 @@ pub(super) enum Origin {
     OtherCluster,
 }
 
+/// The ids that the source topics and their cluster had when the task started.
 pub(super) struct Origins {
     admin: Admin,
     cluster_id: String,
     /// Brokers before Kafka 2.8 have no topic ids.
     topic_ids: BTreeMap<String, Uuid>,
+    /// When `check` should run next.
     pub due: Instant,
 }
 
@@ -39,12 +41,14 @@ impl Origins {
             topic_ids.extend((!id.is_zero()).then_some((name, id)));
         }
         let mut cluster_id = String::new();
+        // The cluster id is stored only beside a topic id. `false` leaves out fenced brokers, which do not matter here.
         if !topic_ids.is_empty() {
             cluster_id = admin.describe_cluster(false).await.map_err(Error::failed)?.cluster_id;
         }
         Ok(Origins { admin, cluster_id, topic_ids, due: Instant::now() + INTERVAL })
     }
 
+    /// Compares the ids in a stored offset with the current ones.
     pub(super) fn of(&self, topic: &str, offset: &SourceOffset) -> Origin {
         let stored = |key: &str| offset.get(key).and_then(serde_json::Value::as_str);
         match self.topic_ids.get(topic).zip(stored(TOPIC_ID)) {
@@ -77,6 +81,7 @@ impl Origins {
 
     /// Fails if a topic has another id now. The restart then compares it with the stored offsets.
     pub(super) async fn check(&mut self) -> Result<()> {
+        // A topic that cannot be described within the time limit counts as unchanged.
         let described = self.admin.within(INTERVAL).describe_topics(self.topic_ids.keys()).await;
         self.due = Instant::now() + INTERVAL;
         let is_replaced =
@@ -107,5 +112,6 @@ pub(super) async fn watch_copies(target: Admin, names: BTreeSet<String>, warning
 pub(super) fn report_deleted_copy(warnings: &Warnings, name: &str) {
     let message = "the copy was deleted, and the new one lacks the records before the stored offsets; to copy them \
         again, stop the connector, delete the copy and reset the offsets of its source";
+    // The worker shows this difference until a user dismisses it. `None` names no table that a snapshot could repair.
     warnings.copy_differs(&format!("{name} (deleted)"), None, message);
 }

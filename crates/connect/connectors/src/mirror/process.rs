@@ -45,6 +45,7 @@ impl MirrorWorker {
             if key.ends_with(".location") || (key.contains("sasl.") && key.ends_with(".file")) {
                 files.push(value.trim().into());
             } else if key.ends_with("sasl.jaas.config") {
+                // The options of a login module may name stores, a keytab or a ticket cache.
                 files.extend(login_files(value).map(PathBuf::from));
             } else {
                 files.extend(vltava_client::config::kerberos_file(key, value).map(PathBuf::from));
@@ -67,8 +68,10 @@ pub fn mirror_workers(file: &Properties, targets: &[String]) -> Result<Vec<Mirro
     if let Some(alias) = clusters.iter().find(|alias| !cluster(file, alias).contains_key("bootstrap.servers")) {
         return Err(ConfigError::new(format!("{alias}.bootstrap.servers"), "set it to the brokers of this cluster"));
     }
+
     let pairs = clusters.iter().flat_map(|source| clusters.iter().map(move |target| (*source, *target)));
     let pairs: Vec<(&str, &str)> = pairs.filter(|(source, target)| source != target).collect();
+    // A flow's own key overrides the global one.
     let is_on = |(source, target): (&str, &str), key: &str, default: bool| {
         let value = file.get(&format!("{source}->{target}.{key}")).or(file.get(key));
         value.map_or(default, |value| value.trim().eq_ignore_ascii_case("true"))
@@ -79,8 +82,10 @@ pub fn mirror_workers(file: &Properties, targets: &[String]) -> Result<Vec<Mirro
             "no flow is enabled; set one to true",
         ));
     }
+    // The index is taken before the filter, so a flow has the same port whichever targets are selected.
     let wanted = pairs.into_iter().enumerate().filter(|(_, pair)| {
         let is_here = targets.is_empty() || targets.iter().any(|target| target == pair.1);
+        // A disabled flow still needs a worker to write its heartbeats.
         is_here && (is_on(*pair, "enabled", false) || is_on(*pair, "emit.heartbeats.enabled", true))
     });
     Ok(wanted.map(|(index, (source, target))| worker(file, &clusters, index, source, target)).collect())
@@ -98,9 +103,11 @@ fn with_later_ports(listeners: &str, index: usize) -> String {
     shifted.collect::<Vec<_>>().join(",")
 }
 
+/// The worker and the connectors of one flow. `index` is the flow's position among all pairs of clusters.
 fn worker(file: &Properties, clusters: &[&str], index: usize, source: &str, target: &str) -> MirrorWorker {
     let name = format!("{source}->{target}");
     let flow = under(file, &format!("{name}."));
+    // Each later layer overrides the earlier ones: defaults, global keys, the target cluster's keys, the flow's keys.
     let mut worker = owned([
         ("group.id", &format!("{source}-mm2")),
         ("config.storage.topic", &format!("mm2-configs.{source}.internal")),
@@ -113,15 +120,18 @@ fn worker(file: &Properties, clusters: &[&str], index: usize, source: &str, targ
     ]);
     worker.extend(beginning_with(file, &WORKER_PREFIXES));
     worker.extend(cluster(file, target));
+    // This precedes the flow's keys, so that a flow's own `listeners` keep their ports.
     worker.entry("listeners".to_owned()).and_modify(|listeners| *listeners = with_later_ports(listeners, index));
     worker.extend(beginning_with(&flow, &WORKER_PREFIXES));
     // A worker's producers, consumers and admins do not inherit its own security keys.
+    // The slice skips `bootstrap.servers`.
     for (key, value) in beginning_with(&worker, &CLIENT_PREFIXES[1..]) {
         for client in ["producer", "consumer", "admin"] {
             worker.entry(format!("{client}.{key}")).or_insert_with(|| value.clone());
         }
     }
 
+    // The connectors' keys have layers too: defaults, global keys, both clusters' keys, the flow's keys.
     let is_shared = |key: &str| {
         let is_of_cluster = clusters.iter().any(|alias| key.starts_with(&format!("{alias}.")));
         let is_of_worker = CLIENT_PREFIXES.iter().chain(&WORKER_PREFIXES).any(|prefix| key.starts_with(prefix));
@@ -136,9 +146,11 @@ fn worker(file: &Properties, clusters: &[&str], index: usize, source: &str, targ
         shared.extend(own.map(|(key, value)| (format!("{side}.cluster.{key}"), value)));
     }
     shared.extend(flow.into_iter().filter(is_of_connector));
+
     // The operator has written the connectors' keys, so they may use the process's role or keytabs with these servers.
     let servers = shared.iter().filter(|(key, _)| key.ends_with("bootstrap.servers")).map(|(_, list)| list.as_str());
     worker.entry("vltava.allowed.login.servers".to_owned()).or_insert_with(|| servers.collect::<Vec<_>>().join(","));
+
     let connector = |class: &str| {
         let mut properties = shared.clone();
         properties

@@ -10,13 +10,14 @@ const MAX_RUNS: usize = 16_384;
 /// `length` records that have consecutive offsets in both clusters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Run {
+    /// The first offset in the source. `downstream` is the first in the copy.
     pub(super) upstream: i64,
     pub(super) downstream: i64,
     pub(super) length: i64,
 }
 
 impl Run {
-    /// Adds a record if it follows the run in both clusters.
+    /// Adds a record if it follows the run in both clusters, and returns whether it did.
     pub(super) fn extend(&mut self, upstream: i64, downstream: i64) -> bool {
         let follows = (upstream, downstream) == (self.upstream + self.length, self.downstream + self.length);
         self.length += i64::from(follows);
@@ -25,6 +26,7 @@ impl Run {
 }
 
 /// Chooses the keys of a partition's runs, so that compaction thins old runs and the topic needs no retention.
+/// A slot is the part of a run's key in the offset-syncs topic that distinguishes it from the partition's other runs.
 #[derive(Default)]
 pub(super) struct Slots {
     /// Counts runs. It starts at an offset, so that a restarted task does not use the same numbers again.
@@ -34,6 +36,7 @@ pub(super) struct Slots {
 }
 
 impl Slots {
+    /// Chooses the slot of the run `new`. `last` is the task's previous run of the partition, if it has one.
     pub(super) fn advance(&mut self, last: Option<Run>, new: Run) {
         if last.is_none_or(|last| new.upstream <= last.upstream || new.downstream <= last.downstream) {
             // This run may invalidate earlier ones, so it gets a slot that is not reused.
@@ -42,9 +45,11 @@ impl Slots {
             return;
         }
         // Every second run is in ring 0, every fourth in ring 1, and so on.
+        // A ring reuses its slots in rotation, so a higher ring keeps fewer runs, but for longer.
         self.number += 1;
         let ring = self.number.trailing_zeros();
         let size = MAX_RUNS as i64 / 2;
+        // The shifts give the run's number within its ring. These slots are negative, so they never equal those above.
         self.current = -1 - (i64::from(ring) * size + (self.number >> ring >> 1) % size);
     }
 }
@@ -69,8 +74,10 @@ impl Runs {
     }
 
     /// The offset in the copy for a group whose next offset in the source is `upstream`.
+    /// It is `None` if the offset precedes all runs.
     pub(super) fn translate(&self, upstream: i64) -> Option<i64> {
         let run = self.0[..self.0.partition_point(|run| run.upstream <= upstream)].last()?;
+        // An offset between two runs maps to the end of the earlier one.
         Some(run.downstream.saturating_add((upstream - run.upstream).min(run.length)))
     }
 }

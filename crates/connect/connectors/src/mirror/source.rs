@@ -19,6 +19,7 @@ use super::runs::{Run, Slots};
 use super::target::{self, Copies};
 use super::{keys, wire};
 
+/// The key with a task's partitions, which `flow::deal` distributes and `flow::dealt` reads.
 const PARTITIONS: &str = "task.assigned.partitions";
 /// How often a run that is still growing is written.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
@@ -67,6 +68,7 @@ impl Connector for MirrorSource {
     }
 
     fn supports_exactly_once(&self, config: &Config) -> bool {
+        // Exactly-once delivery must not copy the records of aborted transactions.
         let is_uncommitted =
             |(key, value): (&String, &String)| key.ends_with(".isolation.level") && value != "read_committed";
         !config.properties().iter().any(is_uncommitted)
@@ -87,6 +89,7 @@ impl Connector for MirrorSource {
     }
 }
 
+/// The source offset of the last copied record, or -1 for none. `None` if it is invalid, or leaves no next offset.
 fn last_copied(offset: &SourceOffset) -> Option<i64> {
     offset.get("offset")?.as_i64().filter(|offset| (-1..i64::MAX).contains(offset))
 }
@@ -94,9 +97,13 @@ fn last_copied(offset: &SourceOffset) -> Option<i64> {
 /// A partition that the task copies.
 struct Copied {
     source: TopicPartition,
+    /// The name of the copy.
     name: Text,
+    /// The key under which the worker stores the partition's offset.
     offset_key: SourcePartition,
+    /// The newest run: records with consecutive offsets in both clusters. Runs are written as offset syncs.
     run: Option<Run>,
+    /// Chooses the key of each run in the compacted offset-syncs topic.
     slots: Slots,
     /// The run has grown since it was last written.
     has_grown: bool,
@@ -106,6 +113,7 @@ struct CopyTask {
     host: Arc<dyn TaskHost>,
     warnings: Warnings,
     consumer: Consumer,
+    /// The ids of the source topics and their cluster, which reveal a recreated topic.
     origins: Origins,
     /// Stored offsets with the present ids, for the first batch. Otherwise an idle partition would keep the old ones,
     /// and each restart would report them again.
@@ -113,19 +121,23 @@ struct CopyTask {
     partitions: Vec<Copied>,
     indices: BTreeMap<TopicPartition, usize>,
     schema: Schema,
+    /// The producer and the topic for offset syncs, unless they are turned off.
     syncs: Option<(Producer, String)>,
     /// For each batch that is not delivered yet, the partition's index and the offset of each record.
     in_flight: VecDeque<Vec<(usize, i64)>>,
+    /// When the runs that have grown are written next.
     next_sync: Option<Instant>,
     /// The periodic jobs. They end with the task.
     _jobs: JoinSet<()>,
 }
 
 impl CopyTask {
+    /// Positions the consumer after the stored offsets, creates the missing copies, and starts the periodic jobs.
     async fn start(context: TaskContext) -> Result<CopyTask> {
         let flow = Flow::new(&context.connector)?;
         let config = flow.config();
         let has_isolation = config.properties().keys().any(|key| key.ends_with(".isolation.level"));
+        // Only a configuration under Apache's class name would expect Apache's default.
         if !has_isolation && config.text("connector.class").contains("MirrorSource") {
             let message = "read_committed is used, because Apache's default copies aborted records; set the key";
             config.warnings().warn("source.consumer.isolation.level", message);
@@ -141,6 +153,7 @@ impl CopyTask {
             Origins::new(consumer.admin().clone(), sources.iter().map(|source| source.topic.to_string())).await?;
 
         let mut partitions = Vec::new();
+        // The copies that should exist already, because records were written to them.
         let mut resumed = BTreeSet::new();
         let mut renewed = Vec::new();
         for source in &sources {
@@ -155,24 +168,26 @@ impl CopyTask {
             let last = stored.as_ref().and_then(last_copied);
             resumed.extend(last.filter(|last| *last >= 0).map(|_| flow.copy_name(&source.topic)));
 
-            let next = match origin {
-                // With -1, such a task would skip the new topic's records after a restart.
+            // The value to store again, if the stored offset lacks the topic's current id.
+            let last_to_store = match origin {
+                // -1 means that nothing is copied yet. A task that starts at the end would then skip the new records
+                // after a restart, so it keeps the old offset.
                 Origin::Recreated => (!flow.starts_at_end()).then_some(-1),
                 _ => last,
             };
-            if let Some(next) =
-                next.filter(|_| stored.as_ref().is_some_and(|stored| origins.is_outdated(&source.topic, stored)))
+            if let Some(last_to_store) = last_to_store
+                .filter(|_| stored.as_ref().is_some_and(|stored| origins.is_outdated(&source.topic, stored)))
             {
-                renewed.push((offset_key.clone(), Some(origins.offset(&source.topic, next))));
+                renewed.push((offset_key.clone(), Some(origins.offset(&source.topic, last_to_store))));
             }
 
-            let moved = match last {
+            let seek_result = match last {
                 _ if origin == Origin::Recreated => consumer.seek_to_beginning(std::slice::from_ref(source)),
                 Some(offset @ 0..) => consumer.seek(source, offset + 1),
                 _ if flow.starts_at_end() => consumer.seek_to_end(std::slice::from_ref(source)),
                 _ => consumer.seek_to_beginning(std::slice::from_ref(source)),
             };
-            moved.map_err(Error::failed)?;
+            seek_result.map_err(Error::failed)?;
 
             let name = flow.copy_name(&source.topic).into();
             partitions.push(Copied {
@@ -187,6 +202,7 @@ impl CopyTask {
 
         let mut jobs = JoinSet::new();
         let mut syncs = None;
+        // A trial run only shows sample records, and must change nothing in either cluster.
         if !context.is_trial {
             let created = Copies::new(&flow, sources.iter().map(|source| &*source.topic))?.create().await?;
             for name in created.iter().filter(|name| resumed.contains(*name)) {
@@ -215,15 +231,16 @@ impl CopyTask {
         })
     }
 
+    /// Converts consumed records to their copies, with each partition's last offset.
     fn batch(&mut self, records: impl Iterator<Item = ConsumerRecord>) -> SourceBatch {
         let mut batch = SourceBatch::default();
-        let mut origins = Vec::new();
+        let mut source_offsets = Vec::new();
         let mut last = BTreeMap::new();
         let data = |bytes: Option<Bytes>| Data::new(self.schema.clone(), bytes);
 
         for record in records {
             let Some(&index) = self.indices.get(&record.partition) else { continue };
-            origins.push((index, record.offset));
+            source_offsets.push((index, record.offset));
             last.insert(index, record.offset);
             let changed = |how: &str| {
                 self.warnings.warn("topics", format_args!("{} at offset {}: {how}", record.partition, record.offset));
@@ -252,8 +269,10 @@ impl CopyTask {
             let Copied { source, offset_key, .. } = &self.partitions[index];
             batch.offsets.push((offset_key.clone(), Some(self.origins.offset(&source.topic, offset))));
         }
-        if self.syncs.is_some() && !origins.is_empty() {
-            self.in_flight.push_back(origins);
+        if self.syncs.is_some() && !source_offsets.is_empty() {
+            self.in_flight.push_back(source_offsets);
+            // Only a batch with a ticket gets a call of `delivered`. Those calls come in order, so the number does not
+            // matter.
             batch.ticket = Some(0);
         }
         batch
@@ -266,14 +285,18 @@ impl CopyTask {
         if first > offset {
             let reason = "the source deleted the records before they were copied";
             let message = format_args!("{partition} from offset {offset} to {first}: {reason}");
+            // The worker shows this difference until a user dismisses it. `None` names no table that a snapshot could
+            // repair.
             self.warnings.copy_differs(&format!("{} (gap)", partition.topic), None, message);
             self.host.skip_at(&format_args!("{partition} at offset {offset}"), first.abs_diff(offset), reason);
         } else {
+            // The offset is beyond the partition's end, so the topic has started again.
             report_origin(&self.warnings, &partition.topic, &Origin::Recreated);
         }
         Ok(())
     }
 
+    /// Writes a partition's run as an offset sync, if it has grown.
     /// A sync that fails only makes the translation less exact, so it does not fail the task.
     async fn write_run(&mut self, index: usize) {
         let copied = &mut self.partitions[index];
@@ -303,22 +326,27 @@ impl SourceTask for CopyTask {
         if self.next_sync.is_some_and(|due| due <= Instant::now()) {
             self.write_runs().await;
         }
+
+        // The wait ends in time for the next offset sync or the next check of the topic ids.
         let timeout = self.next_sync.map_or(self.origins.due, |due| due.min(self.origins.due)) - Instant::now();
         let polled = tokio::select! {
             biased;
             polled = self.consumer.poll(timeout) => polled,
             () = self.host.interrupted() => return Ok(SourceBatch::default()),
         };
+
         // The consumer reads a recreated topic from the old offset without an error, if the topic has reached it.
         if polled.is_err() || self.origins.due <= Instant::now() {
             self.origins.check().await?;
         }
-        let moved = match polled {
+        let seek_result = match polled {
             Ok(records) => return Ok(self.batch(records.into_iter())),
             Err(ConsumerError::OffsetOutOfRange { partition, offset }) => {
                 tracing::warn!(%partition, offset, "the source no longer has this offset; copying from its first record");
                 self.rewind(partition, offset).await
             }
+            // The source's log has diverged below the position, as after an unclean election. The copy continues from
+            // `end`.
             Err(ConsumerError::Truncated { partition, position, end: Some(end) }) => {
                 let message = format!(
                     "{partition} from offset {position} to {end}: the source was truncated; the copy keeps the lost records"
@@ -329,13 +357,16 @@ impl SourceTask for CopyTask {
             }
             Err(error) => Err(error),
         };
-        moved.map(|()| SourceBatch::default()).map_err(|error| Error::failed(error).context("the source cluster"))
+        seek_result.map(|()| SourceBatch::default()).map_err(|error| Error::failed(error).context("the source cluster"))
     }
 
+    /// Learns the target offsets of the oldest batch in flight, and extends the runs with them.
     async fn delivered(&mut self, _ticket: u64, records: &[Option<Delivered>]) -> Result<()> {
         for ((index, upstream), delivered) in self.in_flight.pop_front().into_iter().flatten().zip(records) {
+            // A record has no offset if it was dropped, or if the worker does not know it.
             let Some(Delivered { offset: downstream, .. }) = *delivered else { continue };
             if !self.partitions[index].run.as_mut().is_some_and(|run| run.extend(upstream, downstream)) {
+                // The record starts a new run, so the finished one is written first.
                 self.write_run(index).await;
                 let copied = &mut self.partitions[index];
                 let run = Run { upstream, downstream, length: 1 };
@@ -355,6 +386,7 @@ impl SourceTask for CopyTask {
     }
 }
 
+/// Reports a difference between the copy and its source if the stored offsets are from another topic.
 fn report_origin(warnings: &Warnings, topic: &str, origin: &Origin) {
     let message = match origin {
         Origin::Same => return,
@@ -369,6 +401,7 @@ fn report_origin(warnings: &Warnings, topic: &str, origin: &Origin) {
     warnings.copy_differs(&format!("{topic} (recreated)"), None, message);
 }
 
+/// Prepares the offset-syncs topic, and returns a producer and the topic's name. `None` if syncs are turned off.
 async fn sync_producer(flow: &Flow) -> Result<Option<(Producer, String)>> {
     if !flow.config().flag("emit.offset-syncs.enabled") {
         return Ok(None);
@@ -385,11 +418,14 @@ async fn sync_producer(flow: &Flow) -> Result<Option<(Producer, String)>> {
     Ok(Some((flow.producer(side)?, topic)))
 }
 
-/// A consumer retries an unreachable cluster without an error, which would look like an idle source.
+/// Probes the source cluster, and reports its outages. A consumer retries an unreachable cluster without an error,
+/// which would look like an idle source.
 async fn watch_source(admin: vltava_client::Admin, mut retrying: connect_api::Retrying) {
     const INTERVAL: Duration = Duration::from_secs(3);
     loop {
         tokio::time::sleep(INTERVAL).await;
+        // Only the response matters, and `false` omits fenced brokers. An old broker that lacks the API is reachable
+        // too.
         match admin.within(INTERVAL).describe_cluster(false).await {
             Err(error) if error.code() != Some(vltava_client::ErrorCode::UnsupportedVersion) => retrying.failed(error),
             _ => retrying.succeeded(),

@@ -15,6 +15,7 @@ pub(super) const EXCLUDED_CONFIGS: &str = r"follower\.replication\.throttled\.re
 
 /// Creates a compacted internal topic with one partition, unless it exists.
 pub(super) async fn create_internal(admin: &Admin, name: &str, factor: Option<i64>) -> Result<()> {
+    // `create` replaces the replication factor of 1.
     create(admin, vec![NewTopic::new(name, 1, 1).config("cleanup.policy", "compact")], factor).await.map(drop)
 }
 
@@ -33,6 +34,8 @@ pub(super) async fn keep_compacted(admin: &Admin, name: &str) -> Result<()> {
 }
 
 /// Returns the names of the topics that did not exist.
+/// `factor` is their replication factor, up to the number of brokers. Without a positive one, the cluster's default
+/// applies.
 async fn create(admin: &Admin, mut topics: Vec<NewTopic>, factor: Option<i64>) -> Result<Vec<String>> {
     let existing = admin.list_topics().await.map_err(Error::failed)?;
     topics.retain(|topic| existing.iter().all(|other| other.name != topic.name));
@@ -50,6 +53,7 @@ async fn create(admin: &Admin, mut topics: Vec<NewTopic>, factor: Option<i64>) -
     Ok(missing)
 }
 
+/// Treats the error code `harmless` as success.
 fn tolerate(outcome: Result<(), AdminError>, harmless: ErrorCode) -> Result<()> {
     outcome.or_else(|error| if error.code() == Some(harmless) { Ok(()) } else { Err(Error::failed(error)) })
 }
@@ -81,8 +85,10 @@ impl Copies {
         for (topic, described) in self.source.describe_topics(self.names.keys()).await {
             let partitions = described.map_err(|error| Error::failed(error).context(&topic))?.partitions.len() as i32;
             let configs = configs.remove(&topic).unwrap_or_default();
+            // `create` replaces the replication factor of 1.
             wanted.push(NewTopic { configs, ..NewTopic::new(&self.names[&topic], partitions, 1) });
         }
+
         let created = create(&self.target, wanted.clone(), self.config.integer("replication.factor")).await?;
         let present = self.target.describe_topics(self.names.values()).await;
         let grown = wanted.into_iter().filter_map(|topic| {
@@ -108,6 +114,7 @@ impl Copies {
         Ok(found)
     }
 
+    /// Makes each copy's configuration equal to its source's. The excluded keys stay as they are.
     pub(super) async fn sync_configs(&self) -> Result<()> {
         let excluded = self.config.patterns("config.properties.exclude")?;
         let mut present = own_configs(&self.target, self.names.values()).await?;
@@ -117,10 +124,10 @@ impl Copies {
             let present = present.remove(name).unwrap_or_default();
             let set = wanted.iter().filter(|(key, value)| present.get(*key) != Some(value));
             let unset = present.keys().filter(|key| !wanted.contains_key(*key) && !matches_any(&excluded, key));
-            let own: Vec<ConfigChange> =
+            let topic_changes: Vec<ConfigChange> =
                 set.map(|(key, value)| ConfigChange::set(key, value)).chain(unset.map(ConfigChange::delete)).collect();
-            if !own.is_empty() {
-                changes.push((ConfigResource::topic(name), own));
+            if !topic_changes.is_empty() {
+                changes.push((ConfigResource::topic(name), topic_changes));
             }
         }
         self.target
@@ -136,6 +143,7 @@ impl Copies {
         let filter = AclFilter { kind: Some(AclResourceType::Topic), pattern, ..AclFilter::default() };
         let acls = match self.source.describe_acls(&filter).await {
             Ok(acls) => acls,
+            // A cluster without an authorizer has no ACLs. That is no error on either side.
             Err(error) => return tolerate(Err(error), ErrorCode::SecurityDisabled),
         };
         let copies = acls.into_iter().filter_map(|acl| {
@@ -152,6 +160,7 @@ impl Copies {
     }
 }
 
+/// The configurations that are set on each topic itself, without the defaults of the brokers.
 async fn own_configs(admin: &Admin, topics: impl Iterator<Item = &String>) -> Result<BTreeMap<String, Properties>> {
     let resources: Vec<ConfigResource> = topics.map(ConfigResource::topic).collect();
     let mut found = BTreeMap::new();

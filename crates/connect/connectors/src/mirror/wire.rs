@@ -10,12 +10,14 @@ use super::runs::Run;
 
 const VERSION: i16 = 0;
 
+/// Writes a string with an int16 length, and truncates one that is too long for that.
 fn put_string(out: &mut Vec<u8>, text: &str) {
     let text = &text[..text.floor_char_boundary(i16::MAX as usize)];
     out.put_i16(text.len() as i16);
     out.put_slice(text.as_bytes());
 }
 
+/// The key and the value of an offset sync. A run is a range of records with consecutive offsets in both clusters.
 pub(super) fn write_sync(partition: &TopicPartition, slot: i64, run: Run) -> (Vec<u8>, Vec<u8>) {
     let mut key = Vec::new();
     put_string(&mut key, &partition.topic);
@@ -25,6 +27,7 @@ pub(super) fn write_sync(partition: &TopicPartition, slot: i64, run: Run) -> (Ve
 }
 
 /// A sync without a length is a run of one record.
+/// It returns `None` for a malformed record.
 pub(super) fn read_sync(mut key: &[u8], mut value: &[u8]) -> Option<(TopicPartition, Run)> {
     let length = key.try_get_u16().ok()?;
     let (topic, mut rest) = key.split_at_checked(length.into())?;
@@ -35,6 +38,7 @@ pub(super) fn read_sync(mut key: &[u8], mut value: &[u8]) -> Option<(TopicPartit
     (upstream >= 0 && downstream >= 0 && length > 0).then_some((partition, Run { upstream, downstream, length }))
 }
 
+/// A checkpoint: a group's offset in the source (`upstream`), and its translation for the partition `copy`.
 pub(super) fn checkpoint(
     topic: &str,
     group: &str,

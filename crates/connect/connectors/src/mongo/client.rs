@@ -90,10 +90,12 @@ impl Client {
         Client::with_selection_timeout(context, None).await
     }
 
+    /// `default` limits the wait for a usable server, unless the URI has `serverSelectionTimeoutMS`.
     async fn with_selection_timeout(context: &ConnectorContext, default: Option<Duration>) -> Result<Client> {
         let config = &context.config;
         let mut uri = ConnectionString::parse(split_options(config).0).map_err(failure)?;
         #[allow(deprecated, reason = "the driver parses this option only to reject it")]
+        // A timeout of 0 means no limit.
         let timeout = uri.socket_timeout.take().filter(|timeout| !timeout.is_zero()).unwrap_or(Duration::MAX);
         let mut options = ClientOptions::parse(uri).await.map_err(failure)?;
         options.server_selection_timeout = options.server_selection_timeout.or(default);
@@ -113,6 +115,7 @@ impl Client {
             api.deprecation_errors = Some(config.flag("server.api.deprecation.errors"));
         }
 
+        // The driver reads these temporary files when it builds the client, so they stay open until then.
         let _open_files = match &mut options.tls {
             Some(Tls::Enabled(tls)) => prepare_tls(context, tls).await?,
             _ if config.get(TRUST_STORE).or(config.get(KEY_STORE)).is_some() => {
@@ -126,6 +129,7 @@ impl Client {
     /// Connects and authenticates.
     pub(super) async fn check(context: &ConnectorContext) -> Result<Topology, ConfigError> {
         let hello = async { Client::with_selection_timeout(context, Some(VALIDATION_TIMEOUT)).await?.topology().await };
+        // The outer limit is longer, so that the driver's more specific error comes first.
         let hello = tokio::time::timeout(2 * VALIDATION_TIMEOUT, hello).await;
         hello
             .unwrap_or_else(|_| Err(Error::failed("MongoDB does not respond")))
@@ -139,6 +143,7 @@ impl Client {
 
     pub(super) async fn topology(&self) -> Result<Topology> {
         let hello = self.command("admin", super::encode(&doc! {"hello": 1})?, None).await.map_err(failure)?;
+        // A member of a replica set reports the set's name, and only `mongos` has `msg`.
         Ok(match (hello.get_str("setName"), hello.get_str("msg")) {
             (Ok(_), _) => Topology::ReplicaSet,
             (_, Ok(_)) => Topology::Sharded,
@@ -147,6 +152,7 @@ impl Client {
     }
 
     /// Runs a command on the primary.
+    /// `session` is needed only for a retryable write.
     pub(super) fn command<'a>(
         &'a self,
         database: &str,
@@ -164,6 +170,7 @@ impl Client {
     }
 
     /// The response, or `None` if the server does not allow the command.
+    /// Every error but a transient one counts as that.
     pub(super) async fn if_allowed(&self, database: &str, command: Document) -> Result<Option<RawDocumentBuf>> {
         match self.command(database, super::encode(&command)?, None).await.map_err(failure) {
             Err(error) if error.kind == ErrorKind::Retriable => Err(error),
@@ -172,6 +179,7 @@ impl Client {
     }
 
     /// Only aggregations follow the read preference. `batch_size` and `wait` apply to the batches after the first.
+    /// `wait` is how long the server waits for new data before it responds.
     pub(super) fn cursor(
         &self,
         database: &str,
@@ -222,6 +230,7 @@ fn pem_file(chain: &[CertificateDer<'_>], key: Option<&PrivateKeyDer<'_>>, path:
             let text = base64::engine::general_purpose::STANDARD.encode(der);
             writeln!(file, "-----BEGIN {label}-----\n{text}\n-----END {label}-----")?;
         }
+        // The driver opens the unnamed file through this process's descriptor.
         *path = Some(format!("/dev/fd/{}", file.as_raw_fd()).into());
         file.rewind().map(|()| file)
     });
@@ -243,6 +252,7 @@ pub(super) fn kind_of(code: i32) -> ErrorKind {
     if TRANSIENT_CODES.contains(&code) { ErrorKind::Retriable } else { ErrorKind::Failed }
 }
 
+/// Classifies a driver's error. The worker repeats a `Retriable` call, and restarts the task after a `Failed` one.
 pub(super) fn failure(error: mongodb::error::Error) -> Error {
     let (kind, remedy) = match &*error.kind {
         Cause::Io(_) | Cause::ConnectionPoolCleared { .. } | Cause::ServerSelection { .. } => {
@@ -250,6 +260,7 @@ pub(super) fn failure(error: mongodb::error::Error) -> Error {
         }
         _ if error.contains_label(mongodb::error::RESUMABLE_CHANGE_STREAM_ERROR) => (ErrorKind::Retriable, ""),
         Cause::Authentication { .. } => (ErrorKind::Failed, "; check the user, the password and `authSource`"),
+        // The code 13 is `Unauthorized`.
         _ if code(&error) == 13 => (ErrorKind::Failed, "; grant the role `read` to a source, or `readWrite` to a sink"),
         _ => (kind_of(code(&error)), ""),
     };

@@ -82,6 +82,7 @@ fn reporting<T>(config: &Config, key: &str, convert: impl FnOnce() -> T) -> T {
 }
 
 /// A warning for each key whose condition does not hold.
+/// Each rule is a key, whether its condition holds, and the condition in words.
 fn unmet(rules: &[(&str, bool, &str)]) -> Vec<ConfigError> {
     let unmet = rules.iter().filter(|(_, holds, _)| !holds);
     unmet

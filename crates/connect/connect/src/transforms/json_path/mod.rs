@@ -16,6 +16,7 @@ enum Step {
     Field(String),
     /// A negative index counts from the end.
     Index(isize),
+    /// The wildcard `*`: all items or field values.
     Children,
     /// Selects an object, or the items of an array.
     Filter(Condition),
@@ -61,6 +62,7 @@ const OPERATORS: &[(&str, Operator)] = &[
 impl Path {
     /// The selected values. It is `None` if there are none because a field is missing.
     pub(super) fn select<'a>(&self, root: &'a Value) -> Result<Option<Vec<&'a Value>>> {
+        // This is usually JSON that the converter has not parsed. Every field would count as missing.
         if matches!(root, Value::String(_) | Value::Bytes(_)) && !self.steps.is_empty() {
             return Err(Error::data(format!(
                 "a JSONPath needs fields, but got {}; check the converter",
@@ -70,6 +72,7 @@ impl Path {
         self.select_from(root, root)
     }
 
+    /// Like `select`. A relative path starts at `current`, the item that a filter tests, and any other at `root`.
     fn select_from<'a>(&self, current: &'a Value, root: &'a Value) -> Result<Option<Vec<&'a Value>>> {
         let mut found = vec![if self.is_relative { current } else { root }];
         let mut is_missing = false;
@@ -80,6 +83,7 @@ impl Path {
                     (Step::Children, Value::Struct(row)) => found.extend(&row.values),
                     (Step::Children, Value::Map(entries)) => found.extend(entries.iter().map(|(_, value)| value)),
                     (Step::Filter(condition), _) if !value.is_null() => {
+                        // A value that is no array is tested as a single item.
                         for item in items(value).unwrap_or(std::slice::from_ref(value)) {
                             let outcome = condition.test(item, root)?;
                             is_missing |= outcome.is_none();
@@ -100,6 +104,7 @@ impl Path {
 }
 
 impl Step {
+    /// The value that a name or an index selects. `None` if it is missing, and for all other steps.
     fn child<'a>(&self, value: &'a Value) -> Option<&'a Value> {
         match (self, value) {
             (Step::Field(name), _) => value.get(name),
@@ -115,6 +120,7 @@ impl Condition {
     fn test(&self, current: &Value, root: &Value) -> Result<Option<bool>> {
         Ok(match self {
             Condition::Any(parts) | Condition::All(parts) => {
+                // One true part decides an OR, and one false part an AND, even if other parts are unknown.
                 let decisive = matches!(self, Condition::Any(_));
                 let mut is_known = true;
                 for part in parts {
@@ -139,6 +145,7 @@ impl Condition {
 }
 
 impl Operand {
+    /// `None` if a field of the path is missing.
     fn value<'a>(&'a self, current: &'a Value, root: &'a Value) -> Option<&'a Value> {
         match self {
             Operand::Literal(value) => Some(value),
@@ -153,6 +160,7 @@ fn items(value: &Value) -> Option<&[Value]> {
     if let Value::Array(items) = value { Some(items) } else { None }
 }
 
+/// The length of an array, or of a string in UTF-16 units, as Java counts it.
 fn size(value: &Value) -> Option<usize> {
     value.as_str().map(|text| text.encode_utf16().count()).or(items(value).map(<[Value]>::len))
 }
@@ -169,6 +177,7 @@ fn equals(left: &Value, right: &Value) -> bool {
 }
 
 /// Compares two strings as text, and anything else as numbers. The comparison is exact.
+/// It is `None` if a value is no number.
 fn compare(left: &Value, right: &Value) -> Option<Ordering> {
     if let (Some(left), Some(right)) = (left.as_str(), right.as_str()) {
         return Some(left.cmp(right));
@@ -176,6 +185,7 @@ fn compare(left: &Value, right: &Value) -> Option<Ordering> {
     let [left, right] = [left, right].map(|value| match value {
         Value::Date(number) | Value::Time(number) => number.to_string(),
         Value::Timestamp(number) => number.to_string(),
+        // The empty text fails to parse, so these values have no order.
         Value::Bytes(_) | Value::Array(_) | Value::Map(_) | Value::Struct(_) => String::new(),
         value => value.to_string(),
     });
@@ -188,9 +198,11 @@ fn compare(left: &Value, right: &Value) -> Option<Ordering> {
 /// Compares numbers that round to the same float.
 fn compare_digits(left: &str, right: &str) -> Option<Ordering> {
     let [left, right]: [Decimal; 2] = [left.parse().ok()?, right.parse().ok()?];
+    // At a common scale, the unscaled integers have the order of the numbers.
     let scale = left.scale().max(right.scale());
     let [left, right] = [left.with_scale(scale).ok()?, right.with_scale(scale).ok()?];
     let width = left.unscaled().len().max(right.unscaled().len());
+    // They are big-endian two's complement. After sign extension to one width, they sort by sign and then by bytes.
     let [left, right] = [left.unscaled(), right.unscaled()].map(|bytes| {
         let is_negative = bytes.first().is_some_and(|byte| *byte >= 0x80);
         (!is_negative, [&vec![if is_negative { 0xff } else { 0 }; width - bytes.len()][..], &bytes[..]].concat())

@@ -26,6 +26,7 @@ struct Parser<'a> {
 }
 
 impl<'a> Parser<'a> {
+    /// Skips white space, and consumes `token` if it follows, ignoring case. Returns whether it did.
     fn eat(&mut self, token: &str) -> bool {
         self.rest = self.rest.trim_start();
         let found = self.rest.split_at_checked(token.len()).filter(|(start, _)| start.eq_ignore_ascii_case(token));
@@ -68,6 +69,7 @@ impl<'a> Parser<'a> {
             } else if self.eat(".*") {
                 Step::Children
             } else if self.eat(".") {
+                // The argument lists the characters that a name may have besides letters and digits.
                 Step::Field(self.word("_-$@:")?.to_owned())
             } else {
                 return Some(Path { is_relative, steps });
@@ -75,6 +77,7 @@ impl<'a> Parser<'a> {
         }
     }
 
+    /// The step inside square brackets: `*`, a filter, a quoted name or an index.
     fn subscript(&mut self) -> Option<Step> {
         if self.eat("*") {
             return Some(Step::Children);
@@ -96,10 +99,12 @@ impl<'a> Parser<'a> {
         Some(items)
     }
 
+    /// A whole condition. `&&` binds more tightly than `||`.
     fn any(&mut self) -> Option<Condition> {
         self.list("||", |parser| parser.list("&&", Self::term).map(Condition::All)).map(Condition::Any)
     }
 
+    /// A negation, a condition in parentheses, or a comparison.
     fn term(&mut self) -> Option<Condition> {
         self.depth += 1;
         let term = if self.depth > MAX_DEPTH {
@@ -115,7 +120,9 @@ impl<'a> Parser<'a> {
         term
     }
 
+    /// A match with `=~ /regex/flags`, a comparison of two operands, or a bare path, which tests for existence.
     fn comparison(&mut self) -> Option<Condition> {
+        // An operator needs one value on each side, so this rejects a path that can select several.
         let single = |operand: Operand| match &operand {
             Operand::Path(path) if path.steps.iter().any(|step| matches!(step, Step::Children | Step::Filter(_))) => {
                 None
@@ -148,10 +155,13 @@ impl<'a> Parser<'a> {
         }
     }
 
+    /// A quoted string, a number, `true`, `false` or `null`. The JSON parser decodes its text.
     fn scalar(&mut self) -> Option<Value> {
         let text = if self.eat("\"") {
             format!("\"{}\"", self.until('"')?)
         } else if self.eat("'") {
+            // Rewrites the string with double quotes. The split at escaped backslashes keeps them from escaping a
+            // quote.
             let requote = |part: &str| part.replace("\\'", "'").replace("\\\"", "\"").replace('"', "\\\"");
             format!("\"{}\"", Vec::from_iter(self.until('\'')?.split(r"\\").map(requote)).join(r"\\"))
         } else {

@@ -21,6 +21,7 @@ pub(crate) fn parse_document(text: &str) -> Result<Document> {
 
 struct Parser<'a> {
     rest: &'a str,
+    /// The length of the whole input, for the position in an error.
     length: usize,
 }
 
@@ -34,12 +35,14 @@ impl<'a> Parser<'a> {
         self.rest.chars().next()
     }
 
+    /// Consumes `letter` if it is next after white space, and returns whether it did.
     fn take(&mut self, letter: char) -> bool {
         self.rest.trim_start().strip_prefix(letter).map(|rest| self.rest = rest).is_some()
     }
 
     /// Consumes what separates items, and returns whether one follows before `close`.
     fn more(&mut self, is_first: bool, close: char) -> Result<bool> {
+        // This accepts a comma before the closing bracket.
         match (is_first || self.take(','), self.take(close)) {
             (false, false) => Err(self.expected("a comma or a closing bracket")),
             (_, is_closed) => Ok(!is_closed),
@@ -50,6 +53,7 @@ impl<'a> Parser<'a> {
         if depth > MAX_DEPTH {
             Err(too_deep())
         } else if self.take('{') {
+            // An object such as `{"$oid": …}` stands for a BSON type, and `unwrap` converts it.
             self.members(depth).and_then(wrappers::unwrap)
         } else if self.take('[') {
             self.items(']', depth).map(Bson::Array)
@@ -58,6 +62,7 @@ impl<'a> Parser<'a> {
         }
     }
 
+    /// The members of an object, after its opening brace.
     fn members(&mut self, depth: usize) -> Result<Document> {
         let mut document = Document::new();
         while self.more(document.is_empty(), '}')? {
@@ -65,6 +70,7 @@ impl<'a> Parser<'a> {
             if !self.take(':') {
                 return Err(self.expected("a name and a colon"));
             }
+            // The last of several members with one name counts. The note lets the caller warn of the loss.
             Loss::DuplicateKey.note_if(document.insert(name, self.value(depth + 1)?).is_some());
         }
         Ok(document)
@@ -78,20 +84,24 @@ impl<'a> Parser<'a> {
         Ok(items)
     }
 
+    /// Any value but an object or an array, including the shell's constructors.
     fn scalar(&mut self, depth: usize) -> Result<Bson> {
         let found = match self.peek() {
             Some('"' | '\'') => Some(self.string()?.into()),
             Some('/') => wrappers::regex(self.delimited('/')?, self.word()),
+            // `-Infinity` is read as a word.
             Some('0'..='9' | '-') if !self.rest.starts_with("-I") => {
                 return self.number().ok_or_else(|| self.expected("a number that fits into 64 bits"));
             }
             _ => match self.word() {
+                // `new Date(…)` means the same as `Date(…)`.
                 "new" => return self.value(depth + 1),
                 name if self.take('(') => wrappers::construct(name, &self.items(')', depth)?),
                 word @ ("true" | "false") => Some((word == "true").into()),
                 word @ ("NaN" | "Infinity" | "-Infinity") => word.parse().ok().map(Bson::Double),
                 "null" => Some(Bson::Null),
                 "undefined" => Some(Bson::Undefined),
+                // `MinKey` and `MaxKey` need no parentheses.
                 name => wrappers::construct(name, &[]),
             },
         };
@@ -106,6 +116,7 @@ impl<'a> Parser<'a> {
     }
 
     fn number(&mut self) -> Option<Bson> {
+        // The 0 is the scanner's limit on nesting, which a single token does not need.
         let (text, is_integer) = Scanner::new(self.rest, Syntax::Lenient, 0).number().ok()?;
         self.rest = &self.rest[text.len()..];
         match is_integer {
@@ -128,6 +139,7 @@ impl<'a> Parser<'a> {
         Ok(&text[..end])
     }
 
+    /// A string in double or single quotes. The JSON scanner reads it directly if it can, with no nesting allowed.
     fn string(&mut self) -> Result<String> {
         let mut scanner = Scanner::new(self.rest, Syntax::Lenient, 0);
         if let Ok(text) = scanner.string() {

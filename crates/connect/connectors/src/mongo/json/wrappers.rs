@@ -11,6 +11,7 @@ pub(super) fn unwrap(document: Document) -> Result<Bson> {
         return Ok(document.into());
     }
     let mut members = Vec::from_iter(document.iter().map(|(name, value)| (name.as_str(), value)));
+    // The members may come in any order, so the patterns below list them sorted.
     members.sort_by_key(|(name, _)| *name);
     let value = match members[..] {
         [(name @ ("$oid" | "$date" | "$uuid" | "$numberInt" | "$numberLong" | "$numberDecimal"), value)] => {
@@ -38,6 +39,8 @@ pub(super) fn unwrap(document: Document) -> Result<Bson> {
     value.ok_or_else(|| Error::data(format!("invalid Extended JSON: the value of `{}` is malformed", members[0].0)))
 }
 
+/// The value of a constructor such as `ObjectId`, or of its wrapper `$oid`. `None` if the name or an argument is
+/// invalid.
 pub(super) fn construct(name: &str, arguments: &[Bson]) -> Option<Bson> {
     Some(match (name, arguments) {
         ("ObjectId" | "$oid", [Bson::String(text)]) => Bson::ObjectId(text.parse().ok()?),
@@ -47,6 +50,7 @@ pub(super) fn construct(name: &str, arguments: &[Bson]) -> Option<Bson> {
         ("ISODate" | "Date" | "$date", [Bson::String(text)]) => DateTime::from_millis(parse_time(text)?).into(),
         ("Date" | "$date", [ms]) => DateTime::from_millis(integer(ms)?).into(),
         ("UUID" | "$uuid", [Bson::String(text)]) => {
+            // The binary subtype 4 is a UUID.
             Binary { subtype: 4.into(), bytes: unhex(&text.replace('-', "")).filter(|bytes| bytes.len() == 16)? }.into()
         }
         ("BinData", [subtype, data]) => binary(data, subtype)?,
@@ -59,11 +63,14 @@ pub(super) fn construct(name: &str, arguments: &[Bson]) -> Option<Bson> {
 
 /// The milliseconds of a date or a time in ISO 8601. The default zone is UTC.
 pub(crate) fn parse_time(text: &str) -> Option<i64> {
+    // jiff rejects a `Z` in a time without a zone, so it is replaced by the equivalent offset.
     let local: jiff::civil::DateTime = text.replacen('Z', "+00", 1).parse().ok()?;
+    // A zone's name, as in `[Europe/Prague]`, is not looked up, so it needs a numeric offset beside it.
     let offset = match jiff::fmt::temporal::Pieces::parse(text).ok()? {
         pieces if pieces.time_zone_annotation().is_some() => pieces.to_numeric_offset()?.seconds(),
         pieces => pieces.to_numeric_offset().map_or(0, |offset| offset.seconds()),
     };
+    // The note lets the caller warn that the digits below a millisecond are lost.
     Loss::TruncatedTime.note_if(local.subsec_nanosecond() % 1_000_000 != 0);
     // A `jiff::Timestamp` cannot hold the last day of the year 9999.
     let nanos = local.duration_since(jiff::civil::datetime(1970, 1, 1, 0, 0, 0, 0)).as_nanos();
@@ -72,10 +79,12 @@ pub(crate) fn parse_time(text: &str) -> Option<i64> {
 
 pub(super) fn regex(pattern: &str, options: &str) -> Option<Bson> {
     let mut options = Vec::from_iter(options.chars());
+    // BSON requires the options in alphabetical order.
     options.sort_unstable();
     Some(Regex { pattern: pattern.try_into().ok()?, options: String::from_iter(options).try_into().ok()? }.into())
 }
 
+/// The two members of an object that has exactly these.
 fn pair<'a>(value: &'a Bson, first: &str, second: &str) -> Option<(&'a Bson, &'a Bson)> {
     let document = value.as_document().filter(|document| document.len() == 2)?;
     document.get(first).zip(document.get(second))
@@ -100,6 +109,8 @@ fn timestamp(time: &Bson, increment: &Bson) -> Option<Bson> {
 
 /// The driver builds this type only from its encoding.
 fn pointer(name: &str, id: &Bson) -> Option<Bson> {
+    // The bytes are a document with one unnamed field of type 0x0C. Besides the name, the whole has 24 bytes, and the
+    // string its terminator.
     let [total, length] = [24, 1].map(|extra| ((name.len() + extra) as i32).to_le_bytes());
     let bytes = [&total[..], b"\x0C\0", &length, name.as_bytes(), b"\0", &id.as_object_id()?.bytes(), b"\0"].concat();
     RawDocument::from_bytes(&bytes).ok()?.get("").ok()??.try_into().ok()

@@ -40,6 +40,7 @@ pub(crate) fn to_text<'a>(value: impl Into<RawBsonRef<'a>>, style: Style) -> Res
 pub(crate) struct Writer {
     style: Style,
     out: Vec<u8>,
+    /// The ways in which the text has differed from its BSON. The caller reports and clears them.
     pub changes: Changes,
 }
 
@@ -48,6 +49,7 @@ impl Writer {
         Writer { style, out: Vec::new(), changes: Changes::default() }
     }
 
+    /// The JSON of `value`, which is valid until the next call.
     pub(crate) fn text(&mut self, value: RawBsonRef<'_>) -> Result<&str> {
         self.out.clear();
         self.value(value, 0)?;
@@ -82,6 +84,7 @@ impl Writer {
         for (index, member) in document.iter().enumerate() {
             let (name, value) = member.map_err(Error::data)?;
             if let Some(name) = name.as_str().strip_prefix('$') {
+                // A reader would take such a field for a type's wrapper.
                 self.changes.note_if(WRAPPERS.split(' ').any(|wrapper| wrapper == name), changes::WRAPPER);
             }
             self.separate(index).string(name.as_str()).raw(": ").value(value, depth + 1)?;
@@ -89,6 +92,7 @@ impl Writer {
         Ok(self.raw("}"))
     }
 
+    /// Writes a value that has no nested values, in the form that the style gives its type.
     fn scalar(&mut self, value: RawBsonRef<'_>) -> &mut Writer {
         use RawBsonRef as B;
         use Style::{Canonical, Legacy, Relaxed, Simplified};
@@ -100,6 +104,7 @@ impl Writer {
             (B::Int32(number), _) => self.number(number),
             (B::Int64(number), Legacy | Canonical) => self.long(number),
             (B::Int64(number), _) => self.number(number),
+            // JSON has no numbers for NaN and the infinities. `java_float` spells them as Java does.
             (B::Double(number), Legacy | Relaxed | Simplified) if number.is_finite() => self.number(number),
             (B::Double(number), Legacy) => self.raw(&java_float(number)),
             (B::Double(number), _) => self.tagged("$numberDouble", &java_float(number)),
@@ -134,6 +139,7 @@ impl Writer {
         self
     }
 
+    /// Writes the comma before each item but the first.
     fn separate(&mut self, index: usize) -> &mut Writer {
         if index > 0 { self.raw(", ") } else { self }
     }
@@ -178,9 +184,12 @@ impl Writer {
     }
 
     fn iso_date(&mut self, ms: i64) -> &mut Writer {
+        // jiff covers fewer years than BSON. So the time is moved by whole eras to the one from 1970, and the year is
+        // corrected.
         let text = jiff::Timestamp::from_millisecond(ms.rem_euclid(ERA_MS)).unwrap_or_default().to_string();
         let (year, rest) = text.split_at(4);
         let year = year.parse().unwrap_or(0) + ms.div_euclid(ERA_MS) * 400;
+        // Writing to a vector cannot fail. ISO 8601 gives a year beyond four digits a sign.
         let _ = match year {
             0..=9999 => write!(self.out, "\"{year:04}{rest}\""),
             _ => write!(self.out, "\"{year:+05}{rest}\""),
@@ -192,12 +201,15 @@ impl Writer {
     fn pointer(&mut self, pointer: RawBsonRef<'_>) -> &mut Writer {
         self.changes.note_if(self.style != Style::Canonical, changes::POINTER);
         let array = RawArrayBuf::from_iter([pointer]);
+        // 11 bytes of headers precede the name. The last 14 are its terminator, the 12 of the id, and the array's
+        // terminator.
         let (name, id) = array.as_bytes().split_at(array.as_bytes().len() - 14);
         let [open, close] = if self.style == Style::Canonical { [r#"{"$dbPointer": {"#, "}}"] } else { ["{", "}"] };
         self.raw(open).raw(r#""$ref": "#).string(&String::from_utf8_lossy(&name[11..]));
         self.raw(r#", "$id": "#).object_id(&id[1..13]).raw(close)
     }
 
+    /// Writes a quoted string with the Java driver's escapes.
     fn string(&mut self, text: &str) -> &mut Writer {
         let is_special = |byte: u8| !(0x20..0x7F).contains(&byte) | (byte == b'"') | (byte == b'\\');
         self.raw("\"");
@@ -209,6 +221,8 @@ impl Writer {
             match letter {
                 '"' | '\\' => self.out.extend([b'\\', letter as u8]),
                 ' '..='~' => self.out.push(letter as u8),
+                // The table has the letters of the escapes for the codes 8 to 13. The dash stands for 11, which has
+                // none.
                 '\u{8}'..='\n' | '\u{c}' | '\r' => self.out.extend([b'\\', b"btn-fr"[letter as usize - 8]]),
                 _ if is_printed(letter) => self.out.extend_from_slice(letter.encode_utf8(&mut [0; 4]).as_bytes()),
                 _ => letter.encode_utf16(&mut [0; 2]).iter().for_each(|unit| drop(write!(self.out, "\\u{unit:04x}"))),
@@ -218,6 +232,7 @@ impl Writer {
     }
 }
 
+/// Whether the value is a NaN with other bits than those that a reader gives to the text `NaN`.
 fn is_other_nan(value: RawBsonRef<'_>) -> bool {
     match value {
         RawBsonRef::Double(number) => number.is_nan() && number.to_bits() != DOUBLE_NAN,
@@ -229,9 +244,10 @@ fn is_other_nan(value: RawBsonRef<'_>) -> bool {
     }
 }
 
-/// The Java driver escapes by Unicode category, and everything above U+FFFF.
+/// Whether the Java driver writes a character unescaped. It escapes by Unicode category, and everything above U+FFFF.
 fn is_printed(letter: char) -> bool {
     static PRINTED: LazyLock<Option<Pattern>> = LazyLock::new(|| Pattern::new(r"[^\p{Lm}\p{M}\p{Zl}\p{Zp}\p{C}]").ok());
+    // Each block caches the results for 128 characters as bits. The 512 blocks end at U+FFFF.
     static BLOCKS: [OnceLock<u128>; 512] = [const { OnceLock::new() }; 512];
     let block = letter as u32 / 128;
     let bit = letter as u32 % 128;

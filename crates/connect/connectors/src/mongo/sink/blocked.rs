@@ -35,30 +35,36 @@ pub(super) type Rejected = (Arc<Route>, SinkRecord, Error);
 
 /// The writes of one document.
 struct Queue {
+    /// The settings of the topic that the writes are from.
     route: Arc<Route>,
     writes: VecDeque<(SinkRecord, Write)>,
     /// The first offset of each partition, including those of superseded writes.
     start: SinkOffsets,
+    /// When the first write began to wait.
     since: Instant,
     /// Why the first write waits.
     error: Error,
+    /// Whether `make_way` has had its one attempt for this replacement.
     has_yielded: bool,
     /// It restores the version that was deleted.
     undo: Option<Write>,
 }
 
+/// The waiting writes of a task, by document.
 #[derive(Default)]
 pub(super) struct Blocked {
     queues: BTreeMap<Key, Queue>,
     retry_at: Option<Instant>,
 }
 
+/// `None` for an insert, which has no query.
 fn key(namespace: &Namespace, write: &Write) -> Option<Key> {
     Some((namespace.clone(), write.query()?.as_bytes().to_vec()))
 }
 
 impl Queue {
     fn push(&mut self, record: &SinkRecord, write: Write) {
+        // A write that replaces or deletes the document supersedes the earlier ones.
         if write.is_whole {
             self.writes.clear();
             self.has_yielded = false;
@@ -71,6 +77,7 @@ impl Queue {
     /// Sends the writes up to one that must wait.
     async fn retry(&mut self, round: &mut Round<'_>, namespace: &Namespace) -> Result<()> {
         while let Some((_, write)) = self.writes.front() {
+            // The result is the server's rejection, or `None` if it has applied the write.
             match round.commands.send_one(&self.route, namespace, write, round.records).await? {
                 Some((DUPLICATE_KEY, error)) => {
                     self.error = error;
@@ -79,6 +86,7 @@ impl Queue {
                 Some((_, error)) => self.reject_first(round, error),
                 None => {
                     self.writes.pop_front();
+                    // The document has a newer version, so the deleted one must not be restored.
                     self.undo = None;
                 }
             }
@@ -86,6 +94,7 @@ impl Queue {
         Ok(())
     }
 
+    /// Rejects the record of the first write, and drops that record's other writes.
     fn reject_first(&mut self, round: &mut Round<'_>, error: Error) {
         let Some((record, _)) = self.writes.pop_front() else { return };
         let is_same = |other: &SinkRecord| {
@@ -104,9 +113,11 @@ impl Queue {
             return Ok(());
         };
         let find = rawdoc! {"find": namespace.1.as_str(), "filter": query.to_owned(), "limit": 1, "singleBatch": true};
+        // `None` runs the query outside the session of the writes.
         let response = round.commands.client.command(&namespace.0, find, None).await.map_err(failure)?;
         let Some(Ok(former)) = first_document(&response).map(Document::try_from) else { return Ok(()) };
         let id = doc! {"_id": former.get(ID)};
+        // The undo is stored first, because the delete may take effect even if its response is lost.
         self.undo = Some(Write::replace(id.clone(), former)?);
         round.commands.send_one(&self.route, namespace, &Write::delete(id)?, round.records).await.map(drop)
     }
@@ -117,6 +128,7 @@ pub(super) struct Round<'a> {
     pub commands: &'a mut Commands,
     /// The task's current batch.
     pub records: &'a [SinkRecord],
+    /// Collects the records that have failed permanently. The task then reports them.
     pub rejected: &'a mut Vec<Rejected>,
 }
 
@@ -144,6 +156,7 @@ impl Blocked {
         write: Write,
         error: Error,
     ) -> Result<()> {
+        // A write without a query cannot wait, so its error stands.
         let key = key(namespace, &write).ok_or_else(|| error.clone())?;
         let (writes, start) = Default::default();
         let queue = Queue { route, writes, start, since: Instant::now(), error, has_yielded: false, undo: None };
@@ -170,6 +183,7 @@ impl Blocked {
         self.queues.retain(|_, queue| !queue.writes.is_empty());
     }
 
+    /// The time until the next retry, or `None` if no write waits.
     pub(super) fn wake_after(&self) -> Option<Duration> {
         self.retry_at.filter(|_| !self.is_empty()).map(|at| at.saturating_duration_since(Instant::now()))
     }
@@ -182,6 +196,7 @@ impl Blocked {
 
     /// Retries the writes if that is due, and rejects those that have waited for too long.
     pub(super) async fn retry(&mut self, round: &mut Round<'_>) -> Result<()> {
+        // A retry is due early if the queues exceed their limits.
         if self.wake_after().is_none_or(|wait| !wait.is_zero() && !self.is_full()) {
             return Ok(());
         }
@@ -191,6 +206,7 @@ impl Blocked {
         // The retries take at most half of the task's time.
         let interval = RETRY_INTERVAL.max(began.elapsed());
 
+        // A write that has waited for long enough may be part of an exchange, so its document gives up its values.
         let is_full = self.is_full();
         for ((namespace, _), queue) in &mut self.queues {
             if !queue.has_yielded && (is_full || queue.since.elapsed() >= YIELD_TIME) {
@@ -199,6 +215,7 @@ impl Blocked {
             }
         }
 
+        // While documents are absent, the retries continue for a limited time.
         let end = Instant::now() + YIELD_TIME;
         while self.queues.values().any(|queue| queue.undo.is_some() && !queue.writes.is_empty()) && Instant::now() < end
         {
@@ -206,6 +223,7 @@ impl Blocked {
             self.retry_each(round).await?;
         }
 
+        // The documents that are still absent are restored, and the overdue writes are rejected.
         let is_full = self.is_full();
         for ((namespace, _), queue) in &mut self.queues {
             if let Some(undo) = &queue.undo {
@@ -220,6 +238,7 @@ impl Blocked {
                      give update events whole documents with `change.stream.full.document=updateLookup`"
                 );
                 queue.reject_first(round, Error::data(format!("{}; {remedy}", queue.error)));
+                // The document's later writes may succeed without the rejected one.
                 queue.retry(round, namespace).await?;
             }
         }

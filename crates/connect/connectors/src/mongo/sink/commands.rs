@@ -19,7 +19,7 @@ use crate::mongo::{Namespace, encode};
 pub(super) const DUPLICATE_KEY: i32 = 11000;
 const SHARD_KEY_NOT_FOUND: i32 = 61;
 const INVALID_NAMESPACE: i32 = 73;
-/// For a whole command, these errors concern its options, such as the write concern.
+/// For a whole command, these errors (`BadValue`, `FailedToParse`) concern its options, such as the write concern.
 const OPTION_CODES: [i32; 2] = [2, 9];
 /// The errors that concern one document. Tolerating others would empty the topic into the dead letter queue.
 const DOCUMENT_CODES: [i32; 26] = [
@@ -32,6 +32,7 @@ pub(super) type Rejection = (i32, Error);
 
 pub(super) enum Outcome {
     /// The first writes are applied. The next one, if there is one, is rejected.
+    /// `unmatched` counts the applied writes that have found no document.
     Executed { applied: usize, unmatched: usize, rejection: Option<Rejection> },
     /// The server has rejected the whole command, and does not say for which write.
     Rejected(Rejection),
@@ -39,6 +40,7 @@ pub(super) enum Outcome {
 
 pub(super) struct Commands {
     pub client: Client,
+    /// The time-limited proof that the task still owns its partitions.
     pub lease: Lease,
     write_concern: Document,
     /// It marks the commands of all tasks of the connector.
@@ -50,9 +52,11 @@ pub(super) struct Commands {
     txn_number: i64,
 }
 
+/// The URI's write concern, with `majority` as the default.
 fn write_concern(client: &Client) -> Document {
     let given = client.driver.write_concern().cloned().unwrap_or_default();
     let mut concern = match given.w {
+        // `w=0` becomes 1, because the sink needs a response before it commits an offset.
         Some(Acknowledgment::Nodes(count)) => doc! {"w": i64::from(count.max(1))},
         Some(Acknowledgment::Custom(name)) => doc! {"w": name},
         _ => doc! {"w": "majority"},
@@ -81,6 +85,7 @@ pub(super) fn is_duplicate_id(error: &Error) -> bool {
 impl Commands {
     pub(super) async fn new(context: &TaskContext) -> Result<Commands> {
         let client = Client::new(&context.connector).await?;
+        // A standalone server has no retryable writes, and the URI can turn them off.
         let retries = client.topology().await? != Topology::Standalone
             && !context.connector.config.text(URI).to_lowercase().contains("retrywrites=false");
         Ok(Commands {
@@ -106,12 +111,14 @@ impl Commands {
 
     /// Call it after a retriable error, whose command may still run.
     pub(super) fn note_doubt(&mut self) {
+        // A session orders the retry after that command. Without one, the task waits for it as for a former owner's.
         if self.session.is_none() {
             self.wait_for_former_owner();
         }
     }
 
-    /// The writes have one kind. `records` is the task's current batch.
+    /// Sends writes of one kind to one collection. `route` has the settings of their topic. `records` is the task's
+    /// current batch, whose first offsets the lease commits to renew itself.
     pub(super) async fn send(
         &mut self,
         route: &Route,
@@ -119,6 +126,8 @@ impl Commands {
         writes: &[&Write],
         records: &[SinkRecord],
     ) -> Result<Outcome> {
+        // After the former lease has ended, no such command can start. Those with this connector's comment may still
+        // run.
         if let Some(end) = self.wait_until {
             tokio::time::sleep_until(end).await;
             super::running::wait(&self.client, &route.config, &self.comment).await?;
@@ -130,6 +139,7 @@ impl Commands {
         let mut command = doc! {name: collection, "ordered": true, "writeConcern": self.write_concern.clone()};
         command.insert("comment", &self.comment);
 
+        // The deadline is an expression that makes the server reject the command after the end of the lease.
         let deadline = self.lease.begin(&self.client, namespace, writes[0].command, records).await?;
         let mut statements = RawArrayBuf::new();
         for write in writes {
@@ -146,6 +156,7 @@ impl Commands {
             command.insert("txnNumber", self.txn_number);
         }
         if writes.iter().any(|write| write.has_zero_timestamp) {
+            // Otherwise the server would replace such a timestamp by the current time.
             command.insert("bypassEmptyTsReplacement", true);
         }
         let mut command = encode(&command)?;
@@ -157,6 +168,7 @@ impl Commands {
             self.lease.responded();
         }
 
+        // An invalid namespace is the record's fault only if the record names its collection.
         let is_about_record =
             |code: i32| DOCUMENT_CODES.contains(&code) && (code != INVALID_NAMESPACE || route.is_mapped());
         let response = match response {
@@ -164,6 +176,7 @@ impl Commands {
                 self.start_again();
                 return Ok(Outcome::Rejected((client::code(&error), failure(error))));
             }
+            // An error that is due to the lease's deadline becomes retriable.
             response => response.map_err(|error| self.lease.retry_if_expired(failure(error)))?,
         };
 
@@ -176,13 +189,16 @@ impl Commands {
         }
 
         self.start_again();
+        // An ordered command stops at its first error, so the error's index is the number of applied writes.
         let applied =
             error.map_or(writes.len(), |failed| (failed.get_i32("index").unwrap_or(0) as usize).min(writes.len() - 1));
+        // `n` counts the documents that were inserted, matched or deleted.
         let unmatched = response.get_i32("n").map_or(0, |matched| applied.saturating_sub(matched as usize));
         Ok(Outcome::Executed { applied, unmatched, rejection: error.map(describe) })
     }
 
     /// Sends a write that is safe to repeat under a new `txnNumber`.
+    /// Returns the server's rejection, or `None` if it has applied the write.
     pub(super) async fn send_one(
         &mut self,
         route: &Route,
@@ -191,6 +207,7 @@ impl Commands {
         records: &[SinkRecord],
     ) -> Result<Option<Rejection>> {
         let outcome = self.send(route, namespace, &[write], records).await;
+        // The next command may have another write, so it needs a new number even after an error.
         self.start_again();
         let rejection = match outcome? {
             Outcome::Executed { rejection, .. } => rejection,

@@ -12,6 +12,7 @@ pub(super) enum Side {
 }
 
 impl Side {
+    /// The side that a strategy or a projector works on, by its class name, such as `PartialKeyStrategy`.
     pub(super) fn of_class(class: &str) -> Side {
         if class.contains("Key") { Side::Key } else { Side::Value }
     }
@@ -50,6 +51,7 @@ impl<'a> Documents<'a> {
     }
 }
 
+/// A string is read as Extended JSON, and bytes as BSON. Structs and maps are converted field by field.
 fn document(value: &Value) -> Result<Document> {
     let converted = match value {
         Value::String(text) => json::parse(text)?,
@@ -66,6 +68,7 @@ fn collect(members: impl Iterator<Item = Result<(String, Bson)>>) -> Result<Bson
     let mut document = Document::new();
     for member in members {
         let (name, value) = member?;
+        // The last of several fields with one name counts. The note lets the caller warn of the loss.
         Loss::DuplicateKey.note_if(document.insert(name, value).is_some());
     }
     Ok(document.into())
@@ -83,12 +86,14 @@ fn decode(value: RawBsonRef<'_>, depth: usize) -> Result<Bson> {
             items.into_iter().map(|item| decode(item.map_err(Error::data)?, depth + 1)).collect()
         }
         _ => {
+            // The scope of a script is a document too. It is decoded here only to check its depth.
             value.as_javascript_with_scope().map(|code| decode(code.scope.into(), depth + 1)).transpose()?;
             value.try_into().map_err(Error::data)
         }
     }
 }
 
+/// The BSON for a value of Connect. A date or a time of day becomes a BSON date, counted from 1970.
 fn convert(value: &Value) -> Result<Bson> {
     Ok(match value {
         Value::Null => Bson::Null,
@@ -100,6 +105,7 @@ fn convert(value: &Value) -> Result<Bson> {
         Value::Float64(number) => Bson::Double(*number),
         Value::Boolean(flag) => Bson::Boolean(*flag),
         Value::String(text) => Bson::String(text.to_string()),
+        // The subtype 0 is generic binary data.
         Value::Bytes(bytes) => Binary { subtype: 0.into(), bytes: bytes.to_vec() }.into(),
         Value::Decimal(decimal) => {
             let too_long = |_| Error::data("a decimal does not fit into 34 digits; cast it to a string");
@@ -129,6 +135,7 @@ fn convert(value: &Value) -> Result<Bson> {
 /// would not match the documents that it has written.
 fn java_bucket(name: &str, entries: usize) -> usize {
     let hash = types::java_hash(name).cast_unsigned();
+    // The table has at least 16 buckets, and doubles when it is more than three quarters full.
     (hash ^ (hash >> 16)) as usize % (entries * 4).div_ceil(3).next_power_of_two().max(16)
 }
 

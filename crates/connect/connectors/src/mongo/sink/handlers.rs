@@ -28,12 +28,15 @@ const AMBIGUOUS: &str = "a dot in an update is read as a nested field. If names 
 /// The writes of an event. Tombstones and DDL have none.
 pub(super) fn writes(config: &Config, documents: &mut Documents<'_>) -> Result<Vec<Write>> {
     let Some(event) = documents.get(Side::Value)?.map(std::mem::take) else { return Ok(Vec::new()) };
+    // `debezium.rdbms.*` handles rows of tables, `debezium.mongodb.*` documents, and the remaining class change
+    // streams.
     let class = config.text(HANDLER);
     if !class.contains("debezium") {
         return change_stream(config, event);
     } else if event.is_empty() || (event.contains_key("ddl") && !event.contains_key("op")) {
         return Ok(Vec::new());
     }
+    // These are Debezium's codes for a create, a snapshot's read, an update and a delete.
     let operation = ["c", "r", "u", "d"].into_iter().find(|code| event.get_str("op").ok() == Some(code));
     let operation = operation.ok_or_else(|| lacks("op"))?;
     let key = documents.get(Side::Key)?.map(std::mem::take).unwrap_or_default();
@@ -65,10 +68,12 @@ fn has_dotted_name(value: &Bson) -> bool {
     }
 }
 
+/// The writes for an event of MongoDB's change stream.
 fn change_stream(config: &Config, mut event: Document) -> Result<Vec<Write>> {
     if event.get("fullDocument").is_some_and(has_dotted_name) {
         config.warnings().warn(HANDLER, DOTS);
     }
+    // Only events about a document have a key, so its error is raised where it is needed.
     let key = take(&mut event, "documentKey");
     match &*event.get_str("operationType").map_err(|_| lacks("operationType"))?.to_lowercase() {
         "update" if !has(&event, "fullDocument") => deltas(config, key?, take(&mut event, "updateDescription")?),
@@ -78,6 +83,8 @@ fn change_stream(config: &Config, mut event: Document) -> Result<Vec<Write>> {
             let name = |part| event.get_document("ns").ok()?.get_str(part).ok();
             let name = Vec::from_iter(["db", "coll"].into_iter().filter_map(name)).join(".");
             let message = "it was dropped or renamed in the source, and the copy keeps its documents; copy it again";
+            // The worker shows this difference until a user dismisses it. `None` names no table that a snapshot could
+            // repair.
             config.warnings().copy_differs(&format!("{name} (dropped)"), None, message);
             Ok(Vec::new())
         }
@@ -85,7 +92,9 @@ fn change_stream(config: &Config, mut event: Document) -> Result<Vec<Write>> {
     }
 }
 
+/// The writes for an update event that has only the changed paths.
 fn deltas(config: &Config, key: Document, mut description: Document) -> Result<Vec<Write>> {
+    // With expanded events, the server lists the parts of each ambiguous path. No update can address a name with a dot.
     let is_disambiguated = has(&description, "disambiguatedPaths");
     let paths = take(&mut description, "disambiguatedPaths").unwrap_or_default();
     if paths.values().filter_map(Bson::as_array).flatten().filter_map(Bson::as_str).any(|name| name.contains('.')) {
@@ -94,6 +103,7 @@ fn deltas(config: &Config, key: Document, mut description: Document) -> Result<V
 
     let mut writes = Vec::new();
     let mut removed = Document::new();
+    // Without that list, a dot may be part of a name. `report_risk` warns, and fails only in the mode `strict`.
     let check = |path: &str| {
         if !is_disambiguated && path.contains('.') {
             connector_support::inexact::report_risk(config, HANDLER, AMBIGUOUS)?;
@@ -114,6 +124,7 @@ fn deltas(config: &Config, key: Document, mut description: Document) -> Result<V
     }
 
     let mut update = doc! {"$set": take(&mut description, "updatedFields")?, "$unset": removed};
+    // An operator without paths is left out.
     retain(&mut update, &|_, paths| paths.as_document().is_some_and(|paths| !paths.is_empty()));
     update.values().filter_map(Bson::as_document).flat_map(Document::keys).try_for_each(|path| check(path))?;
     if !update.is_empty() {
@@ -128,12 +139,15 @@ fn debezium(operation: &str, key: Document, mut event: Document) -> Result<Write
     if operation == "d" {
         return Write::delete(key?);
     }
+    // Older versions of Debezium send an update as a `patch`, which is a whole document or the operators of an oplog
+    // entry.
     let is_patch = has(&event, "patch");
     let mut document = take(&mut event, if is_patch { "patch" } else { "after" })?;
     match document.get(ID) {
         Some(id) => Write::replace(doc! {"_id": id}, document),
         None if !is_patch => Write::replace(key?, document),
         None => {
+            // `$v` is the version of the oplog's format, and is no operator.
             document.remove("$v");
             let is_valid = !document.is_empty() && document.keys().all(|name| name == "$set" || name == "$unset");
             if is_valid { Write::delta(key?, document) } else { Err(lacks("patch")) }
@@ -141,9 +155,10 @@ fn debezium(operation: &str, key: Document, mut event: Document) -> Result<Write
     }
 }
 
-/// Whether it is what Debezium sends for an unchanged TOAST column.
+/// Whether it is what Debezium sends for an unchanged TOAST column: a large value that PostgreSQL leaves out of its log.
 fn is_unavailable(value: &Bson) -> bool {
     static PLACEHOLDER: LazyLock<Unavailable> = LazyLock::new(|| Unavailable::new("__debezium_unavailable_value"));
+    // Converts only the types that the placeholder can have.
     fn plain(value: &Bson) -> Value {
         match value {
             Bson::String(text) => text.as_str().into(),
@@ -159,21 +174,26 @@ fn is_unavailable(value: &Bson) -> bool {
 }
 
 /// An event of a table. Its primary key becomes `_id`.
+/// `columns` has the columns of that key, and is empty for a table without one.
 fn row(operation: &str, columns: Document, mut event: Document) -> Result<Write> {
     let key = match operation {
         _ if !columns.is_empty() => doc! {"_id": columns.clone()},
         "c" | "r" => doc! {"_id": ObjectId::new()},
+        // Without a primary key, the old row's values must find the document.
         _ => take(&mut event, "before")?,
     };
     if operation == "d" {
         return Write::delete(key);
     }
+
     let mut after = take(&mut event, "after")?;
     retain(&mut after, &|name, _| !columns.contains_key(name));
     match operation {
+        // A snapshot's read has all values, so text that looks like the placeholder is real.
         _ if operation == "r" || !after.values().any(is_unavailable) => Write::replace(key, after),
         "c" => Err(Error::data("the row's key has changed, and a TOAST value is missing; set REPLICA IDENTITY FULL")),
         _ => {
+            // The merge keeps the stored values of the unchanged columns. `true` makes it an upsert.
             retain(&mut after, &|_, value| !is_unavailable(value));
             Write::update(key, vec![doc! {"$replaceWith": {"$mergeObjects": ["$$ROOT", {"$literal": after}]}}], true)
         }

@@ -27,9 +27,11 @@ pub(super) enum Ids {
     Uuid {
         is_binary: bool,
     },
+    /// The record's topic, partition and offset.
     Position,
     /// All fields of a side, or a projection of them.
     Fields(Side, Option<Projection>),
+    /// The `_id` that a side has already. With `is_uuid`, it must be a UUID.
     Provided {
         side: Side,
         is_uuid: bool,
@@ -46,6 +48,8 @@ impl Ids {
             "KafkaMetaDataStrategy" => Ids::Position,
             "FullKeyStrategy" => Ids::Fields(side, None),
             "PartialKeyStrategy" | "PartialValueStrategy" => {
+                // The strategy's own key takes precedence over the projector's. If both are missing, an error names the
+                // strategy's.
                 let [kind, list] = ["type", "list"].map(|part| {
                     let common = format!("{}.projection.{part}", side.name());
                     let own = format!("{ID_STRATEGY}.partial.{common}");
@@ -60,10 +64,12 @@ impl Ids {
         })
     }
 
+    /// Whether the id comes from the record's key, so that a tombstone has one too.
     pub(super) fn uses_key(&self) -> bool {
         matches!(self, Ids::Fields(Side::Key, _) | Ids::Provided { side: Side::Key, .. })
     }
 
+    /// The id for a record. It fails if the record does not provide a valid one.
     pub(super) fn make(&self, documents: &mut Documents<'_>) -> Result<Bson> {
         let id = match self {
             Ids::ObjectId => Some(ObjectId::new().into()),
@@ -72,6 +78,7 @@ impl Ids {
             Ids::Position => Some(position(documents.record).into()),
             Ids::Fields(side, projection) => {
                 let mut fields = documents.require(*side)?.clone();
+                // Records that differ only inside such a nested document would get the same id.
                 if let Some(path) = projection.as_ref().and_then(|projection| projection.emptied(&fields)) {
                     return Err(Error::data(format!("the id would omit all fields of `{path}`; list `{path}.**`")));
                 }
@@ -82,6 +89,7 @@ impl Ids {
             }
             Ids::Provided { side, is_uuid } => match (documents.require(*side)?.get(ID), is_uuid) {
                 (Some(Bson::String(text)), true) => Uuid::parse_str(text).ok().map(Bson::from),
+                // The binary subtypes 3 and 4 are the legacy and the standard UUID.
                 (Some(id @ Bson::Binary(binary)), true) if matches!(u8::from(binary.subtype), 3 | 4) => {
                     Some(id.clone())
                 }

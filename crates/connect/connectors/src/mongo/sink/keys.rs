@@ -46,6 +46,7 @@ pub(super) fn keys() -> Vec<Key> {
             strategies::CLASSES,
         ),
         flag(DELETES, "Whether a tombstone deletes its document. Otherwise it is an error."),
+        // The first two strategies are those that need no value.
         strategy(DELETE_STRATEGY, "How a tombstone finds its document.", &strategies::CLASSES[..2]),
         class(HANDLER, "Applies the values as change events.", "sink.cdc", handlers::CLASSES),
         chain,
@@ -70,6 +71,7 @@ pub(super) fn keys() -> Vec<Key> {
             .one_of(&["", "en", "en-US"]),
         text(TOLERANCE, "Overrides `errors.tolerance` for invalid documents.").one_of(&["none", "all", "data"]),
         flag("mongo.errors.log.enable", "Not used.").default("true").ignored("skipped records are always logged"),
+        // The slice has the connector's short name, under which an inexact copy stops the task by default.
         connector_support::inexact::key(&crate::features::MONGO_SINK_NAMES[1..]),
     ];
     for side in ["key", "value"] {
@@ -93,6 +95,7 @@ pub(super) fn keys() -> Vec<Key> {
 }
 
 /// Splits `TOPIC.KEY`. Both may have dots.
+/// It returns the first split whose second part is a known key.
 fn split_override<'a>(name: &'a str, keys: &[Key]) -> Option<(&'a str, &'a str)> {
     let mut splits = name.match_indices('.').map(|(at, _)| (&name[..at], &name[at + 1..]));
     splits.find(|(_, name)| *name == "errors.tolerance" || keys.iter().any(|key| key.name == *name))
@@ -104,11 +107,13 @@ pub(super) fn overrides(config: &Config) -> Result<BTreeMap<String, Config>, Con
     let mut topics = BTreeMap::<String, Properties>::new();
     for (name, value) in config.with_prefix(OVERRIDE) {
         if let Some((topic, key)) = split_override(&name, &keys) {
+            // A topic's configuration starts as a copy of the connector's.
             topics.entry(topic.to_owned()).or_insert_with(|| config.properties().clone()).insert(key.to_owned(), value);
         }
     }
     let parse = |(topic, properties): (String, Properties)| {
         let own = Config::parse(&keys, &properties).map_err(|mut errors| for_topic(&topic, errors.remove(0)))?;
+        // The new configuration has its own warnings, which must reach the task's status too.
         own.warnings().pass_to(config.warnings());
         Ok((topic, own))
     };
@@ -119,14 +124,17 @@ pub(super) fn for_topic(topic: &str, error: ConfigError) -> ConfigError {
     ConfigError::new(format!("{OVERRIDE}{topic}.{}", error.key), error.message)
 }
 
+/// A warning for each key that has no effect, including the overrides of topics.
 pub(super) fn ineffective(config: &Config) -> Vec<ConfigError> {
     let keys = keys();
     let mut found = unused(config);
     for (topic, own) in overrides(config).unwrap_or_default() {
         let unused = unused(&own);
+        // A common key is ineffective only if no topic's overrides make use of it.
         found.retain(|error| error.key.starts_with(OVERRIDE) || unused.contains(error));
         found.extend(unused.into_iter().map(|error| for_topic(&topic, error)));
     }
+    // Transforms and a pattern can yield any topic name.
     let is_read = |topic: &str| {
         config.get("transforms").or(config.get("topics.regex")).is_some() || config.list("topics").contains(&topic)
     };
@@ -137,10 +145,13 @@ pub(super) fn ineffective(config: &Config) -> Vec<ConfigError> {
     found
 }
 
+/// The keys that have no effect in one topic's configuration. Each rule is a key, whether it has an effect, and the
+/// condition for that.
 fn unused(config: &Config) -> Vec<ConfigError> {
     let has = |key, part| config.text(key).contains(part);
-    let plain = ["document.id.strategy*", "delete.*", STRATEGY, CHAIN];
-    let plain = plain.map(|key| (key, config.get(HANDLER).is_none(), "`change.data.capture.handler` is unset"));
+    let unused_by_handlers = ["document.id.strategy*", "delete.*", STRATEGY, CHAIN];
+    let unused_by_handlers =
+        unused_by_handlers.map(|key| (key, config.get(HANDLER).is_none(), "`change.data.capture.handler` is unset"));
     let projects = "`post.processor.chain` or `document.id.strategy` has a projection";
     let rules = [
         ("namespace.mapper.*", has(MAPPER, "FieldPath"), "`namespace.mapper` is FieldPathNamespaceMapper"),
@@ -160,5 +171,5 @@ fn unused(config: &Config) -> Vec<ConfigError> {
         (DELETE_STRATEGY, config.flag(DELETES), "`delete.on.null.values` is true"),
         ("rate.limiting.timeout", config.count("rate.limiting.every.n") > 0, "`rate.limiting.every.n` is set"),
     ];
-    [unmet(&plain), unmet(&rules)].concat()
+    [unmet(&unused_by_handlers), unmet(&rules)].concat()
 }

@@ -34,6 +34,7 @@ pub(super) struct Lease {
     /// The first offsets of writes that wait. No commit passes them.
     pub floor: SinkOffsets,
     /// The metadata of all commits.
+    /// It identifies the collection that each topic was written to, so that a later task notices a replaced one.
     pub stamps: Stamps,
     /// The batch of a command that the server may accept after [`TERM`].
     in_doubt: SinkOffsets,
@@ -47,19 +48,22 @@ pub(super) enum Deadline {
     InQuery(Document),
 }
 
+/// A way to put the deadline into a command: one of the constructors of `Deadline`.
 type Form = fn(Document) -> Deadline;
 
-/// Its value is 1.
+/// An expression that is 1 before `end`. After that, it fails to convert `EXPIRED` to a number, and the error quotes it.
 fn check(end: DateTime) -> Document {
     doc! {"$toInt": {"$cond": [{"$lt": ["$$NOW", end]}, 1, EXPIRED]}}
 }
 
 /// Sends expired commands that match no document, and returns the first form that the server rejects for that reason.
+/// It is `None` if the server checks no form. `command` is an update or a delete.
 async fn find_form(client: &Client, (database, collection): &Namespace, command: Command) -> Result<Option<Form>> {
     let expired = check(DateTime::from_millis(0));
     let nothing = doc! {"$in": []};
     let (name, list) = command;
     let mut probes: Vec<(Form, Document)> = Vec::new();
+    // A probe cannot change anything, because no `_id` is in the empty list.
     if command == DELETE {
         let statement = doc! {"q": {"_id": &nothing}, "limit": 0};
         probes.push((Deadline::InCommand, doc! {name: collection, list: [statement], "let": {"lease": &expired}}));
@@ -113,16 +117,19 @@ impl Lease {
         self.committable(offsets)
     }
 
+    /// Lowers `offsets` to the writes that still wait, and adds the metadata.
     pub(super) fn committable(&self, mut offsets: SinkOffsets) -> SinkOffsets {
         lower(&mut offsets, &self.floor);
         self.stamps.stamp(offsets)
     }
 
+    /// The time since the lease was renewed. Without a lease, it is infinite.
     fn age(&self) -> Duration {
         self.start.map_or(Duration::MAX, |(began, _)| began.elapsed())
     }
 
     /// Call it before each command. It fails if the group has fenced the task.
+    /// It renews the lease if needed, and returns the deadline to put into the command, if the server can check one.
     pub(super) async fn begin(
         &mut self,
         client: &Client,
@@ -130,21 +137,28 @@ impl Lease {
         command: Command,
         records: &[SinkRecord],
     ) -> Result<Option<Deadline>> {
+        // An insert has no place for an expression. Each other command is probed once.
         if command != INSERT && !self.forms.contains_key(&command) {
             let form = find_form(client, namespace, command).await?;
             self.forms.insert(command, form);
         }
+
+        // Renewing at half the term leaves each command time to arrive. Both clocks are read before the commit, so the
+        // lease cannot end too late.
         if self.age() >= TERM / 2 {
             let now = Instant::now();
             let hello = client.command("admin", encode(&doc! {"hello": 1})?, None).await.map_err(failure)?;
             self.host.commit(self.first_offsets(records)).await?;
             self.start = Some((now, hello.get_datetime("localTime").ok()));
         }
+
         if self.age() >= self.term {
             return Err(self.retry_if_expired(Error::failed(EXPIRED)));
         }
+
         let start =
             self.start.and_then(|(_, server_time)| server_time).zip(self.forms.get(&command).copied().flatten());
+        // Without a deadline, or with a longer one than a new owner waits for, the command may be late.
         if start.is_none() || self.term > TERM {
             self.in_doubt = self.first_offsets(records);
         }
@@ -152,6 +166,7 @@ impl Lease {
     }
 
     /// The retry gets a longer lease, so that a slow network does not stop the task.
+    /// Other errors are returned unchanged.
     pub(super) fn retry_if_expired(&mut self, error: Error) -> Error {
         if !error.message.contains(EXPIRED) {
             return error;
@@ -171,8 +186,11 @@ impl Lease {
     /// Call it when the task has handled the response to a command.
     pub(super) async fn finish(&mut self, records: &[SinkRecord]) -> Result<()> {
         if self.age() < TERM {
+            // The command was fast enough, so an extended term is no longer needed.
             self.term = TERM;
         } else if !self.in_doubt.is_empty() {
+            // A successful commit proves that the task still owns its partitions, so the command has overwritten no
+            // other owner.
             self.host.commit(self.first_offsets(records)).await?;
         }
         self.in_doubt.clear();
@@ -180,6 +198,7 @@ impl Lease {
     }
 
     /// The task loses partitions.
+    /// This ends the lease, and reports each command that may still arrive late as a difference of the copy.
     pub(super) fn release(&mut self) {
         self.start = None;
         for (partition, CommittedOffset { offset, .. }) in std::mem::take(&mut self.in_doubt) {

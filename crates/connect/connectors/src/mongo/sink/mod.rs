@@ -48,6 +48,7 @@ impl Connector for MongoSink {
 
     async fn validate(&self, context: &ConnectorContext) -> Vec<ConfigError> {
         let unreachable = Client::check(context).await.err();
+        // Building the routes checks the settings of each topic.
         route::Routes::new(&context.config).err().into_iter().chain(unreachable).collect()
     }
 

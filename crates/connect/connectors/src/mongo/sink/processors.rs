@@ -30,7 +30,10 @@ pub(super) const CLASSES: &[&str] = &[
 ];
 
 pub(super) enum Processor {
-    AddId { overwrites: bool },
+    AddId {
+        overwrites: bool,
+    },
+    /// Adds the record's topic, partition, offset and timestamp.
     AddPosition,
     RemoveNulls,
     Project(Side, Projection),
@@ -40,12 +43,22 @@ pub(super) enum Processor {
 
 /// Paths start with `key.` or `value.`.
 pub(super) enum Rename {
-    Exact { path: String, name: String },
-    Matching { paths: Pattern, part: Box<Regex>, replacement: Replacement },
+    Exact {
+        path: String,
+        name: String,
+    },
+    /// In each field whose path matches `paths`, replaces the matches of `part` in the name.
+    Matching {
+        paths: Pattern,
+        part: Box<Regex>,
+        replacement: Replacement,
+    },
 }
 
 impl Processor {
+    /// The configured processors in their order, followed by the conversion of a time series' time field.
     pub(super) fn chain(config: &Config) -> Result<Vec<Processor>, ConfigError> {
+        // Each document needs an id, so this step comes first unless the chain gives it a position.
         let implicit = Some("DocumentIdAdder").filter(|class| !config.text(CHAIN).contains(class));
         let mut chain = Vec::new();
         for class in implicit.into_iter().chain(config.list(CHAIN)).map(simple_name) {
@@ -56,6 +69,8 @@ impl Processor {
                 "RenameByMapping" => Processor::Rename(renames(config, "field.renamer.mapping")?),
                 "RenameByRegExp" => Processor::Rename(renames(config, "field.renamer.regexp")?),
                 _ => {
+                    // The remaining classes are projectors. The name says which side they change, and whether they
+                    // allow or block.
                     let side = Side::of_class(class);
                     Processor::Project(
                         side,
@@ -68,6 +83,7 @@ impl Processor {
         Ok(chain)
     }
 
+    /// `ids` is the strategy that makes an `_id`.
     pub(super) fn apply(&self, documents: &mut Documents<'_>, ids: &Ids) -> Result<()> {
         let record = documents.record;
         match (self, documents.get(Side::Value)?) {
@@ -82,6 +98,7 @@ impl Processor {
                     }
                 }
             }
+            // The remaining steps change the value, which a tombstone lacks.
             (_, None) => {}
             (Processor::AddId { overwrites }, Some(value)) => {
                 if *overwrites || !value.contains_key(ID) {
@@ -112,6 +129,7 @@ fn remove_nulls(document: &mut Document) {
     });
 }
 
+/// Parses the JSON array of rules under `key`, which is `field.renamer.mapping` or `field.renamer.regexp`.
 fn renames(config: &Config, key: &str) -> Result<Vec<Rename>, ConfigError> {
     let parse = |rule: &Document| -> Result<Rename, String> {
         let field = |name: &str| rule.get_str(name).map_err(|_| format!("each object needs the string `{name}`"));
@@ -142,6 +160,7 @@ fn replace_all(pattern: &Regex, text: &str, replacement: &Replacement) -> Result
         replacement.expand(|number| Some(groups.get(number)?.as_str()), &mut result);
         copied = found.end();
         position = found.end();
+        // After an empty match, the search must skip a character, or it would find the same match forever.
         if found.start() == found.end() {
             let Some(skipped) = text[position..].chars().next() else { break };
             position += skipped.len_utf8();
@@ -151,6 +170,7 @@ fn replace_all(pattern: &Regex, text: &str, replacement: &Replacement) -> Result
 }
 
 /// Renamed fields move to the end.
+/// `parent` is the path of `document`. The paths of nested fields have their parents' new names.
 fn rename(document: &mut Document, parent: &str, rules: &[Rename]) -> Result<()> {
     let mut renamed = Vec::new();
     for (old, mut value) in std::mem::take(document) {
@@ -170,6 +190,7 @@ fn rename(document: &mut Document, parent: &str, rules: &[Rename]) -> Result<()>
         }
         if new == old { drop(document.insert(old, value)) } else { renamed.push((new, value)) }
     }
+    // These are inserted after all unchanged fields, so that every collision is noticed.
     for (name, value) in renamed {
         if document.insert(name.clone(), value).is_some() {
             return Err(Error::data(format!("the renamed field `{parent}.{name}` exists already; remove one of them")));

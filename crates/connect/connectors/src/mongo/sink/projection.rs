@@ -5,6 +5,7 @@ use mongodb::bson::{Bson, Document};
 use super::documents::{children, retain};
 
 pub(super) struct Projection {
+    /// Whether the paths are those to keep. Otherwise they are removed.
     allows: bool,
     paths: Vec<Vec<String>>,
 }
@@ -29,6 +30,7 @@ impl Projection {
 
     /// A path in the allow list that ends at a document with fields, of which the list keeps none.
     pub(super) fn emptied(&self, document: &Document) -> Option<String> {
+        /// It is `None` for a block list.
         self.allows.then(|| emptied(document, &Vec::from_iter(self.paths.iter().map(Vec::as_slice))))?
     }
 
@@ -46,12 +48,14 @@ fn has_prefix(name: &str, pattern: &str) -> bool {
 }
 
 /// What the allowed paths list below the field `name`. `None` if they keep all of it.
+/// An empty list means that no path names the field, and an empty path in it that one ends at the field.
 fn below<'a>(name: &str, paths: &[&'a [String]]) -> Option<Vec<&'a [String]>> {
     let steps = || paths.iter().filter_map(|path| path.split_first());
     let keeps_all = steps().any(|(first, _)| first == "**" || has_prefix(name, first));
     (!keeps_all).then(|| steps().filter(|(first, _)| *first == name || *first == "*").map(|(_, rest)| rest).collect())
 }
 
+/// The first path that ends at a document with fields and lists nothing below it.
 fn emptied(document: &Document, paths: &[&[String]]) -> Option<String> {
     document.iter().find_map(|(name, value)| {
         let rests = below(name, paths).filter(|rests| !rests.is_empty())?;
@@ -71,6 +75,7 @@ fn allow(document: &mut Document, paths: &[&[String]]) {
         for child in children(value) {
             allow(child, &rests);
         }
+        // The field stays if any path names it.
         !rests.is_empty()
     });
 }
@@ -87,6 +92,7 @@ fn block(document: &mut Document, path: &[String]) {
         match first.as_str() {
             "**" => false,
             "*" => matches!(value, Bson::Document(_)),
+            // A field is removed only by the last part of a path.
             _ => !rest.is_empty() || !(first == name || has_prefix(name, first)),
         }
     });

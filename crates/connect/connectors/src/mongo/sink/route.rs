@@ -24,6 +24,7 @@ impl Routes {
             let route = Route::new(own).map_err(|error| keys::for_topic(&topic, error))?;
             routes.overridden.insert(topic, route);
         }
+        // Each listed topic needs a valid route. Without a list, the empty name checks the default one.
         config.text("topics").split(',').try_for_each(|topic| routes.get(topic.trim()).map(drop))?;
         Ok(routes)
     }
@@ -33,6 +34,7 @@ impl Routes {
     }
 }
 
+/// How the records of a topic are written.
 pub(super) struct Route {
     pub config: Config,
     /// `None` with a handler of change events.
@@ -47,11 +49,13 @@ impl Route {
             return Err(ConfigError::new("database", r#"name a database, without spaces or any of /\."$"#));
         }
         let is_mapped = config.text(MAPPER).contains("FieldPath");
+        // For each part, the configured fields. It can have one in the key and one in the value.
         let fields = ["database", "collection"].map(|part| {
             let field =
                 |side: Side| Some((side, config.get(&format!("{MAPPER}.{}.{part}.field", side.name()))?.to_owned()));
             Vec::from_iter([Side::Key, Side::Value].into_iter().filter_map(field).filter(|_| is_mapped))
         });
+        // At least one part needs a field, and neither may have two.
         if is_mapped && fields.iter().map(Vec::len).max() != Some(1) {
             return Err(ConfigError::new(MAPPER, "name one field for the database, one for the collection, or both"));
         }
@@ -66,12 +70,15 @@ impl Route {
 
     /// Whether a later record may free a value that a write finds in a unique index.
     pub(super) fn waits_for_unique_values(&self) -> bool {
+        // With generated ids, no later record changes an existing document, so waiting would not help.
         self.config.count(DUPLICATE_TIMEOUT) > 0 && self.strategy.as_ref().is_none_or(Strategy::has_stable_ids)
     }
 
+    /// The collection of a record, and its writes. A change event may have none or several.
     pub(super) fn plan(&self, record: &SinkRecord) -> Result<(Namespace, Vec<Write>)> {
         let config = &self.config;
         let documents = &mut Documents::new(record);
+        // `reporting` warns under this key if the conversion changes a value.
         reporting(config, "value.converter", || {
             let database = self.name(0, documents, config.text("database"))?;
             let collection = self.name(1, documents, config.get("collection").unwrap_or(&record.record.topic))?;
@@ -83,6 +90,8 @@ impl Route {
         })
     }
 
+    /// The name of the database (`part` 0) or of the collection (1): from the record's field if it is mapped, or
+    /// `default`.
     fn name(&self, part: usize, documents: &mut Documents<'_>, default: &str) -> Result<String> {
         const STRICT: &str = "namespace.mapper.error.if.invalid";
         let Some((side, path)) = &self.fields[part] else { return Ok(default.to_owned()) };

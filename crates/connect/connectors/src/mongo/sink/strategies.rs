@@ -32,7 +32,9 @@ pub(super) struct Strategy {
     ids: Ids,
     chain: Vec<Processor>,
     class: String,
+    /// Whether a tombstone deletes its document.
     deletes: bool,
+    /// Whether it finds the document by a business key: fields of the document that identify it instead of `_id`.
     deletes_by_fields: bool,
     /// A document whose id is its position is inserted, so that a recreated topic replaces nothing.
     keeps_positions: bool,
@@ -42,6 +44,7 @@ pub(super) struct Strategy {
 impl Strategy {
     pub(super) fn new(config: &Config) -> Result<Strategy, ConfigError> {
         let class = match simple_name(config.text(STRATEGY)) {
+            // A time series collection is written by inserts.
             "" | "DefaultWriteModelStrategy" if config.get(TIME_FIELD).is_some() => INSERT,
             class => class,
         };
@@ -55,6 +58,7 @@ impl Strategy {
         let deletes_by_fields = config.get(DELETE_STRATEGY).unwrap_or(class).contains("BusinessKey");
         let replaces = matches!(class, "" | "DefaultWriteModelStrategy" | "ReplaceOneDefaultStrategy");
         Ok(Strategy {
+            // `overwrites` is the user's permission to replace such a document (`behavior.on.reused.offset`).
             keeps_positions: replaces && matches!(ids, Ids::Position) && !reused_offsets::overwrites(config),
             ids,
             chain: Processor::chain(config)?,
@@ -70,8 +74,11 @@ impl Strategy {
         matches!(self.ids, Ids::Fields(..) | Ids::Provided { .. })
     }
 
+    /// Runs the post processors, and builds the record's write.
     pub(super) fn write(&self, documents: &mut Documents<'_>) -> Result<Write> {
         self.chain.iter().try_for_each(|step| step.apply(documents, &self.ids))?;
+        // A tombstone derives the id from its key. `report_risk` warns of a mismatch, and fails only in the mode
+        // `strict`.
         if self.deletes
             && let Some(id) = documents.get(Side::Value)?.and_then(|document| document.get(ID).cloned())
             && self.ids.make(documents).ok() != Some(id)
@@ -79,9 +86,11 @@ impl Strategy {
             let message = "a value's `_id` differs from its key's, so its tombstone may miss it; set this key";
             inexact::report_risk(&self.config, OVERWRITES, message)?;
         }
+
         match (documents.get(Side::Value)?.map(std::mem::take), self.class.as_str()) {
             (None, _) if self.deletes => Write::delete(self.key(self.ids.make(documents)?, self.deletes_by_fields)?),
             (None, _) => Err(Error::data(format!("the value is null; set `{DELETES}=true`, or filter out tombstones"))),
+            // `true` uses the id's fields as a business key.
             (_, DELETE_BY_KEY_FIELDS) => Write::delete(self.key(self.ids.make(documents)?, true)?),
             (_, DELETE_BY_KEY) => {
                 let key = std::mem::take(documents.require(Side::Key)?);
@@ -101,13 +110,16 @@ impl Strategy {
         }
     }
 
+    /// The delete, update or replacement of the document that the value's `_id` identifies.
     fn by_id(&self, mut value: Document) -> Result<Write> {
         let id =
             value.remove(ID).ok_or_else(|| Error::data("a post processor has removed `_id`; keep it in the list"))?;
         if id == Bson::Null {
             let message = "all values whose `_id` is null are written to one document";
+            // This stops the task, or only warns with `inexact.copy.handling.mode=warn`.
             inexact::report(&self.config, ID_STRATEGY, format_args!("{message}; set `{OVERWRITES}=true`"))?;
         }
+
         let key = self.key(id, self.class.contains("BusinessKey"))?;
         if self.class.starts_with("Update") && value.keys().any(|name| name.contains('.')) {
             inexact::report_risk(
@@ -116,14 +128,16 @@ impl Strategy {
                 "a field whose name has a dot is written as a path; replace the document instead",
             )?;
         }
+
+        let upsert = true;
         if self.class.starts_with("Delete") {
             Write::delete(key)
         } else if self.class.contains("Timestamp") {
             let now = DateTime::now();
             value.insert("_modifiedTS", now);
-            Write::update(key, doc! {"$set": value, "$setOnInsert": {"_insertedTS": now}}, true)
+            Write::update(key, doc! {"$set": value, "$setOnInsert": {"_insertedTS": now}}, upsert)
         } else if self.class.starts_with("Update") {
-            Write::update(key, doc! {"$set": value}, true)
+            Write::update(key, doc! {"$set": value}, upsert)
         } else {
             Write::replace(key, value)
         }
@@ -136,6 +150,7 @@ impl Strategy {
             // A part of a key would match other documents.
             (Bson::Document(fields), Ids::Fields(_, Some(projection))) => match projection.missing(&fields) {
                 Some(path) => Err(Error::data(format!("the record lacks the field `{path}` of its business key"))),
+                // A query for a nested document would have to match all of it, but paths match only the listed fields.
                 None => Ok(flatten(fields, "")),
             },
             (Bson::Document(fields), _) => Ok(fields),
@@ -144,6 +159,7 @@ impl Strategy {
     }
 }
 
+/// Replaces nested documents by their fields, named by paths with dots.
 fn flatten(fields: Document, prefix: &str) -> Document {
     let paths = fields.into_iter().flat_map(|(name, value)| match value {
         Bson::Document(inner) if !inner.is_empty() => flatten(inner, &format!("{prefix}{name}.")),

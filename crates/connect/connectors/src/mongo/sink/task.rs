@@ -29,8 +29,10 @@ const MAX_STATEMENTS: usize = 1000;
 const MAX_COMMAND_BYTES: usize = 4 << 20;
 /// A full list is emptied.
 const MAX_KNOWN_TIME_SERIES: usize = 1024;
+/// The server's code for an update whose path leads through a value that has no such field.
 const PATH_NOT_VIABLE: i32 = 28;
 
+/// A write that the server has not acknowledged yet.
 struct Pending {
     /// The index in the batch.
     record: usize,
@@ -43,17 +45,21 @@ pub(super) struct WriteTask {
     host: Arc<dyn TaskHost>,
     commands: Commands,
     routes: Routes,
+    /// Whether the worker's `errors.tolerance` is `all`. The connector's own key can override that.
     worker_tolerates: bool,
     /// The number of commands so far.
     sent: usize,
     /// The records of the batch that `pending` is from.
+    /// It is kept only after a retriable error, so that `put` can recognize the retry.
     batch: Vec<(TopicPartition, i64)>,
     pending: VecDeque<Pending>,
+    /// The writes that wait for a unique value which another document still has.
     blocked: Blocked,
     /// The collections that were written since the last flush, unless records name them.
     written: BTreeMap<Namespace, Arc<Route>>,
     /// It shrinks to find the statement for which the server rejects a whole command.
     limit: usize,
+    /// The time series collections that are known to exist.
     time_series: Vec<Namespace>,
 }
 
@@ -80,6 +86,8 @@ impl WriteTask {
         })
     }
 
+    /// Handles a bad record. If the two tolerances differ, the connector's decides. Otherwise the worker handles the
+    /// record.
     async fn reject(&mut self, route: &Route, record: &SinkRecord, error: Error) -> Result<()> {
         match (tolerates_errors(&route.config), self.worker_tolerates) {
             (true, false) => self.host.skip(record, &error.message),
@@ -93,8 +101,10 @@ impl WriteTask {
         Ok(())
     }
 
+    /// Replaces the pending writes by those of a new batch, and skips or rejects the records that have none.
     async fn plan(&mut self, records: &[SinkRecord]) -> Result<()> {
         self.pending.clear();
+        // The next command gets a new `txnNumber`, so that the server does not take it for a retry.
         self.commands.start_again();
         for (index, record) in records.iter().enumerate() {
             let route = self.routes.get(&record.record.topic)?;
@@ -127,6 +137,7 @@ impl WriteTask {
                 && pending.write.command == first.write.command
                 && !self.blocked.has(&pending.namespace, &pending.write)
         });
+        // A first write that exceeds the limit on bytes is sent alone.
         fitting.count().max(1)
     }
 
@@ -135,6 +146,8 @@ impl WriteTask {
         let count = self.next_count();
         let first = &self.pending[0];
         let writes = Vec::from_iter(self.pending.range(..count).map(|pending| &pending.write));
+        // The committed offsets store the collection's id, to detect a replaced one. That needs a fixed collection per
+        // topic.
         if !first.route.is_mapped() {
             let (database, collection) = &first.namespace;
             let target = format!("{database}.{collection}");
@@ -145,6 +158,7 @@ impl WriteTask {
 
         match self.commands.send(&first.route, &first.namespace, &writes, records).await? {
             Outcome::Rejected(rejection) => {
+                // The command is halved until the rejected write is alone, and only then is the error that write's.
                 self.limit = count.div_ceil(2);
                 Ok((count == 1).then_some(rejection))
             }
@@ -167,6 +181,7 @@ impl WriteTask {
     fn block(&mut self, records: &[SinkRecord], error: Error) -> Result<()> {
         let Some(Pending { record, route, namespace, write }) = self.pending.pop_front() else { return Ok(()) };
         let origin = &records[record].origin;
+        // The lease commits offsets to renew itself. The floor keeps those commits from passing this record.
         self.commands
             .lease
             .floor
@@ -177,21 +192,27 @@ impl WriteTask {
 
     /// Handles the first pending write, which the server has rejected.
     async fn recover(&mut self, records: &[SinkRecord], code: i32, error: Error) -> Result<()> {
+        // After a restart, an insert may find its own document. It then counts as done.
         let is_replay = code == DUPLICATE_KEY && self.is_inserted().await?;
         if code == DUPLICATE_KEY && !is_replay {
             let Pending { record, route, namespace: (database, collection), write } = &self.pending[0];
             let position = ids::position(&records[*record]);
+            // A later record may free the value of another unique index, so the write waits.
             if !is_duplicate_id(&error) && write.command == UPDATE && route.waits_for_unique_values() {
                 return self.block(records, error);
             } else if is_duplicate_id(&error)
                 && write.statement.get_str(ID).is_ok_and(|id| id == position)
                 && !reused_offsets::overwrites(&route.config)
             {
+                // The id is the record's topic, partition and offset, but the document differs. So the offset was used
+                // before.
                 let document = format!("the document {position} of {database}.{collection}");
                 return Err(reused_offsets::failure(document, "set another `collection` or `document.id.strategy`"));
             }
         }
+
         let Some(Pending { record, route, namespace, write }) = self.pending.pop_front() else { return Ok(()) };
+        // A delta is an update with only the changed paths of an event.
         if write.is_delta && (code == PATH_NOT_VIABLE || error.message.contains("must be an array")) {
             // A later event has replaced a part of the path, and will be replayed too. The other paths still count.
             match write.split()? {
@@ -208,6 +229,7 @@ impl WriteTask {
                 }),
             }
         } else if !is_replay {
+            // The record's other writes are dropped with it.
             self.pending.retain(|pending| pending.record != record);
             self.reject(&route, &records[record], error).await.map_err(without_retry)?;
         }
@@ -221,15 +243,18 @@ impl WriteTask {
             return Ok(false);
         }
         let document = Document::try_from(&write.statement).map_err(Error::failed)?;
+        // The whole document must be equal, not only its id.
         let query = doc! {"_id": {"$eq": document.get(ID)}, "$expr": {"$eq": ["$$ROOT", {"$literal": &document}]}};
         let response =
             self.commands.client.command(database, encode(&doc! {"count": collection, "query": query})?, None).await;
         Ok(response.map_err(failure)?.get_i32("n").is_ok_and(|count| count > 0))
     }
 
+    /// Sends all pending writes, and then retries the blocked ones.
     async fn write(&mut self, records: &[SinkRecord]) -> Result<()> {
         while let Some(Pending { route, namespace, write, .. }) = self.pending.front() {
             let route = route.clone();
+            // A write must not overtake the waiting writes of its document.
             if self.blocked.has(namespace, write) {
                 self.block(records, Error::data("an earlier write of the document waits"))?;
                 continue;
@@ -248,7 +273,9 @@ impl WriteTask {
             if let Some((code, error)) = rejected {
                 self.recover(records, code, error).await?;
             }
+            // If the command may have outlasted the lease, this checks that the task still owns its partitions.
             self.commands.lease.finish(records).await?;
+            // With the default of 0, no count is a multiple. The worker may interrupt the pause.
             if self.sent.is_multiple_of(route.config.count("rate.limiting.every.n")) {
                 let _ =
                     tokio::time::timeout(route.config.millis("rate.limiting.timeout"), self.host.interrupted()).await;
@@ -262,16 +289,19 @@ impl WriteTask {
     async fn check_written(&mut self) -> Result<()> {
         for ((database, collection), route) in &self.written {
             let list = doc! {"listCollections": 1, "filter": {"name": collection}};
+            // The check is skipped if the user may not list collections, or if the collection is gone.
             let Some(response) = self.commands.client.if_allowed(database, list).await? else { continue };
             let Some(found) = client::first_document(&response) else { continue };
             let id =
                 found.get_document("info").and_then(|info| info.get_binary("uuid")).ok().map(|uuid| hex(uuid.bytes));
+            // This compares the UUID with the known one, and reports a change. A view has none.
             self.commands.lease.stamps.set_id(&route.config, &format!("{database}.{collection}"), id.as_deref())?;
         }
         self.written.clear();
         Ok(())
     }
 
+    /// Updates the offsets that no commit may pass, and the task's status, after the blocked writes have changed.
     fn note_blocked(&mut self) {
         self.commands.lease.floor = self.blocked.start();
         self.host.set_detail("blocked_documents", Some(self.blocked.len()).filter(|count| *count > 0).into());
@@ -284,6 +314,7 @@ impl WriteTask {
         let mut rejected: Vec<Rejected> = Vec::new();
         let outcome =
             self.blocked.retry(&mut Round { commands: &mut self.commands, records, rejected: &mut rejected }).await;
+        // These records have left their queues, so they are reported even if the round has failed.
         for (route, record, error) in rejected {
             self.reject(&route, &record, error).await.map_err(without_retry)?;
         }
@@ -295,6 +326,7 @@ impl WriteTask {
 #[async_trait]
 impl SinkTask for WriteTask {
     async fn open(&mut self, partitions: &[(TopicPartition, Option<CommittedOffset>)]) -> Result<()> {
+        // The metadata of an offset has the id of the collection that an earlier task has written to.
         for (partition, committed) in partitions {
             if let Some(offset) = &committed {
                 self.commands.lease.stamps.open(partition, offset);
@@ -330,12 +362,15 @@ impl SinkTask for WriteTask {
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
         let batch =
             Vec::from_iter(records.iter().map(|record| (record.origin.partition.clone(), record.origin.offset)));
+        // A retry of the same batch continues with its pending writes. An empty batch is a wake-up for the blocked
+        // ones.
         if std::mem::take(&mut self.batch) != batch || batch.is_empty() {
             self.plan(records).await?;
         }
         let outcome = self.write(records).await;
         if outcome.as_ref().is_err_and(|error| error.kind == ErrorKind::Retriable) {
             self.batch = batch;
+            // The failed command may still run on the server, and the retry must not overtake it.
             self.commands.note_doubt();
         }
         outcome

@@ -10,6 +10,7 @@ use crate::mongo::{Namespace, encode, json};
 
 pub(super) struct TimeField {
     name: String,
+    /// `None` reads ISO 8601.
     pattern: Option<DatePattern>,
 }
 
@@ -24,18 +25,22 @@ impl TimeField {
         Ok(name.map(|name| TimeField { name: name.to_owned(), pattern }))
     }
 
+    /// Converts a number of milliseconds or a string in the time field to a date. Other values stay as they are.
     pub(super) fn convert(&self, document: &mut Document) -> Result<()> {
         let ms = match (document.get(&self.name), &self.pattern) {
             (Some(Bson::Int32(ms)), _) => Some(i64::from(*ms)),
             (Some(Bson::Int64(ms)), _) => Some(*ms),
             (Some(Bson::Double(ms)), _) if ms.is_finite() => {
+                // The note lets the caller warn of the lost fraction.
                 Loss::TruncatedTime.note_if(ms.fract() != 0.0);
+                // The detour through `i128` makes a number out of range fail instead of saturate.
                 i64::try_from(*ms as i128).ok()
             }
             (Some(Bson::String(text)), Some(pattern)) => {
                 pattern.parse_checked(text, &TimeZone::UTC).ok().and_then(|(ms, is_exact)| is_exact.then_some(ms))
             }
             (Some(Bson::String(text)), None) => {
+                // A space may stand for the `T` between date and time. Other spaces, as before the offset, are removed.
                 json::parse_time(&text.replacen(' ', "T", usize::from(!text.contains('T'))).replace(' ', ""))
             }
             _ => return Ok(()),
@@ -57,8 +62,10 @@ pub(super) async fn create(client: &Client, (database, collection): &Namespace, 
     {
         Ok("timeseries") => return Ok(()),
         Ok(_) => return Err(Error::fatal(format!("{database}.{collection} is no time series; remove `{TIME_FIELD}`"))),
+        // The list is empty, so the collection does not exist.
         Err(_) => {}
     }
+
     let option =
         |name: &str| Some((name.to_owned(), config.get(&format!("timeseries.{}", name.to_lowercase()))?.into()));
     let options = Document::from_iter(["timeField", "metaField", "granularity"].into_iter().filter_map(option));

@@ -31,9 +31,11 @@ fn equal(fields: Document) -> Result<Document> {
     if fields.is_empty() || fields.keys().any(|name| name.starts_with('$')) {
         return Err(Error::data("the document's key is empty, or has a name that starts with `$`"));
     }
+    // Without `$eq`, the server would read a value such as `{"$gt": 0}` as an operator.
     Ok(fields.into_iter().map(|(name, value)| (name, doc! {"$eq": value}.into())).collect())
 }
 
+/// Whether a top-level field is the BSON timestamp 0.
 fn has_zero_timestamp(document: &Document) -> bool {
     document.values().any(|value| *value == Bson::Timestamp(Timestamp { time: 0, increment: 0 }))
 }
@@ -54,19 +56,23 @@ impl Write {
         Write::new(INSERT, &id.into_iter().chain(document).collect())
     }
 
+    /// Replaces the document that has the fields of `key`, or inserts it.
     pub(super) fn replace(key: Document, document: Document) -> Result<Write> {
         let has_zero_timestamp = has_zero_timestamp(&document);
+        // The server would read a name with `$` as an operator, so such a document goes into a pipeline as a literal.
         let replacement = match document.keys().any(|name| name.starts_with('$')) {
             true => Bson::from(vec![doc! {"$replaceWith": {"$literal": document}}]),
             false => Bson::from(document),
         };
-        Ok(Write { has_zero_timestamp, is_whole: true, ..Write::update(key, replacement, true)? })
+        let upsert = true;
+        Ok(Write { has_zero_timestamp, is_whole: true, ..Write::update(key, replacement, upsert)? })
     }
 
     pub(super) fn update(key: Document, update: impl Into<Bson>, upsert: bool) -> Result<Write> {
         Write::new(UPDATE, &doc! {"q": equal(key)?, "u": update.into(), "upsert": upsert})
     }
 
+    /// An update of some paths. It is no upsert, because the paths alone would make an incomplete document.
     pub(super) fn delta(key: Document, update: Document) -> Result<Write> {
         Ok(Write { is_delta: true, ..Write::update(key, update, false)? })
     }

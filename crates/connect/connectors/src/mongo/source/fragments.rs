@@ -20,17 +20,20 @@ impl Fragments {
     /// The last fragment can be passed again until `clear` is called.
     pub(super) fn join<'a>(&mut self, event: &'a RawDocument) -> Result<Option<Cow<'a, RawDocument>>> {
         let Ok(split) = event.get_document(SPLIT) else { return Ok(Some(Cow::Borrowed(event))) };
+        // Fragments count from 1.
         let [number, count] = ["fragment", "of"].map(|name| split.get_i32(name).unwrap_or(0) as usize);
         if count > MAX_FRAGMENTS {
             return Err(Error::fatal(format!(
                 "an event has over {MAX_FRAGMENTS} fragments; use `$project` in `pipeline`"
             )));
         } else if number != self.0.len() + 1 {
+            // The stream has resumed after the event's first fragment, so the event cannot be completed.
             return Err(Error::fatal("the offset is inside a split event; set it to the token of an earlier event"));
         } else if number < count {
             self.0.push(event.to_owned());
             return Ok(None);
         }
+
         let id = event.get_document(ID).map_err(Error::failed)?;
         let mut whole = rawdoc! {"_id": id.to_owned()};
         for member in self.0.iter().flat_map(|fragment| fragment.iter()).chain(event.iter()) {

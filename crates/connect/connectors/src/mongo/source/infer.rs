@@ -9,11 +9,13 @@ use super::values::decimal;
 use crate::mongo::ID;
 use crate::mongo::json::{MAX_DEPTH, too_deep};
 
+/// The name of the top-level schema.
 const ROOT: &str = "default";
 /// Converters cache their work by a schema's identity, so the schemas of small documents are reused.
 const MAX_RECENT_SCHEMAS: usize = 16;
 const MAX_REUSED_BYTES: usize = 64 << 10;
 
+/// The type of a value. The shapes of an array's items are merged before they become a schema.
 #[derive(PartialEq)]
 enum Shape<'a> {
     /// A null, or the items of an empty array.
@@ -51,10 +53,12 @@ impl<'a> Shape<'a> {
                 }
                 Shape::Struct(fields)
             }
+            // The other types, such as an ObjectId, are written as text.
             _ => Shape::Plain(Type::String),
         })
     }
 
+    /// Widens this shape so that it also fits `other`.
     fn merge(&mut self, other: Shape<'a>) {
         match (self, other) {
             (_, Shape::Unknown) => {}
@@ -67,12 +71,14 @@ impl<'a> Shape<'a> {
             }
             (own, other) if *own == other => {}
             (own, _) => {
+                // Different types have only text in common. The note lets the caller warn of that.
                 Loss::AsText.note();
                 *own = Shape::Plain(Type::String);
             }
         }
     }
 
+    /// `path` names an array or a struct. It joins the names of the fields above with underscores.
     fn schema(self, path: &str) -> Schema {
         let schema = match self {
             Shape::Unknown => Schema::of(Type::String),
@@ -80,6 +86,7 @@ impl<'a> Shape<'a> {
             Shape::Logical(logical) => Schema::of_logical(logical),
             Shape::Array(item) => Schema::of(Type::Array(item.schema(path))).named(path),
             Shape::Struct(mut fields) => {
+                // `_id` comes first, and the other fields follow by name.
                 let fields = fields.remove_entry(ID).into_iter().chain(fields).map(|(name, shape)| {
                     let path = if name == ID || path == ROOT { name.to_owned() } else { format!("{path}_{name}") };
                     Field::new(name, shape.schema(&path))
@@ -91,6 +98,7 @@ impl<'a> Shape<'a> {
     }
 }
 
+/// The most recently added schemas.
 #[derive(Default)]
 pub(super) struct Inferrer(Vec<Schema>);
 

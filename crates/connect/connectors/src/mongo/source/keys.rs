@@ -22,6 +22,7 @@ pub(super) const TOPIC_MAP: &str = "topic.namespace.map";
 pub(super) fn keys() -> Vec<Key> {
     let format = |name, doc| text(name, doc).one_of(&["json", "bson", "schema"]).default("json");
     let positive = |name, doc| count(name, doc).within(1..=i32::MAX.into());
+    // The keys of the copy have older names without the prefix.
     let copy = |key: Key| key.clone().alias(key.name.trim_start_matches("startup.mode."));
     let tuning = |name| copy(text(name, "Not used.")).ignored("the copy reads one batch at a time");
     vec![
@@ -86,16 +87,20 @@ pub(super) fn keys() -> Vec<Key> {
             .one_of(&["none", "all"]),
         text(QUEUE, "The topic for those events. The default is the worker's dead letter queue."),
         flag("mongo.errors.log.enable", "Not used.").default("true").ignored("skipped events are always logged"),
+        // The slice has the connector's short name, under which an inexact copy stops the task by default.
         connector_support::inexact::key(&crate::features::MONGO_SOURCE_NAMES[1..]),
     ]
 }
 
+/// Whether the source copies the existing documents before it streams. `startup.mode` overrides the older flag.
 pub(super) fn copies(config: &Config) -> bool {
     config.get("startup.mode").map_or(config.flag("copy.existing"), |mode| mode == "copy_existing")
 }
 
+/// A warning for each key that has no effect. Each rule is a key, whether it has an effect, and the condition for that.
 pub(super) fn ineffective(config: &Config) -> Vec<ConfigError> {
-    let [keys, values] = ["output.format.key", "output.format.value"].map(|key| config.text(key) == "schema");
+    let [has_key_schema, has_value_schema] =
+        ["output.format.key", "output.format.value"].map(|key| config.text(key) == "schema");
     let rules = [
         ("collection", config.get("database").is_some(), "`database` is set"),
         ("copy.existing", copies(config), "`startup.mode` is unset"),
@@ -103,10 +108,14 @@ pub(super) fn ineffective(config: &Config) -> Vec<ConfigError> {
         (START_TIME, config.text("startup.mode") == "timestamp", "`startup.mode` is `timestamp`"),
         (TOMBSTONES, config.flag(FULL_ONLY), "`publish.full.document.only` is true"),
         (FULL, !config.flag(FULL_ONLY) || config.text(FULL) == "updateLookup", "`publish.full.document.only` is false"),
-        (DOCUMENT_KEY, !keys, "`output.format.key` is `json` or `bson`"),
-        ("output.schema.key", keys, "`output.format.key` is `schema`"),
-        (INFER, values, "`output.format.value` is `schema`"),
-        ("output.schema.value", values && !config.flag(INFER), "`output.format.value` is `schema`, without inference"),
+        (DOCUMENT_KEY, !has_key_schema, "`output.format.key` is `json` or `bson`"),
+        ("output.schema.key", has_key_schema, "`output.format.key` is `schema`"),
+        (INFER, has_value_schema, "`output.format.value` is `schema`"),
+        (
+            "output.schema.value",
+            has_value_schema && !config.flag(INFER),
+            "`output.format.value` is `schema`, without inference",
+        ),
         ("heartbeat.topic.name", config.count("heartbeat.interval.ms") > 0, "`heartbeat.interval.ms` is set"),
         (QUEUE, tolerates_errors(config), "`mongo.errors.tolerance` is `all`"),
     ];

@@ -39,6 +39,7 @@ impl Connector for MongoSource {
     }
 
     async fn validate(&self, context: &ConnectorContext) -> Vec<ConfigError> {
+        // Building the queries and the records' formats checks their keys.
         let mut errors = Vec::from_iter(queries::Queries::new(&context.config).err());
         errors.extend(records::Records::new(&context.config).err());
         match Client::check(context).await {
@@ -57,6 +58,7 @@ impl Connector for MongoSource {
     }
 
     fn supports_exactly_once(&self, config: &Config) -> bool {
+        // An interrupted copy starts again, so it repeats documents.
         !keys::copies(config)
     }
 

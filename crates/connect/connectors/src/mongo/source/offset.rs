@@ -19,10 +19,12 @@ const RESUME: &str = "resume";
 pub(super) const SELECTION: &str = "selection";
 pub(super) const NOTHING_COPIED: &str = "none";
 
+/// The source partition: the URI without credentials and options, with the database and the collection.
 pub(super) fn partition(config: &Config) -> SourcePartition {
     let (scheme, rest) = config.text(URI).trim().split_once("://").unwrap_or_default();
     let hosts = rest.split(['/', '?']).next().and_then(|authority| authority.rsplit('@').next()).unwrap_or_default();
     let mut hosts = Vec::from_iter(hosts.split(','));
+    // Another order of the same hosts must give the same name.
     hosts.sort_unstable();
     let collection = config.get("collection").map(|name| format!(".{name}")).unwrap_or_default();
     let default = format!("{scheme}://{}/{}{collection}", hosts.join(","), config.text("database"));
@@ -31,6 +33,7 @@ pub(super) fn partition(config: &Config) -> SourcePartition {
 
 /// For a connector without an offset: fails if it has one under other hosts, because a new start would leave a gap.
 pub(super) fn check_hosts(config: &Config, stored: &[SourcePartition]) -> Result<()> {
+    // The part of a partition's name after the hosts.
     fn path(partition: &SourcePartition) -> Option<&str> {
         Some(partition.get("ns")?.as_str()?.split_once("://")?.1.split_once('/')?.1)
     }
@@ -45,7 +48,7 @@ pub(super) fn check_hosts(config: &Config, stored: &[SourcePartition]) -> Result
     }
 }
 
-/// `None` if the source copies nothing.
+/// A short checksum of the keys that choose the copied documents. `None` if the source copies nothing.
 pub(super) fn selection(config: &Config) -> Option<String> {
     // Other whitespace in a pipeline selects the same documents.
     let compact =
@@ -56,6 +59,7 @@ pub(super) fn selection(config: &Config) -> Option<String> {
 
 /// The cluster time with which a token starts.
 pub(super) fn time(token: &RawDocument) -> Option<Timestamp> {
+    // The token is hexadecimal. The type byte 0x82 precedes 32 bits of seconds and 32 bits of increment.
     let bits = u64::from_str_radix(token.get_str("_data").ok()?.strip_prefix("82")?.get(..16)?, 16).ok()?;
     Some(Timestamp { time: (bits >> 32) as u32, increment: bits as u32 })
 }

@@ -26,6 +26,7 @@ pub(super) struct Queries {
     config: Config,
     pub pipeline: Vec<Document>,
     copy_pipeline: Vec<Document>,
+    /// The pattern for the `DATABASE.COLLECTION` names to copy. Without one, all are copied.
     copied: Option<Pattern>,
     collation: Document,
     batch_size: u32,
@@ -43,6 +44,7 @@ fn parse_time(text: &str) -> Result<Timestamp, ConfigError> {
 
 impl Queries {
     pub(super) fn new(config: &Config) -> Result<Queries, ConfigError> {
+        // A `Pattern` matches whole names, but this one may match any part.
         let copied = config.get(COPY_REGEX).map(|regex| Pattern::new(&format!(".*(?:{regex}).*"))).transpose();
         let sizes = ["batch.size", "poll.max.batch.size"].map(|key| config.count(key) as u32);
         let start_time = config.get(START_TIME).filter(|_| config.text("startup.mode") == "timestamp");
@@ -52,17 +54,19 @@ impl Queries {
             copy_pipeline: documents(config, COPY_PIPELINE)?,
             copied: copied.map_err(|why| ConfigError::new(COPY_REGEX, why))?,
             collation: document(config, "collation")?,
+            // The smaller of the two limits applies, and 0 means no limit.
             batch_size: sizes.into_iter().filter(|size| *size > 0).min().unwrap_or(1),
             key_paths: BTreeMap::new(),
             start_time: start_time.map(parse_time).transpose()?,
         })
     }
 
+    /// Whether the pipeline makes the server split events above 16 MiB into fragments.
     pub(super) fn splits_events(&self) -> bool {
         self.pipeline.last().is_some_and(|stage| stage.contains_key(SPLIT_STAGE))
     }
 
-    /// The first batch is empty, so its token is the stream's start.
+    /// Opens the change stream. The first batch is empty, so its token is the stream's start.
     pub(super) async fn watch(&self, client: &Client, start: Start<'_>) -> DriverResult<RawBatchCursor> {
         let config = &self.config;
         let mut options = match start {
@@ -71,6 +75,7 @@ impl Queries {
             Start::After(token) => doc! {"startAfter": Document::try_from(token)?},
         };
 
+        // If only documents are published, an update needs its whole document.
         let full = if config.flag(FULL_ONLY) { "updateLookup" } else { config.text(FULL) };
         for (name, value) in [("fullDocument", full), ("fullDocumentBeforeChange", config.text(BEFORE))] {
             if !matches!(value, "" | "default") {
@@ -87,6 +92,7 @@ impl Queries {
             }
         }
 
+        // An aggregation over a whole database or cluster has 1 as its target. That of a cluster runs on `admin`.
         let target = database.and(config.get("collection")).map_or(Bson::Int32(1), Bson::from);
         let pipeline = [&[doc! {"$changeStream": options}], &self.pipeline[..]].concat();
         let mut command = doc! {"aggregate": target, "pipeline": pipeline, "cursor": {"batchSize": 0}};
@@ -113,6 +119,7 @@ impl Queries {
             "fullDocument": "$$ROOT",
             "ns": {"$literal": {"db": database, "coll": collection}},
         }});
+        // The stream's pipeline applies to the copy too, but only a change stream can split events.
         if !self.pipeline.is_empty() {
             pipeline.extend(self.pipeline.iter().filter(|stage| !stage.contains_key(SPLIT_STAGE)).cloned());
             // As in the original's events, `ns` also follows the fields that the pipeline adds.
@@ -129,6 +136,7 @@ impl Queries {
         if let Some(collation) = self.copy_collation() {
             let mut collated = command.clone();
             collated.insert("collation", collation);
+            // `None` sets no wait for new data, which only a stream needs.
             match client.cursor(database, collated, self.batch_size, None).await {
                 // A view allows only its own collation, and has no stream.
                 Err(error) if code(&error) == NOT_SUPPORTED_ON_VIEW => {}
@@ -150,9 +158,11 @@ impl Queries {
                 self.config.warnings().warn(DOCUMENT_KEY, message);
                 break;
             };
+            // A collection that is not sharded has no entry.
             let Some(key) = first_document(&response).and_then(|collection| collection.get_document("key").ok()) else {
                 continue;
             };
+
             let mut paths = Vec::from_iter(key.iter().flatten().map(|(path, _)| path.as_str().to_owned()));
             if paths.iter().all(|path| path != ID) {
                 paths.push(ID.to_owned());
@@ -192,12 +202,14 @@ impl Queries {
     fn copy_collation(&self) -> Option<Document> {
         match self.collation.is_empty() {
             _ if self.pipeline.is_empty() => None,
+            // `simple` compares bytes, as the stream does without a collation.
             true => self.copy_pipeline.is_empty().then(|| doc! {"locale": "simple"}),
             false => Some(self.collation.clone()),
         }
     }
 
     /// The collections to copy.
+    /// They are sorted, so that the caller can search them.
     pub(super) async fn namespaces(&self, client: &Client) -> Result<VecDeque<Namespace>> {
         let databases = match self.config.get("database") {
             Some(name) => vec![name.to_owned()],
@@ -237,9 +249,12 @@ async fn databases(client: &Client) -> Result<Vec<String>> {
     Ok(all.filter(|name| !matches!(name.as_str(), "admin" | "config" | "local")).collect())
 }
 
+/// The collections of a database, or `only` that one, without the system's. The flag is false for a view or a time
+/// series.
 async fn collections(client: &Client, database: &str, only: Option<&str>) -> DriverResult<Vec<(String, bool)>> {
     let filter = only.map(|name| doc! {"name": name}).unwrap_or_default();
     let command = doc! {"listCollections": 1, "nameOnly": true, "authorizedCollections": true, "filter": filter};
+    // A batch size of 0 leaves the size to the server.
     let mut cursor = client.cursor(database, command, 0, None).await?;
     let mut found = Vec::new();
     while let Some(batch) = cursor.try_next().await? {
@@ -259,6 +274,7 @@ pub(super) async fn oldest_change(client: &Client) -> Result<Option<(Timestamp, 
 }
 
 /// When the replica set was initiated. Once that has left the oplog, the server itself rejects older tokens.
+/// It is `None` then, and if the time is not available. The oplog is the log of changes that streams read.
 pub(super) async fn initiation(client: &Client) -> Result<Option<Timestamp>> {
     if let Some((time, is_initiation)) = oldest_change(client).await? {
         return Ok(is_initiation.then_some(time));

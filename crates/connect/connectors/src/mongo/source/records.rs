@@ -14,6 +14,7 @@ use crate::mongo::{ID, reporting, simple_name, tolerates_errors};
 enum Format {
     Json(Schema),
     Bson(Schema),
+    /// A struct with the configured or the default schema.
     Given(Schema),
     Inferred(Inferrer),
 }
@@ -28,7 +29,9 @@ struct Output {
 }
 
 impl Output {
+    /// `side` is `key` or `value`.
     fn new(config: &Config, side: &'static str) -> Result<Output, ConfigError> {
+        // The configuration key that warnings and errors about the schema name.
         let mut key = format!("output.schema.{side}");
         let format = match config.text(&format!("output.format.{side}")) {
             "json" => Format::Json(Schema::of(Type::String)),
@@ -39,18 +42,21 @@ impl Output {
             }
             _ => Format::Given(super::schemas::configured(config, &key)?),
         };
+        // The schemas of keys, and the default one of events, omit fields on purpose, so that needs no warning.
         let selects = side == "key" || (config.get(&key).is_none() && !config.flag(FULL_ONLY));
         let style = match simple_name(config.text(FORMATTER)) {
             "ExtendedJson" => Style::Canonical,
             "SimplifiedJson" => Style::Simplified,
             _ => Style::Legacy,
         };
+        // In a given schema, a field's name can be a path in the document.
         let has_paths = matches!(format, Format::Given(_));
         let converter = Converter { writer: Writer::new(style), selects, has_paths, is_event: false, key };
         Ok(Output { format, converter, side, has_events: side == "key" || !config.flag(FULL_ONLY) })
     }
 
     /// Reports what the last call of `data` has changed.
+    /// Depending on `inexact.copy.handling.mode`, a change stops the task or is a warning.
     fn report_changes(&mut self, config: &Config) -> Result<()> {
         self.converter.writer.changes.0.drain(..).try_for_each(|(kind, message)| {
             let subject = format!("output.format.{} ({kind})", self.side);
@@ -58,6 +64,7 @@ impl Output {
         })
     }
 
+    /// Converts a document to the key or the value of a record.
     fn data(&mut self, document: &RawDocument, config: &Config) -> Result<Data> {
         let converter = &mut self.converter;
         let value = RawBsonRef::Document(document);
@@ -68,6 +75,7 @@ impl Output {
             Format::Given(schema) => schema.clone(),
             Format::Inferred(inferrer) => reporting(config, INFER, || inferrer.infer(document))?,
         };
+        // `reporting` warns of lesser losses, such as an omitted field.
         let value = reporting(config, &converter.key.clone(), || converter.convert(&schema, value));
         Ok(Data::new(schema, value.map_err(|error| error.context(format_args!("`{}`", converter.key)))?))
     }
@@ -78,6 +86,7 @@ pub(super) struct Records {
     topics: Topics,
     key: Output,
     value: Output,
+    /// Whether the value is the event's document instead of the event.
     is_document_only: bool,
     has_tombstones: bool,
     uses_document_key: bool,
@@ -88,6 +97,7 @@ pub(super) struct Records {
 struct Parts<'a> {
     id: Option<&'a RawDocument>,
     operation: Option<&'a str>,
+    /// The database and the collection.
     ns: Option<&'a RawDocument>,
     /// The new name in a rename.
     to: Option<&'a RawDocument>,
@@ -136,11 +146,14 @@ impl Records {
         };
 
         let is_removed = matches!(parts.operation, Some("drop" | "dropDatabase" | "rename"));
+        // The consumers never see such an event if only documents are published. The temporary collection of `$out` is
+        // exempt.
         if self.is_document_only && is_removed && !parts.ns.is_some_and(replacements::is_temporary) {
             let message = "a collection was dropped or renamed, and its documents get no records; copy it again";
             self.config.warnings().copy_differs(&format!("{topic} (dropped)"), None, message);
         }
 
+        // `None` makes a tombstone.
         let value = match parts.full {
             _ if !self.is_document_only => Some(event),
             Some(RawBsonRef::Document(document)) => Some(document),
@@ -153,9 +166,11 @@ impl Records {
 
         let wrapped;
         let key = match (parts.key.filter(|_| self.uses_document_key), parts.id) {
+            // The fields of a key's schema are paths in the whole event.
             _ if matches!(self.key.format, Format::Given(_)) => event,
             (Some(key), _) => key,
             (None, Some(id)) => {
+                // Without a document key, the event's id is the key.
                 wrapped = rawdoc! {"_id": id.to_owned()};
                 &*wrapped
             }
@@ -165,11 +180,14 @@ impl Records {
         let data = value.map_or(Ok(Data::NULL), |document| self.value.data(document, &self.config));
         match data.and_then(|data| Ok(Record { key: self.key.data(key, &self.config)?, ..Record::new(topic, data) })) {
             Ok(record) => {
+                // Both sides are reported before either error is returned, so that no change is left for the next
+                // event.
                 let reported = self.key.report_changes(&self.config).and(self.value.report_changes(&self.config));
                 reported.map(|()| Some(record)).map_err(|error| error.context(position()))
             }
             Err(error) if tolerates_errors(&self.config) => {
                 skip(&error.message);
+                // The event gets no record, so the changes of its partial conversion do not count.
                 for output in [&mut self.key, &mut self.value] {
                     output.converter.writer.changes.0.clear();
                 }
@@ -183,12 +201,14 @@ impl Records {
         }
     }
 
+    /// A record for the dead letter queue, or `None` if none is configured.
     pub(super) fn dead_letter(&self, key: String, value: String) -> Option<Record> {
         let topic = self.config.get(QUEUE).or(self.config.get("errors.deadletterqueue.topic.name"))?;
         let [key, value] = [key, value].map(|text| Data::new(Schema::of(Type::String), text));
         Some(Record { key, ..Record::new(topic.trim().into(), value) })
     }
 
+    /// A record with the resume token as its key, and a null value.
     pub(super) fn heartbeat(&self, token: &RawDocument) -> Result<Record> {
         let key = Data::new(Schema::of(Type::String), to_text(token, Style::Relaxed)?);
         let value = Data { schema: Some(Schema::of(Type::Bytes).with_optional(true)), ..Data::NULL };

@@ -14,6 +14,7 @@ use crate::mongo::client::{Client, DriverResult, code};
 
 const MESSAGE: &str = "the collection was dropped, renamed or replaced, and its documents get no records; empty the \
     copies, and copy it again by resetting the offsets with `startup.mode=copy_existing`";
+/// The server's code for a start time that has left the oplog.
 const HISTORY_LOST: i32 = 286;
 const MAX_BATCH_EVENTS: u32 = 100;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -31,6 +32,7 @@ pub(super) fn report_all(config: &Config) {
 }
 
 fn report_name(config: &Config, name: &str) {
+    // The worker shows this difference until a user dismisses it. `None` names no table that a snapshot could repair.
     config.warnings().copy_differs(&format!("{name} (replaced)"), None, MESSAGE);
 }
 
@@ -56,6 +58,7 @@ impl Watcher {
             doc! {"$project": {"both": ["$ns", {"$ifNull": ["$to", "$ns"]}]}},
         ];
         // Only the conditions on the namespace say which collections `pipeline` selects.
+        // Only the leading `$match` stages count, because a later one may see changed fields.
         let conditions = pipeline.iter().map_while(|stage| stage.get_document("$match").ok()).flatten();
         let on_namespace =
             conditions.filter_map(|(path, condition)| Some((path.strip_prefix("ns.")?.to_owned(), condition.clone())));
@@ -65,6 +68,7 @@ impl Watcher {
         Some(Watcher { config: config.clone(), stages, time: offset::time(token) })
     }
 
+    /// Watches until the task ends, and opens the stream again whenever it closes or fails.
     pub(super) async fn run(mut self, client: Client) {
         let mut retrying = self.config.warnings().retrying_in_background("watch for dropped collections");
         loop {
@@ -72,7 +76,7 @@ impl Watcher {
                 // The task's own stream reports the gap.
                 Err(error) if code(&error) == HISTORY_LOST => self.time = None,
                 Err(error) => retrying.failed(error),
-                // The database was dropped.
+                // The database was dropped. The next stream starts just after that, or it would end at the same event.
                 Ok(()) => {
                     self.time = self.time.map(|time| Timestamp { increment: time.increment.saturating_add(1), ..time })
                 }
@@ -81,11 +85,13 @@ impl Watcher {
         }
     }
 
+    /// Reads one stream until the server closes it, and reports the collections in its events.
     async fn watch(&mut self, client: &Client, mut on_response: impl FnMut()) -> DriverResult<()> {
         let database = self.config.get("database");
         let mut options = doc! {"allChangesForCluster": database.is_none()};
         options.extend(self.time.map(|time| ("startAtOperationTime".to_owned(), time.into())));
         let pipeline = [&[doc! {"$changeStream": options}], &self.stages[..]].concat();
+        // An aggregation over a whole database or cluster has 1 as its target.
         let command = doc! {"aggregate": 1, "pipeline": pipeline, "cursor": {"batchSize": 0}};
         let wait = Some(self.config.millis("poll.await.time.ms"));
         let mut cursor = client.cursor(database.unwrap_or("admin"), command, MAX_BATCH_EVENTS, wait).await?;
@@ -99,6 +105,7 @@ impl Watcher {
                     report(&self.config, namespace);
                 }
             }
+            // The time of the batch's end is kept, so that the stream continues there after an error.
             let token = response
                 .as_raw_document()
                 .get_document("cursor")

@@ -10,9 +10,11 @@ use serde_json::Value;
 /// The limit on the types of a schema, with each reference to a record counted in full.
 const MAX_TYPES: usize = 10_000;
 
+/// The schema under `key`, or the default one for a key or an event.
 pub(super) fn configured(config: &Config, key: &str) -> Result<Schema, ConfigError> {
     let Some(text) = config.get(key) else { return Ok(default(key.ends_with("key"))) };
     let tree = serde_json::from_str(text).map_err(|error| ConfigError::new(key, error))?;
+    // The top level has no namespace.
     match Parser::default().parse(&tree, "") {
         Ok(schema) if matches!(schema.kind, Type::Struct(_)) => Ok(schema),
         Ok(_) => Err(ConfigError::new(key, "the schema must be a record")),
@@ -20,6 +22,7 @@ pub(super) fn configured(config: &Config, key: &str) -> Result<Schema, ConfigErr
     }
 }
 
+/// The default schema. A key has only the event's id, and an event has its documents as JSON text.
 fn default(is_key: bool) -> Schema {
     let required = |name: &str| Field::new(name, Schema::of(Type::String));
     let optional = |name: &str, kind| Field::new(name, Schema::of(kind).with_optional(true));
@@ -56,6 +59,7 @@ fn default(is_key: bool) -> Schema {
 struct Parser {
     /// The complete records by their full names, each with the number of its types.
     records: HashMap<String, (Schema, usize)>,
+    /// The number of types so far.
     types: usize,
 }
 
@@ -68,6 +72,7 @@ fn name_of(node: &Value) -> Result<&str> {
 }
 
 impl Parser {
+    /// Parses a type. `namespace` is that of the enclosing record, and qualifies names without a dot.
     fn parse(&mut self, node: &Value, namespace: &str) -> Result<Schema> {
         self.types += 1;
         if self.types > MAX_TYPES {
@@ -90,6 +95,7 @@ impl Parser {
             "map" => Type::Map(Schema::of(Type::String), self.parse(&node["values"], namespace)?),
             "record" => return self.record(node, node["namespace"].as_str().unwrap_or(namespace)),
             name => {
+                // This refers to an earlier record. A recursive one is not complete yet, so it is not found.
                 let unknown = || Error::data(format!("the type `{name}` is unsupported or recursive; use `string`"));
                 let (schema, types) = self.records.get(&full_name(name, namespace)).ok_or_else(unknown)?;
                 self.types += types;
@@ -103,11 +109,13 @@ impl Parser {
         let before = self.types;
         let mut fields = Vec::new();
         for field in node["fields"].as_array().ok_or_else(|| Error::data("a record needs `fields`"))? {
+            // The fields inherit the namespace of the record's full name.
             let mut schema = self.parse(&field["type"], name.rsplit_once('.').unwrap_or_default().0)?;
             // The original gives an optional field no default.
             if !schema.optional && !field["default"].is_null() {
                 let default = match (&schema.kind, field["default"].as_str()) {
                     (Type::Bytes, Some(text)) => {
+                        // Avro writes bytes as a string with one character for each byte.
                         connect_api::Value::Bytes(text.chars().map(|character| character as u8).collect())
                     }
                     _ => json::parse_payload(&field["default"].to_string().into(), Some(&schema), Default::default())?,

@@ -31,10 +31,13 @@ const MAX_BATCH_BYTES: usize = 1 << 20;
 /// A response that is this much later than `poll.await.time.ms` stalls the task.
 const MAX_RESPONSE_DELAY: Duration = Duration::from_secs(45);
 const OVERDUE_REPORT_INTERVAL: Duration = Duration::from_secs(5);
+/// The server's error codes `ChangeStreamHistoryLost`, `ChangeStreamFatalError`, `InvalidResumeToken` and
+/// `BSONObjectTooLarge`.
 const HISTORY_LOST: i32 = 286;
 const STREAM_FATAL: i32 = 280;
 const INVALID_TOKEN: i32 = 260;
 const TOO_LARGE: i32 = 10334;
+/// The key of the warning that no collection has the configured name.
 const MISSING: &str = "collection (missing)";
 
 /// No record precedes the first stored offset. Otherwise a restart would begin later, and leave a gap after them.
@@ -45,10 +48,12 @@ enum FirstOffset {
     Stored,
 }
 
+/// The copy of the existing documents, which precedes the stream.
 struct CopyProgress {
     all: VecDeque<Namespace>,
     /// The first one is being read.
     remaining: VecDeque<Namespace>,
+    /// The cluster time at the copy's start. Its reads include all changes up to then.
     after: Timestamp,
     documents: usize,
 }
@@ -60,6 +65,7 @@ pub(super) struct ChangeTask {
     queries: Queries,
     records: Records,
     partition: SourcePartition,
+    /// A checksum of the keys that chose the copied documents, which each offset stores.
     selection: String,
     /// The status says that the configuration names no existing collection.
     is_missing: bool,
@@ -72,10 +78,12 @@ pub(super) struct ChangeTask {
     is_oplog_checked: bool,
     /// A response, and the number of its events that have been returned.
     rest: Option<(RawBatch, usize)>,
+    /// The parts of an event above 16 MiB that have arrived so far.
     fragments: Fragments,
     last_heartbeat: Instant,
     /// When the response to the cursor's open request is reported as overdue.
     overdue_at: Option<Instant>,
+    /// Reports overdue responses to the worker, which raises a condition if they persist.
     receiving: Retrying,
     /// It has the [`Watcher`], which ends with the task.
     _background: JoinSet<()>,
@@ -101,19 +109,23 @@ async fn locate(queries: &Queries, client: &Client, start: Start<'_>) -> Result<
 /// Reports documents that the configuration selects, but that were not copied. Returns the selection to store.
 fn check_selection(config: &Config, stored: Option<&connect_api::SourceOffset>) -> String {
     let copied = stored.and_then(|stored| stored.get(offset::SELECTION)?.as_str());
+    // A source that copies nothing keeps the stored selection.
     let Some(selected) = offset::selection(config) else { return copied.unwrap_or(offset::NOTHING_COPIED).to_owned() };
     let cause = match copied.filter(|copied| *copied != selected) {
+        // The selection is unchanged, or the offset has none to compare with.
         None => return selected,
         Some(offset::NOTHING_COPIED) => "a connector that has offsets copies nothing, so the existing documents",
         Some(_) => "the collections or the pipelines have changed since the copy, so newly selected documents",
     };
     let remedy = "to copy them, stop the connector and reset its offsets";
     let message = format_args!("{cause} have no records until they change; {remedy}");
+    // The worker shows this difference until a user dismisses it. `None` names no table that a snapshot could repair.
     config.warnings().copy_differs("startup.mode (selection)", None, message);
     selected
 }
 
 impl ChangeTask {
+    /// Finds where the stream starts, and whether the existing documents are copied first.
     pub(super) async fn start(context: TaskContext) -> Result<ChangeTask> {
         let config = context.connector.config.clone();
         let mut queries = Queries::new(&config)?;
@@ -121,11 +133,13 @@ impl ChangeTask {
         let partition = offset::partition(&config);
         let stored = context.host.offset(&partition).await?;
         if stored.is_none() {
+            // The partition's name has the hosts. An offset under other hosts must not be mistaken for a first start.
             offset::check_hosts(&config, &context.host.stored_partitions().await?)?;
         }
 
         let resume = stored.as_ref().map(offset::token).transpose()?.flatten();
         let was_copying = stored.as_ref().is_some_and(|stored| stored.contains_key(offset::COPY));
+        // Depending on `inexact.copy.handling.mode`, `report_event` and `report_risk` stop the task or only report.
         match (was_copying, keys::copies(&config), &resume) {
             (false, ..) => {}
             (_, false, _) => inexact::report_event(&config, "startup.mode", "an interrupted copy stays incomplete")?,
@@ -138,8 +152,11 @@ impl ChangeTask {
             }
         }
 
+        // An interrupted copy starts again, so its old selection does not matter.
         let selection = check_selection(&config, stored.as_ref().filter(|_| !was_copying));
+        // A trial run stores no offsets, so it must not wait for the first.
         let first_offset = if resume.is_some() || context.is_trial { FirstOffset::Stored } else { FirstOffset::Unsent };
+        // The token is taken before the copy, so the stream has all changes that are made during it.
         let token = match resume {
             Some(token) => token,
             None => locate(&queries, &client, queries.start_time.map_or(Start::Now, Start::At)).await?.0,
@@ -149,6 +166,7 @@ impl ChangeTask {
         if keys::copies(&config) && (stored.is_none() || was_copying) {
             let after = locate(&queries, &client, Start::Now).await?.1;
             let all = queries.namespaces(&client).await?;
+            // An event's document key includes the shard key, and a copied document needs the same key.
             if client.topology().await? == Topology::Sharded && config.flag(keys::DOCUMENT_KEY) {
                 queries.read_shard_keys(&client, &all).await?;
             }
@@ -164,6 +182,7 @@ impl ChangeTask {
             None => config.warnings().withdraw(MISSING),
         }
 
+        // The watcher is a second stream, which reports dropped collections that `pipeline` may hide.
         let mut background = JoinSet::new();
         if let Some(watcher) = Watcher::new(&config, &queries.pipeline, &token).filter(|_| !context.is_trial) {
             background.spawn(watcher.run(Client::new(&context.connector).await?));
@@ -195,6 +214,8 @@ impl ChangeTask {
         })
     }
 
+    /// The records with the offset at `id`. During the copy, the offset also has the token at which the stream will
+    /// start.
     fn batch(&self, records: Vec<Record>, id: &RawDocument) -> Result<SourceBatch> {
         let mut offset = offset::new(id, self.copy.as_ref().map(|_| &*self.token))?;
         offset.insert(offset::SELECTION.to_owned(), self.selection.as_str().into());
@@ -202,12 +223,14 @@ impl ChangeTask {
     }
 
     /// The next response. `None` after an interruption and at the end of a cursor.
+    /// It opens a cursor if there is none: for the next collection of the copy, or else for the stream.
     async fn read(&mut self) -> DriverResult<Option<RawBatch>> {
         let copied = self.copy.as_ref().and_then(|copy| Some((copy.remaining.front()?, copy.after)));
         let mut cursor = match (self.cursor.take(), copied) {
             (Some(cursor), _) => cursor,
             (None, Some((namespace, after))) => self.queries.copy(&self.client, namespace, after).await?,
             (None, None) => {
+                // The stream resumes after the last whole event, so it sends these fragments again.
                 self.fragments.clear();
                 self.is_oplog_checked = false;
                 self.queries.watch(&self.client, Start::After(&self.token)).await?
@@ -231,6 +254,8 @@ impl ChangeTask {
                 None
             }
         };
+        // `Some(None)` is the end of the cursor. The copy then moves to its next collection, and a stream is opened
+        // again.
         match (&response, &mut self.copy) {
             (Some(None), Some(copy)) => drop(copy.remaining.pop_front()),
             (Some(None), None) => {}
@@ -240,6 +265,7 @@ impl ChangeTask {
     }
 
     /// Converts the events of a response after the first `done`.
+    /// The events that do not fit into the batch are kept for the next poll.
     fn convert(&mut self, response: RawBatch, mut done: usize) -> Result<SourceBatch> {
         let mut records = Vec::new();
         let mut bytes = 0;
@@ -258,6 +284,7 @@ impl ChangeTask {
                 event.ok().and_then(|value| value.as_document()).ok_or_else(|| Error::failed("a corrupt response"))?;
             let whole = if is_split { self.fragments.join(event)? } else { Some(Cow::Borrowed(event)) };
             let Some(whole) = whole else {
+                // More fragments of this event follow.
                 done += 1;
                 continue;
             };
@@ -277,6 +304,7 @@ impl ChangeTask {
             last = Some(event);
         }
 
+        // An event shows that the collection exists by now.
         if last.is_some() && std::mem::take(&mut self.is_missing) {
             self.config.warnings().withdraw(MISSING);
         }
@@ -292,6 +320,7 @@ impl ChangeTask {
             }
             (Some(_), None) => Ok(SourceBatch::default()),
             (None, Some(id)) => {
+                // Only an event of the stream has a resume token as its id.
                 self.token = id.to_owned();
                 self.batch(records, id)
             }
@@ -305,6 +334,7 @@ impl ChangeTask {
     }
 
     /// Moves the offset of a quiet stream, so that its token does not leave the oplog.
+    /// The oplog is the server's log of changes, which has a limited size.
     fn advance(&mut self, token: &RawDocument) -> Result<SourceBatch> {
         if token.as_bytes() == self.token.as_bytes() {
             return Ok(SourceBatch::default());
@@ -324,6 +354,7 @@ impl ChangeTask {
     async fn recover(&mut self, error: mongodb::error::Error) -> Result<SourceBatch> {
         let code = client::code(&error);
         let error = failure(error);
+        // The server may also report a lost token as a fatal error of the stream.
         let is_lost = code == HISTORY_LOST || (code == STREAM_FATAL && error.message.contains("not found"));
         let remedy = match code {
             TOO_LARGE => {
@@ -342,6 +373,7 @@ impl ChangeTask {
     }
 
     /// A replica set that was initiated again, as after a restore, accepts an older token although it lacks the changes.
+    /// Returns whether that has happened. It checks once for each opening of the stream.
     async fn is_oplog_replaced(&mut self) -> Result<bool> {
         if std::mem::replace(&mut self.is_oplog_checked, true) {
             return Ok(false);
@@ -349,9 +381,13 @@ impl ChangeTask {
         // After an error, the response is dropped, so the stream must be opened again.
         let start = queries::initiation(&self.client).await.inspect_err(|_| self.cursor = None)?;
         let time = offset::time(&self.token);
+        // An unknown `start` is `None`, which sorts first and gives false. A token at the configured start time may
+        // precede it.
         Ok(time < start && time > self.queries.start_time)
     }
 
+    /// Handles changes that the oplog no longer has. It stops the task, or with error tolerance continues after the
+    /// gap.
     async fn handle_gap(&mut self, error: Error) -> Result<SourceBatch> {
         if !tolerates_errors(&self.config) {
             // A reset of the offsets removes all other evidence of the gap.
@@ -362,13 +398,17 @@ impl ChangeTask {
                  `startup.mode=copy_existing`, or accept the gap with `mongo.errors.tolerance=all`",
             )));
         }
+
         self.cursor = None;
+        // The oldest remaining change loses the least. If that is unknown or not after the token, the stream continues
+        // from now.
         let oldest = queries::oldest_change(&self.client).await?.map_or(Start::Now, |(time, _)| Start::At(time));
         let next = match locate(&self.queries, &self.client, oldest).await {
             // Tokens sort by their time.
             Ok((token, _)) if token.get_str("_data").ok() > self.token.get_str("_data").ok() => token,
             _ => locate(&self.queries, &self.client, Start::Now).await?.0,
         };
+
         let from = to_text(&self.token, Style::Relaxed)?;
         let to = to_text(&next, Style::Relaxed)?;
         let reason = "the resume token has left the oplog, and changes after it were skipped";
@@ -385,6 +425,7 @@ impl SourceTask for ChangeTask {
     async fn poll(&mut self) -> Result<SourceBatch> {
         if self.first_offset == FirstOffset::Unsent {
             self.first_offset = FirstOffset::Sent;
+            // The ticket makes the worker call `stored`, which ends the wait for this offset.
             return Ok(SourceBatch { ticket: Some(0), ..self.batch(Vec::new(), &self.token)? });
         } else if self.first_offset == FirstOffset::Sent {
             self.host.interrupted().await;
@@ -392,6 +433,8 @@ impl SourceTask for ChangeTask {
         } else if let Some((response, done)) = self.rest.take() {
             return self.convert(response, done);
         } else if let Some(copy) = self.copy.as_ref().filter(|copy| copy.remaining.is_empty()) {
+            // The copy is complete. Its last batch has an offset without `copy`, so a restart continues with the
+            // stream.
             let current = self.queries.namespaces(&self.client).await?;
             if let Some((database, name)) = copy.all.iter().find(|namespace| current.binary_search(namespace).is_err())
             {
@@ -402,6 +445,7 @@ impl SourceTask for ChangeTask {
             self.host.set_detail("copy", serde_json::Value::Null);
             return self.batch(Vec::new(), &self.token);
         }
+
         match self.read().await {
             Ok(Some(response)) => match self.is_oplog_replaced().await? {
                 true => self.handle_gap(Error::failed("the replica set was initiated after the token")).await,

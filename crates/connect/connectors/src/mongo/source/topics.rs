@@ -12,6 +12,7 @@ const MAX_CACHED_TOPICS: usize = 4096;
 
 pub(super) struct Topics {
     config: Config,
+    /// `topic.namespace.map`.
     map: Document,
     /// The map's entries that start with a slash.
     templates: Vec<(Pattern, String)>,
@@ -26,6 +27,7 @@ impl Topics {
         for (name, topic) in &map {
             let topic = topic.as_str().ok_or_else(|| ConfigError::new(TOPIC_MAP, "each topic must be a string"))?;
             let Some(regex) = name.strip_prefix('/') else { continue };
+            // A brace that remains after the expansion belongs to an unknown variable.
             if expand(topic, "", "", "").contains(['{', '}']) {
                 return Err(ConfigError::new(
                     TOPIC_MAP,
@@ -49,6 +51,7 @@ impl Topics {
         let topic = Text::from(join(&[prefix, &name, suffix], separator));
         if self.known.len() >= MAX_CACHED_TOPICS {
             self.known.clear();
+        // Names with the separator can collide. With a map, a shared topic may be intended.
         } else if self.map.is_empty() && self.known.values().any(|known| *known == topic) {
             self.config.warnings().warn("topic.separator", format_args!("several collections have the topic {topic}"));
         }
@@ -56,6 +59,8 @@ impl Topics {
         Ok(Some(topic))
     }
 
+    /// The topic without its prefix and suffix. The map is searched for the collection, the database, a pattern and
+    /// `*`.
     fn name(&self, database: &str, collection: &str) -> Result<String> {
         let namespace = join(&[database, collection], ".");
         let separator = self.config.text("topic.separator");
@@ -79,6 +84,7 @@ fn join(parts: &[&str], separator: &str) -> String {
 }
 
 fn expand(template: &str, database: &str, collection: &str, separator: &str) -> String {
+    // An event of a whole database has no collection, and then gets no separator beside it.
     let beside = if collection.is_empty() { "" } else { separator };
     template
         .replace("{sep_coll_sep}", &[beside, collection, beside].concat())

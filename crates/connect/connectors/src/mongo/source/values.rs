@@ -12,6 +12,7 @@ use crate::mongo::json::Writer;
 const METADATA: [&str; 5] = ["clusterTime", "commitTimestamp", "collectionUUID", "lsid", "operationDescription"];
 
 pub(super) struct Converter {
+    /// Writes values as JSON text. It also collects the changes that make the copy inexact.
     pub writer: Writer,
     /// The schemas of keys, and the default one of events, are meant to omit fields.
     pub selects: bool,
@@ -39,6 +40,7 @@ fn nested<'a>(document: &'a RawDocument, path: &str) -> Result<Option<RawBsonRef
 }
 
 impl Converter {
+    /// Converts `value` to the type of `schema`. A `Loss` that it notes becomes a warning.
     pub(super) fn convert(&mut self, schema: &Schema, value: RawBsonRef<'_>) -> Result<Value> {
         use RawBsonRef as B;
         Ok(match (&schema.kind, value) {
@@ -46,12 +48,15 @@ impl Converter {
             (Type::Boolean, B::Boolean(flag)) => flag.into(),
             (Type::String, B::String(text)) => text.into(),
             (Type::String, _) => {
+                // Any other value becomes its JSON text, so a null in a required field becomes `null`.
                 Loss::AsText.note_if(value == B::Null);
                 let text = self.writer.text(value)?;
+                // Some styles write an id or a date as a JSON string, whose quotes are removed.
                 if text.starts_with('"') { json::parse(&text.to_owned().into())? } else { text.into() }
             }
             (Type::Bytes, B::Decimal128(number)) if schema.logical().is_some() => {
                 let decimal = decimal(number)?;
+                // The sign is the highest bit of a Decimal128, and Connect's decimals have no negative zero.
                 let is_negative = i128::from_le_bytes(number.bytes()) < 0;
                 self.writer.changes.note_if(is_negative && !decimal.to_java_string().starts_with('-'), NEGATIVE_ZERO);
                 decimal.into()
@@ -82,13 +87,17 @@ impl Converter {
         })
     }
 
+    /// Converts a document to a struct. A missing field gets its default, or null if it is optional.
     fn structure(&mut self, schema: &Schema, document: &RawDocument) -> Result<Value> {
+        // The members that no field has taken yet.
         let mut unused = HashMap::new();
         let mut values = Vec::with_capacity(schema.fields().len());
         for member in members(document) {
             let (name, value) = member?;
             self.writer.changes.note_if(unused.insert(name, value).is_some(), DUPLICATE);
         }
+
+        // The flag is cleared, because the nested structs are no events.
         let is_event = std::mem::take(&mut self.is_event);
         for field in schema.fields() {
             let noted = self.writer.changes.0.len();
@@ -100,6 +109,7 @@ impl Converter {
                 (None, None) => Err(Error::data("it is missing; make it optional")),
             };
             if is_event && METADATA.contains(&&*field.name) {
+                // Changes to the server's own fields do not make the copy inexact, so they are discarded.
                 self.writer.changes.0.truncate(noted);
             }
             values.push(value.map_err(|error| error.context(format_args!("field `{}`", field.name)))?);
@@ -109,14 +119,17 @@ impl Converter {
     }
 }
 
+/// Converts a number or a time to the schema's type. A time counts milliseconds. `None` if the value does not fit.
 fn number(schema: &Schema, value: RawBsonRef<'_>, changes: &mut Changes) -> Option<Value> {
     let integer = match (value, &schema.kind) {
         (RawBsonRef::Double(number), Type::Float64) => return Some(number.into()),
         (RawBsonRef::Double(number), Type::Float32) => {
+            // `json::float` notes a rounded value, and rejects one that overflows.
             return json::float(&connect_api::java_float(number)).map(Value::Float32);
         }
         (RawBsonRef::Double(number), _) if number.fract() == 0.0 => {
             changes.note_if(number == 0.0 && number.is_sign_negative(), NEGATIVE_ZERO);
+            // The detour through `i128` makes a number out of range fail instead of saturate.
             i64::try_from(number as i128).ok()?
         }
         (RawBsonRef::Int32(number), _) => number.into(),
